@@ -149,7 +149,7 @@ pub fn execute(mut plan: Plan, environment: &Environment, common: &Common) -> Re
     let missed: BTreeSet<&str> = missed.map(|claim| claim.part.as_str()).collect();
     for name in missed {
         let part = plan.parts.iter_mut().find(|part| part.name() == name).expect("a claim names its part");
-        progress.says(format!("profile of {name}"));
+        progress.set_message(format!("profile of {name}"));
         document.profiles.push(profile::of(part.as_mut(), &environment.testbed, common.seconds)?);
     }
     Ok(document)

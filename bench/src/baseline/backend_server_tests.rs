@@ -50,13 +50,13 @@ fn tags(world: &MemWorld) -> Vec<u64> {
 /// Sends `requests` in fragments and counts the responses.
 async fn client(
     backend: MemBackend,
-    words: mpsc::Receiver<ServerEvent>,
+    events: mpsc::Receiver<ServerEvent>,
     requests: u64,
     cuts: Vec<usize>,
     responses: Arc<AtomicUsize>,
 ) {
     let address = loop {
-        match words.try_recv() {
+        match events.try_recv() {
             Ok(ServerEvent::Listening(address)) => break address,
             Ok(ServerEvent::Ended(ended)) => panic!("the server ended: {ended:?}"),
             Err(_) => backend.sleep(Duration::from_micros(50)).await,
@@ -64,33 +64,33 @@ async fn client(
     };
     let stream = backend.connect(address).await.unwrap();
     let mut rest = Bytes::from((1..=requests).flat_map(request).collect::<Vec<u8>>());
-    let (mut answered, mut cuts) = (0, cuts.into_iter().cycle());
-    while answered < requests as usize * RESPONSE_BYTES {
+    let (mut responded, mut cuts) = (0, cuts.into_iter().cycle());
+    while responded < requests as usize * RESPONSE_BYTES {
         let piece = rest.split_to(cuts.next().unwrap().min(rest.len()));
         if !piece.is_empty() {
             stream.write(vec![piece]).await.0.unwrap();
         }
         // A partial request has no response to wait for.
         let sent = requests as usize * REQUEST_BYTES - rest.len();
-        if sent / REQUEST_BYTES * RESPONSE_BYTES > answered {
-            let (read, came) = stream.read(BytesMut::with_capacity(4096)).await;
+        if sent / REQUEST_BYTES * RESPONSE_BYTES > responded {
+            let (read, received) = stream.read(BytesMut::with_capacity(4096)).await;
             assert_ne!(read.unwrap(), Read::End, "an answer is owed");
-            answered += came.len();
-            responses.store(answered / RESPONSE_BYTES, Ordering::Relaxed);
+            responded += received.len();
+            responses.store(responded / RESPONSE_BYTES, Ordering::Relaxed);
         }
     }
     stream.shutdown(std::net::Shutdown::Write).unwrap();
-    let (read, came) = stream.read(BytesMut::with_capacity(4096)).await;
-    assert!(read.unwrap() == Read::End && came.is_empty(), "as many answers as requests");
+    let (read, received) = stream.read(BytesMut::with_capacity(4096)).await;
+    assert!(read.unwrap() == Read::End && received.is_empty(), "as many answers as requests");
 }
 
 /// Serves one client on `machine`, and returns the number of responses that it got.
 fn serve(machine: MemMachine, requests: u64, cuts: Vec<usize>) -> u64 {
-    let (words, heard) = mpsc::channel();
+    let (events, event_receiver) = mpsc::channel();
     let responses = Arc::new(AtomicUsize::new(0));
     let counted = responses.clone();
-    let server = main_of(|backend| BackendServer { file: Some(FILE.into()), events: words }.main(backend));
-    let client = main_of(move |backend| client(backend, heard, requests, cuts, counted));
+    let server = main_of(|backend| BackendServer { file: Some(FILE.into()), events }.main(backend));
+    let client = main_of(move |backend| client(backend, event_receiver, requests, cuts, counted));
     machine.run(vec![server, client]).unwrap();
     responses.load(Ordering::Relaxed) as u64
 }
@@ -117,10 +117,10 @@ proptest! {
     ) {
         let world = world(seed);
         let machine = MemMachine::new(world.clone(), seed).stop_after_polls(polls);
-        let answered = serve(machine, 200, cuts);
+        let responded = serve(machine, 200, cuts);
         world.crash(seed);
         let survived = tags(&world);
-        prop_assert!((1..=answered).all(|tag| survived.contains(&tag)), "{answered} answered, {survived:?} left");
+        prop_assert!((1..=responded).all(|tag| survived.contains(&tag)), "{responded} acknowledged, {survived:?} left");
     }
 }
 

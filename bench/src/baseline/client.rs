@@ -26,8 +26,8 @@ pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
     let end = start + length;
     let mut sent = Instant::now();
     while sent < end {
-        let asked = stream.write_all(&request).and_then(|()| stream.read_exact(&mut response));
-        asked.map_err(|e| failed("the server did not respond", e))?;
+        let result = stream.write_all(&request).and_then(|()| stream.read_exact(&mut response));
+        result.map_err(|e| failed("the server did not respond", e))?;
         let now = Instant::now();
         if sent >= start {
             sample.latencies.record(now - sent);

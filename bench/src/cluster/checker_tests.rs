@@ -34,7 +34,7 @@ fn history() -> Vec<Event> {
     history
         .extend([End { partition: 0, known: 20, reported: 20 }, Committing { partition: 0, position: 12 }]);
     history.extend([Committed { partition: 0, position: 12 }, Committing { partition: 0, position: 15 }]);
-    history.extend([12, 15].map(|told| OffsetFetched { partition: 0, reported: told }));
+    history.extend([12, 15].map(|reported| OffsetFetched { partition: 0, reported }));
     for by in AT_END {
         history.extend(read(by, &log()));
         history.push(AtEnd { by, partition: 0 });
@@ -42,7 +42,7 @@ fn history() -> Vec<Event> {
     history
 }
 
-fn judge(history: Vec<Event>) -> Vec<Kind> {
+fn check(history: Vec<Event>) -> Vec<Kind> {
     let mut checker = Checker::new(["load/0".to_owned()]);
     history.into_iter().enumerate().for_each(|(at, event)| checker.record(at as u32, event));
     assert_eq!(checker.findings().count(), checker.findings().kept().len() as u64);
@@ -75,41 +75,41 @@ fn with_log_alone(change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
 
 #[test]
 fn a_correct_history_has_no_anomaly() {
-    assert_eq!(judge(history()), []);
-    assert_eq!(judge(with_log_alone(|_| {})), []);
+    assert_eq!(check(history()), []);
+    assert_eq!(check(with_log_alone(|_| {})), []);
     // Unacknowledged records may be missing.
-    assert_eq!(judge(with_log(&AT_END, |log| log.truncate(20))), []);
+    assert_eq!(check(with_log(&AT_END, |log| log.truncate(20))), []);
 }
 
 #[test]
 fn an_acked_record_that_is_gone_is_lost() {
-    assert_eq!(judge(with_log_alone(|log| drop(log.drain(15..)))), [Kind::Lost]);
+    assert_eq!(check(with_log_alone(|log| drop(log.drain(15..)))), [Kind::Lost]);
     assert_eq!(
-        judge(with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 1, number: 2 }))),
+        check(with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 1, number: 2 }))),
         [Kind::Lost]
     );
     // On one disk alone, too.
-    assert_eq!(judge(with_log(&[Reader::Disk(2)], |log| log.truncate(19))), [Kind::Lost]);
+    assert_eq!(check(with_log(&[Reader::Disk(2)], |log| log.truncate(19))), [Kind::Lost]);
 }
 
 #[test]
 fn a_record_that_is_there_twice_is_a_duplicate() {
-    assert_eq!(judge(with_log_alone(|log| log.push(log[3]))), [Kind::Duplicate]);
+    assert_eq!(check(with_log_alone(|log| log.push(log[3]))), [Kind::Duplicate]);
 }
 
 #[test]
 fn records_that_changed_places_are_reordered() {
-    assert_eq!(judge(with_log_alone(|log| log.swap(2, 3))), [Kind::Reordered]);
+    assert_eq!(check(with_log_alone(|log| log.swap(2, 3))), [Kind::Reordered]);
 }
 
 #[test]
 fn a_record_that_was_never_sent_is_a_phantom() {
     for (writer, number) in [(0, 10), (3, 0)] {
-        assert_eq!(judge(with_log_alone(|log| log.push(RecordId { writer, number }))), [Kind::Phantom]);
+        assert_eq!(check(with_log_alone(|log| log.push(RecordId { writer, number }))), [Kind::Phantom]);
     }
     let mut strange = history();
     strange.push(Read { by: Reader::Tail, partition: 0, offset: 12, mark: None });
-    assert_eq!(judge(strange), [Kind::Phantom]);
+    assert_eq!(check(strange), [Kind::Phantom]);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_record_of_another_partition_is_a_phantom() {
 #[test]
 fn replicas_with_other_records_at_an_offset_differ() {
     // Both orders are valid, but they differ.
-    let found = judge(with_log(&[Reader::Disk(3)], |log| log.swap(4, 5)));
+    let found = check(with_log(&[Reader::Disk(3)], |log| log.swap(4, 5)));
     assert_eq!(found, [Kind::Differs, Kind::Differs]);
 }
 
@@ -142,27 +142,27 @@ fn a_record_that_was_read_and_then_truncated_differs() {
     });
     let at = seen.iter().position(|event| matches!(event, Read { by: Reader::Fresh, .. })).unwrap();
     seen.splice(at..at, more);
-    assert_eq!(judge(seen), [Kind::Differs]);
+    assert_eq!(check(seen), [Kind::Differs]);
 }
 
 #[test]
 fn a_refused_first_batch_whose_second_was_taken_is_skipped() {
-    let found = judge(with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 2, number: 0 })));
+    let found = check(with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 2, number: 0 })));
     assert_eq!(found, [Kind::Skipped]);
-    let mut told = with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 2, number: 0 }));
-    told.insert(6, Refused { writer: 2, number: 0 });
-    assert_eq!(judge(told), [], "its writer knows");
+    let mut reported = with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 2, number: 0 }));
+    reported.insert(6, Refused { writer: 2, number: 0 });
+    assert_eq!(check(reported), [], "its writer knows");
 }
 
 #[test]
 fn offsets_that_go_backward_are_found_in_every_event() {
-    let plant = |event| judge(history().into_iter().chain([event]).collect());
-    assert_eq!(plant(OffsetFetched { partition: 0, reported: 11 }), [Kind::RanBack]);
-    assert_eq!(plant(OffsetFetched { partition: 0, reported: 16 }), [Kind::Phantom]);
-    assert_eq!(plant(End { partition: 0, known: 20, reported: 19 }), [Kind::RanBack]);
-    assert_eq!(plant(OutOfRange { by: Reader::Tail, partition: 0 }), [Kind::RanBack]);
+    let inject = |event| check(history().into_iter().chain([event]).collect());
+    assert_eq!(inject(OffsetFetched { partition: 0, reported: 11 }), [Kind::RanBack]);
+    assert_eq!(inject(OffsetFetched { partition: 0, reported: 16 }), [Kind::Phantom]);
+    assert_eq!(inject(End { partition: 0, known: 20, reported: 19 }), [Kind::RanBack]);
+    assert_eq!(inject(OutOfRange { by: Reader::Tail, partition: 0 }), [Kind::RanBack]);
     let mark = Some(log()[11]);
-    let back = plant(Read { by: Reader::Tail, partition: 0, offset: 11, mark });
+    let back = inject(Read { by: Reader::Tail, partition: 0, offset: 11, mark });
     assert_eq!(back, [Kind::RanBack, Kind::Duplicate]);
 }
 
@@ -170,7 +170,7 @@ fn offsets_that_go_backward_are_found_in_every_event() {
 fn an_offset_without_a_record_is_a_hole() {
     let mark = Some(log()[13]);
     let hole = history().into_iter().chain([Read { by: Reader::Tail, partition: 0, offset: 13, mark }]);
-    assert_eq!(judge(hole.collect()), [Kind::Hole]);
+    assert_eq!(check(hole.collect()), [Kind::Hole]);
 }
 
 #[test]

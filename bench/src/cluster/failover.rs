@@ -40,11 +40,11 @@ impl Failover {
         Failover { testbed: testbed.clone(), members: members.clone(), about, rng: Chance::new(1) }
     }
 
-    fn fail_over(&mut self, dir: &Path, calm: Duration) -> Result<Sample> {
+    fn fail_over(&mut self, dir: &Path, quiet_period: Duration) -> Result<Sample> {
         let (context, mut injector) = set_up(dir, (&self.members, Origin::Formed), WORKLOAD, &mut self.rng)?;
         let load = begin_load(&context, self.rng.fork())?;
         let partition = self.rng.below(context.partitions.len());
-        let killed = kill_leader(&mut injector, &context, partition, calm);
+        let killed = kill_leader(&mut injector, &context, partition, quiet_period);
         context.phase.send_replace(Phase::Over);
         wait_for(load, &mut injector)?;
         let anomaly = context.checker().findings().kept().first().cloned();
@@ -73,15 +73,15 @@ impl Part for Failover {
     }
 }
 
-/// Runs the load for `calm`, then kills the partition's leader.
+/// Runs the load for `quiet_period`, then kills the partition's leader.
 fn kill_leader(
     injector: &mut FaultInjector,
     context: &RunContext,
     partition: usize,
-    calm: Duration,
+    quiet_period: Duration,
 ) -> Result<Sample> {
     injector.wait_until_healthy()?;
-    injector.wait(calm)?;
+    injector.wait(quiet_period)?;
     let node = context.leader(partition).unwrap_or(0);
     let led: Vec<usize> =
         (0..context.partitions.len()).filter(|one| context.leader(*one) == Some(node)).collect();

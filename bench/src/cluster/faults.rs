@@ -125,15 +125,15 @@ pub(super) struct FaultInjector {
 
 impl FaultInjector {
     /// Injects one fault, waits for the cluster to recover, and reports how long writes stopped.
-    pub(super) fn round(&mut self, fault: Fault, calm: Duration) -> Result<Round> {
-        let before = self.rng.between(calm / 4, calm);
+    pub(super) fn round(&mut self, fault: Fault, quiet_period: Duration) -> Result<Round> {
+        let before = self.rng.between(quiet_period / 4, quiet_period);
         self.wait(before)?;
         self.context.pauses().take_longest();
         let at_ms = self.context.now();
         let what = self.inject(fault)?;
         self.wait_until_healthy()?;
         let stopped_ms = self.context.pauses().take_longest();
-        self.wait(calm.saturating_sub(before))?;
+        self.wait(quiet_period.saturating_sub(before))?;
         Ok(Round { at_ms, fault: fault.name(), what, stopped_ms })
     }
 

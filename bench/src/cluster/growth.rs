@@ -98,9 +98,9 @@ impl FaultInjector {
     fn wait_until_balanced(&mut self, empty: Option<NodeId>) -> Result<()> {
         self.wait_while(|this| {
             std::thread::sleep(RETRY_DELAY);
-            let said =
+            let reported =
                 this.replicas().and_then(|replicas| Ok((replicas, this.admin_operation(Order::Look)?)));
-            let is_still = said.as_ref().is_ok_and(|(replicas, progress)| {
+            let is_balanced = reported.as_ref().is_ok_and(|(replicas, progress)| {
                 let is_left =
                     replicas.iter().flat_map(|one| &one.wanted).any(|(node, _)| Some(*node) == empty);
                 !is_left
@@ -109,7 +109,7 @@ impl FaultInjector {
                     && progress.waiting == 0
                     && progress.leaving.is_empty()
             });
-            (!is_still).then(|| format!("the reassignments did not finish ({said:?})"))
+            (!is_balanced).then(|| format!("the reassignments did not finish ({reported:?})"))
         })
     }
 

@@ -41,18 +41,18 @@ impl Link {
     }
 
     /// Sends a request without waiting for its response.
-    pub(super) async fn send(&mut self, api: Api, question: &impl Encodable) -> io::Result<Header> {
+    pub(super) async fn send(&mut self, api: Api, body: &impl Encodable) -> io::Result<Header> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = Header { api, version: version(api), correlation: self.correlation_id };
-        self.stream.write_all(&request(header, CLIENT, question)).await?;
+        self.stream.write_all(&request(header, CLIENT, body)).await?;
         Ok(header)
     }
 
     /// Receives the response to the oldest outstanding request. Cancel-safe.
     pub(super) async fn receive<A: Decodable>(&mut self, header: Header) -> io::Result<A> {
         loop {
-            if let Some(answer) = next_response(&mut self.received) {
-                let read = read_response(header, answer);
+            if let Some(response) = next_response(&mut self.received) {
+                let read = read_response(header, response);
                 return read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message));
             }
             if self.stream.read_buf(&mut self.received).await? == 0 {
@@ -85,8 +85,8 @@ impl Links {
             None => Link::open(self.addresses[node]).await?,
         };
         let header = link.send(api, request).await?;
-        let answer = timeout(TIMEOUT, link.receive(header)).await??;
+        let response = timeout(TIMEOUT, link.receive(header)).await??;
         self.links[node] = Some(link);
-        Ok(answer)
+        Ok(response)
     }
 }

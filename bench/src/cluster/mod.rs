@@ -143,13 +143,13 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, &mut rng)?;
     injector.disk = disk;
     let load = begin_load(&context, rng.fork())?;
-    let played = inject_faults(&mut injector, &faults, common, &progress, &mut report);
-    progress.says("reading everything".to_owned());
+    let result = inject_faults(&mut injector, &faults, common, &progress, &mut report);
+    progress.set_message("reading everything".to_owned());
     // After a failure the clients stop at once. Otherwise they finish writing and read everything again.
-    context.phase.send_replace(if played.is_ok() { Phase::Finish } else { Phase::Over });
+    context.phase.send_replace(if result.is_ok() { Phase::Finish } else { Phase::Over });
     let loaded = wait_for(load, &mut injector);
-    let played = loaded.and(played).and_then(|()| compare_replicas(&mut injector, members, &progress));
-    if let Err(error) = played {
+    let result = loaded.and(result).and_then(|()| compare_replicas(&mut injector, members, &progress));
+    if let Err(error) = result {
         // A node's misbehavior is an anomaly. A failure of the benchmark itself is an error.
         let kind = match error.code {
             Code::Closed => Kind::Fell,
@@ -160,7 +160,7 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     }
     drop(injector);
     drop(progress);
-    report.judge(&context);
+    report.add_findings(&context);
     if !report.is_clean() {
         report.kept = Some(dir.keep());
     }
@@ -218,39 +218,39 @@ fn inject_faults(
 ) -> Result<()> {
     // Wait for the topics and their first records.
     injector.wait_until_healthy()?;
-    let mut deck = vec![Fault::Join; injector.context.nodes.len() - injector.fleet.running().len()];
+    let mut pending = vec![Fault::Join; injector.context.nodes.len() - injector.fleet.running().len()];
     for round in 0..usize::from(common.rounds) {
-        if deck.is_empty() {
-            deck = injector.rng.shuffled(faults.to_vec());
+        if pending.is_empty() {
+            pending = injector.rng.shuffled(faults.to_vec());
         }
-        let fault = deck.pop().expect("there is at least one fault");
+        let fault = pending.pop().expect("there is at least one fault");
         progress.part(round, round, fault.name());
-        let played = injector.round(fault, common.seconds)?;
-        progress.line(&played.line());
-        report.rounds.push(played);
+        let result = injector.round(fault, common.seconds)?;
+        progress.line(&result.line());
+        report.rounds.push(result);
     }
     if faults.contains(&Fault::Upgrade) {
-        let played = injector.round(Fault::Finalize, common.seconds)?;
-        progress.line(&played.line());
-        report.rounds.push(played);
+        let result = injector.round(Fault::Finalize, common.seconds)?;
+        progress.line(&result.line());
+        report.rounds.push(result);
     }
     Ok(())
 }
 
 /// Waits until the clients have finished. If a node exits meanwhile, they are stopped.
 fn wait_for(load: JoinHandle<Result<()>>, injector: &mut FaultInjector) -> Result<()> {
-    let mut fell = Ok(());
+    let mut node_failure = Ok(());
     while !load.is_finished() {
-        if fell.is_ok() {
-            fell = injector.fleet.check_alive();
-            if fell.is_err() {
+        if node_failure.is_ok() {
+            node_failure = injector.fleet.check_alive();
+            if node_failure.is_err() {
                 injector.context.phase.send_replace(Phase::Over);
             }
         }
         thread::sleep(Duration::from_millis(50));
     }
     let ended = load.join();
-    ended.unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked"))).and(fell)
+    ended.unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked"))).and(node_failure)
 }
 
 /// Stops all nodes and checks the records on each disk. Lagging replicas get several chances to catch up.
@@ -264,7 +264,7 @@ fn compare_replicas(
         (0..context.partitions.len()).map(|partition| context.checker().end(partition)).collect();
     let (all, holders) = (injector.fleet.running(), injector.holders()?);
     for attempt in 1.. {
-        progress.says("comparing the disks of the nodes".to_owned());
+        progress.set_message("comparing the disks of the nodes".to_owned());
         injector.fleet.terminate(&all)?;
         let mut behind = Vec::new();
         for &node in &all {

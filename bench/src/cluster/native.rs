@@ -100,9 +100,9 @@ impl<'a> Writer<'a> {
             }
             let (has_capacity, is_open) = (has_more && self.open.len() < OPEN_MAX, !self.open.is_empty());
             tokio::select! {
-                fate = async { (&mut self.open.front_mut().expect("there is one").1).await }, if is_open => {
+                outcome = async { (&mut self.open.front_mut().expect("there is one").1).await }, if is_open => {
                     let (number, _) = self.open.pop_front().expect("it was there");
-                    if !self.judge(number, fate) {
+                    if !self.handle_outcome(number, outcome) {
                         return;
                     }
                 }
@@ -128,9 +128,9 @@ impl<'a> Writer<'a> {
         self.open.push_back((number, self.producer.send(record)));
     }
 
-    fn judge(&self, number: u32, fate: Result<RecordMetadata>) -> bool {
+    fn handle_outcome(&self, number: u32, outcome: Result<RecordMetadata>) -> bool {
         let place = self.context.partitions[self.partition].name();
-        match fate {
+        match outcome {
             Ok(at) => {
                 let (writer, offset) = (self.id, at.offset.map(|offset| offset.0));
                 self.context.record(Event::Acked { writer, numbers: number..number + 1, offset });

@@ -41,16 +41,16 @@ impl NodeStatus {
             self.is_behind |= self.is_catching_up;
         }
         let behind = cluster["behind"].as_array().into_iter().flatten();
-        let lacks = behind.filter(|behind| number(&behind["node"]) == node as u64 + 1);
-        self.is_behind |= lacks.map(|behind| number(&behind["entries_max"])).max() > Some(IN_FLIGHT_ENTRIES);
+        let lagging = behind.filter(|behind| number(&behind["node"]) == node as u64 + 1);
+        self.is_behind |= lagging.map(|behind| number(&behind["entries_max"])).max() > Some(IN_FLIGHT_ENTRIES);
     }
 }
 
 pub(super) fn shards(address: SocketAddr) -> Result<Vec<Value>> {
     let shard = |shard| {
         let mut connection = RawConnection::connect(address, Some(ShardId(shard)))?;
-        let said = connection.call(&StatusRequest {})?.json;
-        let read = serde_json::from_str(&said);
+        let reported = connection.call(&StatusRequest {})?.json;
+        let read = serde_json::from_str(&reported);
         let read = read.map_err(|_| Error::new(Code::InvalidRequest, "a node's status is not valid JSON"));
         Ok((connection.hello().shards, read?))
     };
@@ -66,18 +66,18 @@ mod tests {
 
     #[test]
     fn only_the_node_reports_its_full_disk_but_any_node_reports_its_lag() {
-        let said = |by, state| {
+        let reported = |by, state| {
             let mut status = NodeStatus::default();
             status.add(&state, by, 1);
             (status.is_full, status.is_behind)
         };
-        assert_eq!(said(1, json!({ "full": true, "cluster": { "records_missing": 0 } })), (true, false));
-        assert_eq!(said(0, json!({ "full": true, "cluster": { "records_missing": 7 } })), (false, false));
-        assert_eq!(said(1, json!({ "full": false, "cluster": { "records_missing": 7 } })), (false, true));
+        assert_eq!(reported(1, json!({ "full": true, "cluster": { "records_missing": 0 } })), (true, false));
+        assert_eq!(reported(0, json!({ "full": true, "cluster": { "records_missing": 7 } })), (false, false));
+        assert_eq!(reported(1, json!({ "full": false, "cluster": { "records_missing": 7 } })), (false, true));
         let behind =
             |node, entries| json!({ "cluster": { "behind": [{ "node": node, "entries_max": entries }] } });
-        assert_eq!(said(0, behind(2, IN_FLIGHT_ENTRIES)), (false, false));
-        assert_eq!(said(0, behind(2, IN_FLIGHT_ENTRIES + 1)), (false, true));
-        assert_eq!(said(0, behind(3, IN_FLIGHT_ENTRIES + 1)), (false, false));
+        assert_eq!(reported(0, behind(2, IN_FLIGHT_ENTRIES)), (false, false));
+        assert_eq!(reported(0, behind(2, IN_FLIGHT_ENTRIES + 1)), (false, true));
+        assert_eq!(reported(0, behind(3, IN_FLIGHT_ENTRIES + 1)), (false, false));
     }
 }

@@ -127,10 +127,10 @@ async fn proxy_connection(
     caller.set_nodelay(true)?;
     called.set_nodelay(true)?;
     called.write_all(&greeting).await?;
-    let ((caller_says, to_caller), (called_says, to_called)) = (caller.into_split(), called.into_split());
+    let ((from_caller, to_caller), (from_called, to_called)) = (caller.into_split(), called.into_split());
     tokio::select! {
-        ended = forward(caller_says, to_called, (from, to), proxies.clone()) => ended,
-        ended = forward(called_says, to_caller, (to, from), proxies) => ended,
+        ended = forward(from_caller, to_called, (from, to), proxies.clone()) => ended,
+        ended = forward(from_called, to_caller, (to, from), proxies) => ended,
     }
 }
 
@@ -173,16 +173,16 @@ mod tests {
         let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
         let at = listener.local_addr().unwrap();
         // Node 1 receives no connections.
-        let nobody = address::listen().unwrap();
-        let proxies = PeerProxies::open(vec![(nobody, at), (listener, node.local_addr().unwrap())]).unwrap();
+        let unused = address::listen().unwrap();
+        let proxies = PeerProxies::open(vec![(unused, at), (listener, node.local_addr().unwrap())]).unwrap();
         let mut caller = std::net::TcpStream::connect(at).unwrap();
         let mut greeting = [7; GREETING_BYTES];
         greeting[NODE_AT..NODE_AT + 4].copy_from_slice(&1u32.to_le_bytes());
         caller.write_all(&greeting).unwrap();
         let mut called = node.accept().unwrap().0;
-        let mut heard = [0; GREETING_BYTES];
-        called.read_exact(&mut heard).unwrap();
-        assert_eq!(heard, greeting);
+        let mut received = [0; GREETING_BYTES];
+        called.read_exact(&mut received).unwrap();
+        assert_eq!(received, greeting);
         for end in [&caller, &called] {
             end.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         }
@@ -195,15 +195,15 @@ mod tests {
         proxies.cut(vec![(0, 1)]);
         caller.write_all(b"hello").unwrap();
         called.write_all(b"there").unwrap();
-        let mut heard = [0; 5];
-        caller.read_exact(&mut heard).unwrap();
-        assert_eq!(&heard, b"there");
+        let mut received = [0; 5];
+        caller.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"there");
         called.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-        assert!(called.read_exact(&mut heard).is_err(), "the link is blocked");
+        assert!(called.read_exact(&mut received).is_err(), "the link is blocked");
         called.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         proxies.cut(Vec::new());
-        called.read_exact(&mut heard).unwrap();
-        assert_eq!(&heard, b"hello");
+        called.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"hello");
     }
 
     #[test]
@@ -211,15 +211,15 @@ mod tests {
         const LATE: Duration = Duration::from_millis(50);
         let (proxies, mut caller, mut called) = connected();
         proxies.slow_down(Some((0, LATE)));
-        let mut heard = [0; 5];
+        let mut received = [0; 5];
         let began = Instant::now();
         caller.write_all(b"hello").unwrap();
-        called.read_exact(&mut heard).unwrap();
+        called.read_exact(&mut received).unwrap();
         assert!(began.elapsed() >= LATE);
         proxies.slow_down(Some((1, Duration::from_secs(3600))));
         caller.write_all(b"again").unwrap();
-        called.read_exact(&mut heard).unwrap();
-        assert_eq!(&heard, b"again");
+        called.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"again");
     }
 
     #[test]

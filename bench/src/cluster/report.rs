@@ -108,7 +108,7 @@ impl Report {
     }
 
     /// Fills in the checker's results.
-    pub(super) fn judge(&mut self, context: &RunContext) {
+    pub(super) fn add_findings(&mut self, context: &RunContext) {
         for round in &self.rounds {
             let same = self.rounds.iter().filter(|one| one.fault == round.fault);
             let times: Vec<f64> = same.map(|one| f64::from(one.stopped_ms)).collect();
@@ -117,11 +117,11 @@ impl Report {
             let stopped = Stopped { rounds, median_ms: spread.median, worst_ms: spread.max };
             self.stopped.insert(round.fault, stopped);
         }
-        let (checker, story) = (context.checker(), context.actions());
+        let (checker, actions) = (context.checker(), context.actions());
         (self.records_acked, self.positions_committed) = checker.counts();
         self.anomalies = checker.findings().count();
         let around = |at_ms: u32| {
-            let near = story.iter().filter(|(told, _)| told.abs_diff(at_ms) <= AROUND_MS);
+            let near = actions.iter().filter(|(action_ms, _)| action_ms.abs_diff(at_ms) <= AROUND_MS);
             near.cloned().collect()
         };
         let evidence =

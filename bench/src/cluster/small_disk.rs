@@ -71,8 +71,8 @@ impl Drop for SmallDisk {
     }
 }
 
-fn run(program: &str, words: &[&OsStr]) -> Result<()> {
-    let output = Command::new(program).args(words).stdin(Stdio::null()).output();
+fn run(program: &str, args: &[&OsStr]) -> Result<()> {
+    let output = Command::new(program).args(args).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(format!("failed to start {program}"), error))?;
     match output.status.success() {
         true => Ok(()),

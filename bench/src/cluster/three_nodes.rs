@@ -84,8 +84,8 @@ impl ThreeNodes {
         loop {
             match runtime.block_on(routes::leader_of(&mut Links::new(&self.kafka), load.topic)) {
                 Ok(Some(leader)) => return Ok(leader),
-                answer if Instant::now() > deadline => {
-                    answer.map_err(at)?;
+                response if Instant::now() > deadline => {
+                    response.map_err(at)?;
                     return Err(Error::new(Code::NotReady, format!("topic '{}' has no leader", load.topic)));
                 }
                 _ => std::thread::sleep(POLL_INTERVAL),

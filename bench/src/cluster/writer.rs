@@ -185,11 +185,11 @@ impl Writer {
             }
             let header = in_flight.front().map(|(header, _): &(Header, u32)| *header);
             tokio::select! {
-                response = async { link.receive::<ProduceResponse>(header.expect("it is asked only with one")).await },
+                response = async { link.receive::<ProduceResponse>(header.expect("guarded by the branch condition")).await },
                     if header.is_some() =>
                 {
                     let (_, first) = in_flight.pop_front().expect("its header was there");
-                    is_refused |= !self.judge(first, &response?);
+                    is_refused |= !self.handle_response(first, &response?);
                     last_response = Instant::now();
                 }
                 () = sleep_until(self.next_burst), if has_capacity => {}
@@ -232,7 +232,7 @@ impl Writer {
 
     /// Handles the response to the batch that starts with record `first`. Returns whether the batch is in the
     /// log.
-    fn judge(&mut self, first: u32, response: &ProduceResponse) -> bool {
+    fn handle_response(&mut self, first: u32, response: &ProduceResponse) -> bool {
         let partition_response =
             response.responses.first().and_then(|topic| topic.partition_responses.first());
         let Some(partition_response) = partition_response else {

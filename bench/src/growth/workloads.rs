@@ -147,26 +147,26 @@ fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Measurement>> {
     let node = site.nodes.open(&site.start)?;
     write(&*node, &CROWDED, 1)?;
     // All connections open before the first write, and stay open until the node's memory is measured.
-    let gate = Barrier::new(count as usize + 1);
+    let barrier = Barrier::new(count as usize + 1);
     let writer = || {
         let mut target = node.producer(&CROWDED);
-        gate.wait();
+        barrier.wait();
         let written = target
             .as_mut()
             .map_err(|error| error.clone())
             .and_then(|to| run_count(to.as_mut(), 1, RECORDS_EACH));
-        gate.wait();
-        gate.wait();
+        barrier.wait();
+        barrier.wait();
         written
     };
     thread::scope(|scope| {
         let writers: Vec<_> = (0..count).map(|_| scope.spawn(writer)).collect();
-        gate.wait();
+        barrier.wait();
         let began = begin(&*node);
-        gate.wait();
+        barrier.wait();
         let step = Step("each writes 500 records, one in flight", "connections");
         let written = began.and_then(|began| found(step, count, began, &*node));
-        gate.wait();
+        barrier.wait();
         writers
             .into_iter()
             .try_for_each(|writer| writer.join().expect("a panic of a writer ends the run"))?;

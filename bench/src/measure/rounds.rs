@@ -180,8 +180,8 @@ impl Series {
     pub fn ratios_to(&self, figure: Figure, base: impl Fn(usize) -> f64) -> Vec<f64> {
         let values = self.samples.iter().map(|sample| sample.figures().get(figure)).enumerate();
         let pairs = values.map(|(round, value)| (value, base(round)));
-        let told = pairs.filter(|(value, base)| *base > 0.0 && (*value > 0.0 || !figure.is_cost()));
-        told.map(|(value, base)| value / base).collect()
+        let valid = pairs.filter(|(value, base)| *base > 0.0 && (*value > 0.0 || !figure.is_cost()));
+        valid.map(|(value, base)| value / base).collect()
     }
 }
 

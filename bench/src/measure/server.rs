@@ -52,8 +52,8 @@ impl ServerFigures {
     /// The median of each value over the rounds that have it.
     pub fn median(rounds: &[ServerFigures]) -> ServerFigures {
         let middle = |get: fn(&ServerFigures) -> f64| {
-            let told = rounds.iter().map(get).filter(|value| *value > 0.0);
-            RoundStats::of(told).map_or(0.0, |spread| spread.median)
+            let reported = rounds.iter().map(get).filter(|value| *value > 0.0);
+            RoundStats::of(reported).map_or(0.0, |spread| spread.median)
         };
         ServerFigures {
             cpu_us_per_ack: middle(|f| f.cpu_us_per_ack),

@@ -33,7 +33,7 @@ impl Progress {
     }
 
     /// Sets the message.
-    pub fn says(&self, text: String) {
+    pub fn set_message(&self, text: String) {
         self.bar.set_message(text);
     }
 

@@ -139,7 +139,7 @@ fn hello() -> HelloReply {
 }
 
 /// Answers one request.
-fn answer(memory: &Mutex<Memory>, stream: &Arc<Mutex<TcpStream>>, correlation: u32, request: AnyRequest) {
+fn respond(memory: &Mutex<Memory>, stream: &Arc<Mutex<TcpStream>>, correlation: u32, request: AnyRequest) {
     let mut memory = memory.lock().unwrap();
     let out = match request {
         AnyRequest::CreateTopic(r) => reply::<CreateTopicRequest>(correlation, &memory.create(&r)),
@@ -178,11 +178,11 @@ fn take(
         return false;
     };
     let body = received.split_to(frame_bytes).freeze().slice(FRAME_HEADER_BYTES..);
-    answer(memory, stream, header.correlation(), AnyRequest::decode(header.kind(), &body).unwrap());
+    respond(memory, stream, header.correlation(), AnyRequest::decode(header.kind(), &body).unwrap());
     true
 }
 
-fn converse(memory: &Mutex<Memory>, mut stream: TcpStream) {
+fn serve(memory: &Mutex<Memory>, mut stream: TcpStream) {
     stream.set_nodelay(true).unwrap();
     let shared = Arc::new(Mutex::new(stream.try_clone().unwrap()));
     let (mut received, mut open, mut piece) = (BytesMut::new(), false, [0; 4096]);
@@ -200,7 +200,7 @@ fn node() -> NativeNode {
     thread::spawn(move || {
         for stream in listener.incoming() {
             let memory = memory.clone();
-            thread::spawn(move || converse(&memory, stream.unwrap()));
+            thread::spawn(move || serve(&memory, stream.unwrap()));
         }
     });
     NativeNode::connect(&address).unwrap()

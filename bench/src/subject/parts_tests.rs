@@ -9,21 +9,21 @@ use std::sync::atomic::AtomicU64;
 
 /// A fake node that acks everything at the next poll and counts the bytes.
 #[derive(Default)]
-struct Tame {
+struct FakeNode {
     taken: Arc<AtomicU64>,
     /// Counter reads so far. Each read reports one more checkpoint.
     looks: AtomicU64,
     mute: bool,
 }
 
-struct TameTarget {
+struct FakeTarget {
     load: Load,
     taken: Arc<AtomicU64>,
     open: Vec<u64>,
     mute: bool,
 }
 
-impl Target for TameTarget {
+impl Target for FakeTarget {
     fn send(&mut self, id: u64) -> Result<SendOutcome> {
         assert!(self.open.len() < self.load.in_flight as usize, "never more in flight than was said");
         self.open.push(id);
@@ -50,9 +50,9 @@ impl Target for TameTarget {
 }
 
 /// Returns, in pieces, the bytes that were written before it was opened.
-struct TameReader(u64);
+struct FakeReader(u64);
 
-impl Reader for TameReader {
+impl Reader for FakeReader {
     fn read(&mut self, _: Duration) -> Result<ReadCount> {
         let bytes = self.0.min(64 * 1024);
         self.0 -= bytes;
@@ -63,7 +63,7 @@ impl Reader for TameReader {
     }
 }
 
-impl Node for Tame {
+impl Node for FakeNode {
     fn pids(&self) -> Vec<u32> {
         Vec::new()
     }
@@ -71,10 +71,10 @@ impl Node for Tame {
         "none".into()
     }
     fn producer(&self, load: &Load) -> Result<Box<dyn Target>> {
-        Ok(Box::new(TameTarget { load: *load, taken: self.taken.clone(), open: Vec::new(), mute: self.mute }))
+        Ok(Box::new(FakeTarget { load: *load, taken: self.taken.clone(), open: Vec::new(), mute: self.mute }))
     }
     fn reader(&self, _: &str) -> Result<Box<dyn Reader>> {
-        Ok(Box::new(TameReader(self.taken.load(Ordering::Relaxed))))
+        Ok(Box::new(FakeReader(self.taken.load(Ordering::Relaxed))))
     }
     fn counters(&self) -> Result<ServerCounters> {
         let turns = self.taken.load(Ordering::Relaxed) as f64 / 1e6;
@@ -104,7 +104,7 @@ const LOAD: Load = Load {
 };
 const SHORT: Duration = Duration::from_millis(500);
 
-fn scene(node: Tame) -> (tempfile::TempDir, NodeUnderTest) {
+fn scene(node: FakeNode) -> (tempfile::TempDir, NodeUnderTest) {
     let dir = tempfile::tempdir_in(".").unwrap();
     let testbed = Testbed::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
     (dir, NodeUnderTest { testbed: Arc::new(testbed), node: Arc::new(node), suffix: String::new() })
@@ -112,7 +112,7 @@ fn scene(node: Tame) -> (tempfile::TempDir, NodeUnderTest) {
 
 #[test]
 fn a_closed_loop_part_reports_journal_wraps() {
-    let (_dir, scene) = scene(Tame::default());
+    let (_dir, scene) = scene(FakeNode::default());
     let sample = scene.produce("window", LOAD, LoadMode::Window).run(SHORT).unwrap();
     assert!(sample.records > 0 && sample.bytes == sample.records * 256);
     assert!(sample.journal.unwrap().turns > 0.0);
@@ -120,7 +120,7 @@ fn a_closed_loop_part_reports_journal_wraps() {
 
 #[test]
 fn an_open_loads_stalls_come_with_their_causes() {
-    let (_dir, scene) = scene(Tame::default());
+    let (_dir, scene) = scene(FakeNode::default());
     let load = Load { in_flight: u32::MAX, ..LOAD };
     let sample = scene.produce("rate", load, LoadMode::Rate(2_000.0)).run(SHORT).unwrap();
     assert!(!sample.stalls.is_empty() && sample.stalls.iter().all(|stall| stall.cause == "checkpoint"));
@@ -129,7 +129,7 @@ fn an_open_loads_stalls_come_with_their_causes() {
 
 #[test]
 fn a_reader_beside_producers_must_have_something_to_read() {
-    let (_dir, scene) = scene(Tame::default());
+    let (_dir, scene) = scene(FakeNode::default());
     let load = Load { in_flight: u32::MAX, ..LOAD };
     let mut beside = scene.produce("beside", load, LoadMode::RateBesideReader(2_000.0, "t"));
     scene.fill(&LOAD, 1 << 20).unwrap();
@@ -140,7 +140,7 @@ fn a_reader_beside_producers_must_have_something_to_read() {
 
 #[test]
 fn a_node_that_fails_ends_the_part() {
-    let (_dir, scene) = scene(Tame { mute: true, ..Tame::default() });
+    let (_dir, scene) = scene(FakeNode { mute: true, ..FakeNode::default() });
     assert_eq!(scene.produce("window", LOAD, LoadMode::Window).run(SHORT).unwrap_err().code, Code::Timeout);
     assert!(scene.fill(&LOAD, 1).is_err());
 }

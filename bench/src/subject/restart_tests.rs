@@ -54,7 +54,7 @@ impl Node for Fake {
         Ok(Box::new(Acker { ledger: self.0.clone(), open: Vec::new() }))
     }
     fn reader(&self, _: &str) -> Result<Box<dyn Reader>> {
-        Err(Error::new(Code::Unsupported, "nobody reads here"))
+        Err(Error::new(Code::Unsupported, "this fake has no reader"))
     }
     fn counters(&self) -> Result<ServerCounters> {
         let turns = (self.0.bytes.load(Ordering::Relaxed) / TURN_BYTES) as f64;

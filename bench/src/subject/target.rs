@@ -120,8 +120,8 @@ impl NativeTarget {
             Err(error) if error.code == Code::Timeout => None,
             Err(error) => return Err(error),
         };
-        while let Some(came) = event {
-            appends.take(came, &mut self.progress, done)?;
+        while let Some(received) = event {
+            appends.take(received, &mut self.progress, done)?;
             event = appends.connection.buffered()?;
         }
         Ok(())
@@ -223,11 +223,11 @@ impl Pushes {
             _ => return Err(unexpected_frame()),
         };
         let lane = lanes.get_mut(handle as usize).ok_or_else(unexpected_frame)?;
-        let mut came = Batches::new(&batches);
-        for _ in came.by_ref() {
+        let mut received = Batches::new(&batches);
+        for _ in received.by_ref() {
             progress.step(lane.undelivered.pop_front().ok_or_else(unexpected_frame)?, done);
         }
-        if came.position() != batches.len() {
+        if received.position() != batches.len() {
             return Err(Error::new(
                 Code::InvalidBatch,
                 "the node pushed a partial batch; this is a bug in the node",
