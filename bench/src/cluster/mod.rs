@@ -250,7 +250,9 @@ fn wait_for(load: JoinHandle<Result<()>>, injector: &mut FaultInjector) -> Resul
         thread::sleep(Duration::from_millis(50));
     }
     let ended = load.join();
-    ended.unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked"))).and(node_failure)
+    ended
+        .unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked")))
+        .and(node_failure)
 }
 
 /// Stops all nodes and checks the records on each disk. Lagging replicas get several chances to catch up.

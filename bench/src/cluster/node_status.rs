@@ -42,7 +42,8 @@ impl NodeStatus {
         }
         let behind = cluster["behind"].as_array().into_iter().flatten();
         let lagging = behind.filter(|behind| number(&behind["node"]) == node as u64 + 1);
-        self.is_behind |= lagging.map(|behind| number(&behind["entries_max"])).max() > Some(IN_FLIGHT_ENTRIES);
+        self.is_behind |=
+            lagging.map(|behind| number(&behind["entries_max"])).max() > Some(IN_FLIGHT_ENTRIES);
     }
 }
 
