@@ -5,7 +5,7 @@
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
-use flumen_cores::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
+use flumen_rpc::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
 use flumen_engine::groups::{Ask, FetchOffsets};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;

@@ -6,7 +6,7 @@ use crate::outgoing::Outgoing;
 use crate::push::Subscriptions;
 use crate::routes::FollowedTopic;
 use bytes::Bytes;
-use flumen_cores::Router;
+use flumen_rpc::Router;
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono, Stream};

@@ -4,7 +4,7 @@
 
 use crate::connection::Connection;
 use bytes::BytesMut;
-use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
+use flumen_rpc::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};

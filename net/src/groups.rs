@@ -2,7 +2,7 @@
 //! one group coordinator.
 
 use crate::connection::Connection;
-use flumen_cores::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
+use flumen_rpc::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
 use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
     ListGroups,

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{
+use flumen_rpc::{
     AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, GrowTopic, NewProducer,
     OffsetsByTime, PartitionDescription, single_result,
 };

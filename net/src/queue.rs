@@ -4,7 +4,7 @@
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
+use flumen_rpc::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;

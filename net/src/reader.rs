@@ -3,7 +3,7 @@
 
 use crate::connection::{Connection, SOFTWARE};
 use bytes::{Buf, BytesMut};
-use flumen_cores::needs_validation;
+use flumen_rpc::needs_validation;
 use flumen_engine::{Ack, AckSink, Acks};
 use flumen_io::local::{Either, select2};
 use flumen_io::{IoBackend, Read, Stream};

@@ -3,7 +3,7 @@
 use crate::acceptor::Handoff;
 use crate::connection::{Connection, SOFTWARE};
 use bytes::BytesMut;
-use flumen_cores::Router;
+use flumen_rpc::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{IoBackend, Stream};

@@ -69,8 +69,8 @@ pub static TARGETS: &[Target] = &[
         ..target("peer_frame", flumen_peers::fuzz_targets::peer_frame)
     },
     target("peer_greeting", flumen_peers::fuzz_targets::peer_greeting),
-    target("node_request", flumen_cores::fuzz_targets::node_request),
-    target("node_answer", flumen_cores::fuzz_targets::node_answer),
+    target("node_request", flumen_rpc::fuzz_targets::node_request),
+    target("node_answer", flumen_rpc::fuzz_targets::node_answer),
     // State machines.
     target("settings", flumen_model::fuzz_targets::settings),
     Target { memory_base: MACHINE_MEMORY, ..target("metadata_command", machines::metadata_command) },

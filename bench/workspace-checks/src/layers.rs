@@ -35,7 +35,7 @@ pub const CRATES: &[CrateEntry] = &[
     entry("flumen-net", 3, 1, "connections"),
     entry("flumen-client", 3, 1, "the native client"),
     entry("flumen-kafka-server", 3, 1, "Kafka server"),
-    entry("flumen-cores", 3, 0, "requests between cores"),
+    entry("flumen-rpc", 3, 0, "requests between cores"),
     entry("flumen-peers", 3, 0, "connections between nodes"),
     entry("flumen-wire", 3, 0, "frames"),
     entry("flumen-kafka", 3, 0, "Kafka codec"),

@@ -2,7 +2,7 @@
 //! as one broker, or as one per core. In a cluster, each online node is one broker.
 
 use crate::setup::{Broker, Setup};
-use flumen_cores::Leaders;
+use flumen_rpc::Leaders;
 use flumen_engine::metadata::{MetadataView, Partition, ReplicationFactor, Topic};
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};

@@ -12,7 +12,7 @@ use crate::server::Server;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::{Bytes, BytesMut};
-use flumen_cores::Router;
+use flumen_rpc::Router;
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::{Counters, Stage};

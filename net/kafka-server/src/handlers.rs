@@ -25,7 +25,7 @@ mod topics;
 use crate::connection::Connection;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
-use flumen_cores::Request;
+use flumen_rpc::Request;
 use flumen_engine::metadata::{Partition, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;

@@ -4,7 +4,7 @@ use crate::acceptor::{Arrival, Luggage};
 use crate::budget::{Budgets, Reservation};
 use crate::connection::Connection;
 use crate::fetch_session::FetchSession;
-use flumen_cores::Router;
+use flumen_rpc::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{IoBackend, Stream};

@@ -12,7 +12,7 @@ use crate::queues::run_queue_trimmer;
 use crate::report::report_if_requested;
 use crate::retention::RetentionTask;
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
-use flumen_cores::{ChannelEnds, Router, TransferLeadership, create_channels};
+use flumen_rpc::{ChannelEnds, Router, TransferLeadership, create_channels};
 use flumen_engine::Shard;
 use flumen_engine::controller::MetadataUpdate;
 use flumen_io::local::{LocalQueue, timeout};

@@ -13,7 +13,7 @@ use flumen_peers::Member;
 use std::rc::Rc;
 
 /// One core's channels to all others.
-pub(crate) type Channels<B> = Rc<flumen_cores::CoreChannels<CoreMessage<<B as IoBackend>::Parts>>>;
+pub(crate) type Channels<B> = Rc<flumen_rpc::CoreChannels<CoreMessage<<B as IoBackend>::Parts>>>;
 
 /// A message to one core.
 pub(crate) enum CoreMessage<P> {

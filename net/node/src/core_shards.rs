@@ -6,7 +6,7 @@ use crate::core_message::{Channels, CoreMessage};
 use crate::directory::shard_spec;
 use crate::kafka::KafkaFrontend;
 use crate::peers::PeerLinks;
-use flumen_cores::{CONTROLLER, MetadataVersion, Router};
+use flumen_rpc::{CONTROLLER, MetadataVersion, Router};
 use flumen_engine::controller::MetadataUpdate;
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::IoBackend;

@@ -8,7 +8,7 @@ use crate::assembly::NodeContext;
 use crate::cluster::ClusterConfig;
 use crate::peers::PeerLinks;
 use bytes::Bytes;
-use flumen_cores::{ChangeMetadata, Router};
+use flumen_rpc::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, JoinNode, Member, MetadataView, NodeState, TopologyChange};
 use flumen_io::IoBackend;

@@ -5,7 +5,7 @@ use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
 use crate::ports;
-use flumen_cores::Router;
+use flumen_rpc::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{IoBackend, Listener};

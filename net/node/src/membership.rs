@@ -8,7 +8,7 @@ use crate::core_message::Channels;
 use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerLinks, open_peer_listener, publish_members};
 use crate::replace::run_disk_replacement;
-use flumen_cores::{ChangeMetadata, Router};
+use flumen_rpc::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{
     Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Init, Member, MetadataView,

@@ -7,7 +7,7 @@ use crate::cluster::{ClusterConfig, identity};
 use crate::core_message::{Channels, CoreMessage};
 use crate::join::{ListedNode, MemberList};
 use bytes::Bytes;
-use flumen_cores::{FetchSnapshot, MissingRecords, Request, Router};
+use flumen_rpc::{FetchSnapshot, MissingRecords, Request, Router};
 use flumen_engine::metadata::{Address, MetadataView};
 use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;

@@ -3,7 +3,7 @@
 //! lost.
 
 use crate::Handle;
-use flumen_cores::{DeleteRecords, Router};
+use flumen_rpc::{DeleteRecords, Router};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Code, NodeId, Offset, RaftGroupId, ShardId};

@@ -3,7 +3,7 @@
 //! directory.
 
 use crate::assembly::NodeContext;
-use flumen_cores::{ChangeMetadata, Router};
+use flumen_rpc::{ChangeMetadata, Router};
 use flumen_engine::metadata::{Command, Member};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{NodeId, Result};

@@ -4,7 +4,7 @@
 mod groups;
 
 use crate::Handle;
-use flumen_cores::Router;
+use flumen_rpc::Router;
 use flumen_engine::metrics::Counts;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;

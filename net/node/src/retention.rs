@@ -5,7 +5,7 @@ mod file;
 
 use crate::assembly::NodeContext;
 use crate::core_message::{Channels, CoreMessage};
-use flumen_cores::{CONTROLLER, Router};
+use flumen_rpc::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
 use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator};

@@ -4,7 +4,7 @@
 use super::clients::batch;
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{AnyRequest, AnyResponse};
+use flumen_rpc::{AnyRequest, AnyResponse};
 use flumen_model::RaftGroupId;
 use flumen_model::batch::Compression;
 use flumen_peers::fuzz_targets::{frame_of, greeting_of};
@@ -31,7 +31,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 fn requests() -> Vec<Seed> {
     let mut seeds: Vec<Seed> = Vec::new();
     // Each sample has one consumer group request; this many samples cover nearly all kinds.
-    for (request, response) in (0..20).flat_map(flumen_cores::fuzz_targets::samples) {
+    for (request, response) in (0..20).flat_map(flumen_rpc::fuzz_targets::samples) {
         for (target, frame) in [
             ("node_request", AnyRequest::encode(request, 7).expect("it is small")),
             ("node_answer", AnyResponse::encode(Ok(response), 7)),

@@ -19,7 +19,7 @@ const THROUGH_IO_TRAITS: [&str; 7] = [
     "engine/src/",
     "engine/log/src/",
     "net/src/",
-    "net/cores/src/",
+    "net/rpc/src/",
     "net/peers/src/",
     "net/kafka-server/src/",
     "net/node/src/",

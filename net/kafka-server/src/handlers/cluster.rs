@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::handlers::{outcome, partition, text};
 use crate::setup::Broker;
 use bytes::Bytes;
-use flumen_cores::NewProducer;
+use flumen_rpc::NewProducer;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use flumen_kafka::messages::describe_cluster_response::DescribeClusterBroker;

@@ -10,7 +10,7 @@ use super::bounded::Repeats;
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
-use flumen_cores::AlterTopic;
+use flumen_rpc::AlterTopic;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;

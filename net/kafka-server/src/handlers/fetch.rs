@@ -8,7 +8,7 @@ use crate::fetch_session::{FetchSession, PartitionResponse};
 use crate::handlers::{known_epoch, partition, signed};
 use crate::kafka_code;
 use bytes::Bytes;
-use flumen_cores::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
+use flumen_rpc::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
 use flumen_io::IoBackend;
 use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, FetchTopic, SessionMode};
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};

@@ -3,7 +3,7 @@
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
 use crate::{KafkaResult, kafka_code};
-use flumen_cores::{EpochEnds, EpochsAt, OffsetsByTime};
+use flumen_rpc::{EpochEnds, EpochsAt, OffsetsByTime};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use flumen_kafka::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};

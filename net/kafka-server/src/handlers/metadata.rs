@@ -5,7 +5,7 @@ use crate::brokers::Brokers;
 use crate::connection::Connection;
 use crate::handlers::{name_of, text};
 use crate::{KafkaResult, kafka_code};
-use flumen_cores::CreateTopic;
+use flumen_rpc::CreateTopic;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::handlers::code_of;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
-use flumen_cores::{DescribePartitions, single_result};
+use flumen_rpc::{DescribePartitions, single_result};
 use flumen_engine::groups::{
     ClearOffsets, CommitOffsets, DeleteGroups, DeleteOffsets, ListGroups, TopicOffsets, unknown_group,
 };

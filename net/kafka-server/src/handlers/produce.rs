@@ -7,7 +7,7 @@ use crate::connection::Connection;
 use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use bytes::BytesMut;
-use flumen_cores::Append;
+use flumen_rpc::Append;
 use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
 use flumen_io::{IoBackend, Stream};

@@ -2,7 +2,7 @@
 
 use crate::connection::Connection;
 use crate::handlers::{signed, text};
-use flumen_cores::CONTROLLER;
+use flumen_rpc::CONTROLLER;
 use flumen_engine::metadata::Node;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;

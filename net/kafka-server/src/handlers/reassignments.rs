@@ -5,7 +5,7 @@ use super::placement::StaticError;
 use crate::connection::Connection;
 use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
-use flumen_cores::{ChangeMetadata, ElectPreferred, Reassign};
+use flumen_rpc::{ChangeMetadata, ElectPreferred, Reassign};
 use flumen_engine::metadata::{
     MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Topic, TopologyChange,
 };

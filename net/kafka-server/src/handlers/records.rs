@@ -5,7 +5,7 @@ use crate::connection::Connection;
 use crate::handlers::{name_of, signed, text};
 use crate::kafka_code;
 use bytes::Bytes;
-use flumen_cores::{DeleteRecords, DiskBytes, Producers};
+use flumen_rpc::{DeleteRecords, DiskBytes, Producers};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,

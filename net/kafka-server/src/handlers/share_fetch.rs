@@ -9,7 +9,7 @@ use crate::KafkaResult;
 use crate::connection::Connection;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use bytes::Bytes;
-use flumen_cores::{
+use flumen_rpc::{
     Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
     single_result,
 };

@@ -6,7 +6,7 @@ use super::groups::{GROUP_OPERATIONS, owned};
 use super::{name_of, outcome, partition, refusal, signed, text};
 use crate::connection::Connection;
 use bytes::Bytes;
-use flumen_cores::{QueueStatus, single_result};
+use flumen_rpc::{QueueStatus, single_result};
 use flumen_engine::groups::{
     AlterShareGroup, ConsumerDescription, DescribeShareGroups, ShareChange, ShareGroup,
     ShareGroupDescription, ShareHeartbeat,

@@ -4,7 +4,7 @@
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
-use flumen_cores::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
+use flumen_rpc::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
 use flumen_engine::metadata::{Command, topic_exists};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;

@@ -1,7 +1,7 @@
 //! The consumer groups' part of a core's report: their committed offsets, and the ends of the partitions that they read.
 
 use super::{CoreReport, GroupReport, PartitionEnd};
-use flumen_cores::{DescribePartitions, Router};
+use flumen_rpc::{DescribePartitions, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::{Offsets, Subscription};

@@ -3,7 +3,7 @@
 
 use super::ConfigEntry;
 use crate::connection::Connection;
-use flumen_cores::ChangeMetadata;
+use flumen_rpc::ChangeMetadata;
 use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,

@@ -3,7 +3,7 @@
 
 use super::{ConfigChange, ConfigEntry};
 use crate::connection::Connection;
-use flumen_cores::ChangeMetadata;
+use flumen_rpc::ChangeMetadata;
 use flumen_engine::metadata::{Node, ThrottleSide, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};

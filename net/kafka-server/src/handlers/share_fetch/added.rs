@@ -3,7 +3,7 @@
 
 use crate::connection::Connection;
 use crate::share_session::ShareSession;
-use flumen_cores::ShareAcquireParams;
+use flumen_rpc::ShareAcquireParams;
 use flumen_engine::shares::{Share, Start, Terms};
 use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;

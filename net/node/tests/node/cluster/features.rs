@@ -4,7 +4,7 @@
 use super::each_unstarted;
 use crate::cluster::nodes::{Nodes, PEERS, SECRET};
 use bytes::Bytes;
-use flumen_cores::{CONTROLLER, ChangeMetadata, Router};
+use flumen_rpc::{CONTROLLER, ChangeMetadata, Router};
 use flumen_engine::metadata::Command;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemProcess};

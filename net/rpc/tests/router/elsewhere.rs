@@ -4,7 +4,7 @@
 use crate::node::{Node, run};
 use crate::{PROMPT, SECOND};
 use bytes::Bytes;
-use flumen_cores::{AnyRequest, AnyResponse, CreateTopic, LeaderEpochs, Message, NewProducer};
+use flumen_rpc::{AnyRequest, AnyResponse, CreateTopic, LeaderEpochs, Message, NewProducer};
 use flumen_engine::Leadership;
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
@@ -48,7 +48,7 @@ fn lead(node: &Node, leader: Option<(NodeId, ShardId)>) {
     node.router.receive(
         0,
         Message::Leaderships(
-            flumen_cores::UpdateSource::Shard(ShardId(0)),
+            flumen_rpc::UpdateSource::Shard(ShardId(0)),
             vec![Leadership { raft_group: RaftGroupId::METADATA, leader, epoch: 9 }],
         ),
     );

@@ -1,7 +1,7 @@
 //! A test node on the simulated machine: one shard per core and no servers. The first core sends the
 //! requests.
 
-use flumen_cores::{ChannelEnds, CoreChannels, LeaderEpochs, Router, create_channels};
+use flumen_rpc::{ChannelEnds, CoreChannels, LeaderEpochs, Router, create_channels};
 use flumen_engine::controller::{MetadataUpdate, ShardReport};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;

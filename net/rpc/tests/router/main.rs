@@ -6,7 +6,7 @@ mod elsewhere;
 mod node;
 
 use bytes::BytesMut;
-use flumen_cores::{
+use flumen_rpc::{
     Append, CONTROLLER, CreateTopic, FetchBounds, FetchPart, FetchedPart, LeaderEpochs, OffsetsByTime,
 };
 use flumen_engine::Acks;
