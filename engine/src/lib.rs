@@ -5,7 +5,6 @@
 
 pub mod ack;
 pub mod backup;
-pub mod balance;
 pub mod controller;
 pub mod groups;
 mod leadership;

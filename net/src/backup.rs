@@ -5,11 +5,11 @@
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
-use flumen_rpc::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
 use flumen_engine::groups::{Ask, FetchOffsets};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use flumen_rpc::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
 use flumen_wire::{CopyReply, CopyRequest};
 
 pub(crate) const CHUNK_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;

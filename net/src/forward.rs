@@ -4,11 +4,11 @@
 
 use crate::connection::Connection;
 use bytes::BytesMut;
-use flumen_rpc::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_rpc::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
 use std::rc::Rc;
 use std::time::Duration;
 

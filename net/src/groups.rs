@@ -2,7 +2,6 @@
 //! one group coordinator.
 
 use crate::connection::Connection;
-use flumen_rpc::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
 use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
     ListGroups,
@@ -13,6 +12,7 @@ use flumen_io::{IoBackend, Stream};
 use flumen_model::node::limits::CONSUMER_SESSION_MS;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Result};
+use flumen_rpc::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
 use flumen_wire::*;
 use std::rc::Rc;
 

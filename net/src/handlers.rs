@@ -6,10 +6,6 @@ use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
-use flumen_rpc::{
-    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, GrowTopic, NewProducer,
-    OffsetsByTime, PartitionDescription, single_result,
-};
 use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::{self, Topic};
 use flumen_io::IoBackend;
@@ -17,6 +13,10 @@ use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
+use flumen_rpc::{
+    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, GrowTopic, NewProducer,
+    OffsetsByTime, PartitionDescription, single_result,
+};
 use flumen_wire::node::{AnyRequest, FrameKind, Request, encode_reply};
 use flumen_wire::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -259,7 +259,7 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Recover(request) => {
                 let lost: Vec<_> = distinct(request.lost).collect();
-                let losses = self.router.recover(&lost, request.is_confirmed).await?;
+                let losses = flumen_controller::recover(&self.router, &lost, request.is_confirmed).await?;
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
             AnyRequest::GrowTopic(GrowTopicRequest { name, partitions }) => {

@@ -4,11 +4,11 @@
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
-use flumen_rpc::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_rpc::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_wire::{
     DescribeQueuesReply, DescribeQueuesRequest, LentRecords, QueueDescription, SettleRequest, TakeRequest,
     Verdict, encode_take_reply_header, frame,

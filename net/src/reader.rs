@@ -3,11 +3,11 @@
 
 use crate::connection::{Connection, SOFTWARE};
 use bytes::{Buf, BytesMut};
-use flumen_rpc::needs_validation;
 use flumen_engine::{Ack, AckSink, Acks};
 use flumen_io::local::{Either, select2};
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_rpc::needs_validation;
 use flumen_wire::node::FrameKind;
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, PRODUCE_HEAD_BYTES, ProduceHead, frame};
 use std::rc::Rc;

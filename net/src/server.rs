@@ -3,11 +3,11 @@
 use crate::acceptor::Handoff;
 use crate::connection::{Connection, SOFTWARE};
 use bytes::BytesMut;
-use flumen_rpc::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{IoBackend, Stream};
 use flumen_model::Code;
+use flumen_rpc::Router;
 use flumen_wire::{HelloReply, HelloRequest, encode_reply};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};

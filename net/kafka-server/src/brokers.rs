@@ -2,11 +2,11 @@
 //! as one broker, or as one per core. In a cluster, each online node is one broker.
 
 use crate::setup::{Broker, Setup};
-use flumen_rpc::Leaders;
 use flumen_engine::metadata::{MetadataView, Partition, ReplicationFactor, Topic};
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};
 use flumen_model::{NodeId, RaftGroupId, ShardId};
+use flumen_rpc::Leaders;
 
 /// An unknown leader epoch. A wrong epoch would make clients discard newer metadata as stale.
 const NO_EPOCH: i32 = -1;

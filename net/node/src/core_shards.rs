@@ -6,7 +6,7 @@ use crate::core_message::{Channels, CoreMessage};
 use crate::directory::shard_spec;
 use crate::kafka::KafkaFrontend;
 use crate::peers::PeerLinks;
-use flumen_rpc::{CONTROLLER, MetadataVersion, Router};
+use flumen_controller::{ControllerService, ReassignmentManager};
 use flumen_engine::controller::MetadataUpdate;
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::IoBackend;
@@ -14,6 +14,8 @@ use flumen_io::local::LocalQueue;
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, Result, ShardId};
 use flumen_net::{Handoff, Server, ServerStatus};
+use flumen_rpc::{CONTROLLER, MetadataVersion, Router};
+use flumen_service::ShardService;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -72,7 +74,7 @@ impl<B: IoBackend> CoreShards<B> {
                 );
                 drop(backend.spawn(running.shard.clone().run_scrubber()));
             }
-            opened.router.open(running.shard.clone());
+            start_services(&opened.router, &running.shard);
             opened.shards.insert(id, running);
         }
         if context.config.kafka.is_some() {
@@ -151,6 +153,16 @@ impl<B: IoBackend> Drop for CoreShards<B> {
     fn drop(&mut self) {
         self.shards.values().for_each(|running| running.shard.drop_waiters());
     }
+}
+
+/// Starts a shard's RPC service and, on shard 0, the controller.
+fn start_services<B: IoBackend>(router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
+    let controller = (shard.id() == CONTROLLER).then(|| ControllerService::new(shard.clone(), router));
+    let service = ShardService::start(shard.clone(), router, controller.clone());
+    if let Some(controller) = controller.filter(|_| !router.is_alone()) {
+        drop(router.backend().spawn(ReassignmentManager::new(router.clone(), controller).run()));
+    }
+    router.open(service);
 }
 
 async fn open_shard<B: IoBackend>(

@@ -8,7 +8,6 @@ use crate::core_message::Channels;
 use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerLinks, open_peer_listener, publish_members};
 use crate::replace::run_disk_replacement;
-use flumen_rpc::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{
     Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Init, Member, MetadataView,
@@ -22,6 +21,7 @@ use flumen_log::superblock::{
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
 use flumen_peers::{PeerListener, Roster};
+use flumen_rpc::{ChangeMetadata, Router};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;

@@ -3,10 +3,10 @@
 //! lost.
 
 use crate::Handle;
-use flumen_rpc::{DeleteRecords, Router};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Code, NodeId, Offset, RaftGroupId, ShardId};
+use flumen_rpc::{DeleteRecords, Router};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 //! directory.
 
 use crate::assembly::NodeContext;
-use flumen_rpc::{ChangeMetadata, Router};
 use flumen_engine::metadata::{Command, Member};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{NodeId, Result};
 use flumen_peers::{Identity, Roster};
+use flumen_rpc::{ChangeMetadata, Router};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;

@@ -4,13 +4,13 @@
 mod groups;
 
 use crate::Handle;
-use flumen_rpc::Router;
 use flumen_engine::metrics::Counts;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
 use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
+use flumen_rpc::Router;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -5,7 +5,6 @@ mod file;
 
 use crate::assembly::NodeContext;
 use crate::core_message::{Channels, CoreMessage};
-use flumen_rpc::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
 use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator};
@@ -13,6 +12,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
 use flumen_model::{Code, NodeId, UnixMillis};
+use flumen_rpc::{CONTROLLER, Router};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;

@@ -152,7 +152,7 @@ kinds! {
     19 AcknowledgeShared;
     20 CountShared;
     21 ResetShared;
-    22 Survey;
+    22 ReplicaReport;
     23 ElectPreferred;
     24 ForceReconfigure;
     25 PollLeaderships;
@@ -166,9 +166,9 @@ kinds! {
     36 NewProducer;
     37 ChangeMetadata;
     38 MetadataVersion;
-    39 Order;
+    39 AdminOperation;
     40 Reassign;
-    41 NoteReader;
+    41 ReaderHeartbeat;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

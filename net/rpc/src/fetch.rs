@@ -11,6 +11,9 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// The delay of a fetch that repeats one that just failed. Some clients never back off by themselves.
+pub const REFUSED_WAIT: Duration = Duration::from_millis(100);
+
 /// Identifies a fetch: the core that sent it, and a number that is unique on that core.
 #[derive(
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord,

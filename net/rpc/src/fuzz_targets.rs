@@ -23,7 +23,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers TransferLeadership DescribePartitions
         FetchSnapshot MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        AcquireShared AcknowledgeShared CountShared ResetShared Survey ElectPreferred ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
+        AcquireShared AcknowledgeShared CountShared ResetShared ReplicaReport ElectPreferred ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults AdminOperation Reassign ReaderHeartbeat
         OutOfSync
     }
 }

@@ -3,11 +3,10 @@
 //! to its cores. Only out-of-sync replicas are listed: a healthy cluster exchanges nothing.
 
 use crate::router::{CONTROLLER, Router};
-use crate::service::ShardService;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,19 +111,14 @@ impl<B: IoBackend> Router<B> {
         self.publish_out_of_sync(by_node.values().flatten().copied().collect());
         true
     }
-}
 
-impl<B: IoBackend> ShardService<B> {
-    pub(crate) async fn out_of_sync(self: Rc<Self>, request: OutOfSync) -> Result<OutOfSyncReport> {
-        let OutOfSync::Node(known) = request else {
-            return Ok(OutOfSyncReport { version: 0, replicas: self.shard().out_of_sync().await });
-        };
-        let router = self.router()?;
-        if router.isr.own_version() == known {
-            let _ = timeout(router.backend(), POLL_TIMEOUT, router.isr.own_changed.notified()).await;
+    /// Responds to another node's long poll, [`OutOfSync::Node`] with the version `known`.
+    pub async fn wait_for_isr_report(&self, known: u64) -> OutOfSyncReport {
+        if self.isr.own_version() == known {
+            let _ = timeout(self.backend(), POLL_TIMEOUT, self.isr.own_changed.notified()).await;
         }
-        let replicas = router.isr.of(router.node()).into_iter().collect();
-        Ok(OutOfSyncReport { version: router.isr.own_version(), replicas })
+        let replicas = self.isr.of(self.node()).into_iter().collect();
+        OutOfSyncReport { version: self.isr.own_version(), replicas }
     }
 }
 

@@ -1,15 +1,13 @@
 //! Leadership updates between nodes. In a large cluster a node has no replica of most partitions, but must
-//! still tell clients their leaders. So it long-polls every other node for the partitions that this node
-//! leads.
+//! still tell clients their leaders. So it long-polls every other node for the partitions led there.
 
 use crate::leaders::UpdateSource;
-use crate::reassignment::{NodeLeaderships, PollLeaderships};
 use crate::router::{CONTROLLER, Router};
-use crate::service::ShardService;
 use flumen_engine::{Leadership, Shard};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_model::{NodeId, Result};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,6 +18,20 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const COALESCE_DELAY: Duration = Duration::from_millis(20);
 /// A long poll is answered after this time even without a change.
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Long-polls a node for the partitions that it leads. Responds when they differ from the given version, or
+/// after a timeout.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct PollLeaderships(pub u64);
+
+/// The partitions that a node leads.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
+pub struct NodeLeaderships {
+    /// The version of this set; never 0.
+    pub version: u64,
+    /// Each partition with its shard and leader epoch.
+    pub partitions: Vec<(RaftGroupId, ShardId, u32)>,
+}
 
 impl<B: IoBackend> Router<B> {
     /// Polls all other nodes until this node stops. Polling starts once the reassignment feature is enabled:
@@ -60,21 +72,16 @@ impl<B: IoBackend> Router<B> {
             self.backend().sleep(if version == 0 { RETRY_INTERVAL } else { COALESCE_DELAY }).await;
         }
     }
-}
 
-impl<B: IoBackend> ShardService<B> {
-    pub(crate) async fn leaderships(
-        self: Rc<Self>,
-        PollLeaderships(known): PollLeaderships,
-    ) -> Result<NodeLeaderships> {
-        let router = self.router()?;
-        let leaders = router.leaders();
+    /// Responds to another node's long poll.
+    pub async fn wait_for_leaderships(&self, PollLeaderships(known): PollLeaderships) -> NodeLeaderships {
+        let leaders = self.leaders();
         let change = async {
             while leaders.own_version() == known {
                 leaders.changed().await;
             }
         };
-        let _ = timeout(router.backend(), POLL_TIMEOUT, change).await;
-        Ok(NodeLeaderships { version: leaders.own_version(), partitions: leaders.own() })
+        let _ = timeout(self.backend(), POLL_TIMEOUT, change).await;
+        NodeLeaderships { version: leaders.own_version(), partitions: leaders.own() }
     }
 }

@@ -55,7 +55,8 @@ pub struct Acknowledge {
 }
 
 impl Acknowledge {
-    pub(crate) fn ranges(&self) -> Vec<(Range<Offset>, AcknowledgeType)> {
+    /// The acknowledgements as offset ranges.
+    pub fn ranges(&self) -> Vec<(Range<Offset>, AcknowledgeType)> {
         self.acknowledgements.iter().map(|&(first, end, verdict)| (first..end, verdict)).collect()
     }
 }

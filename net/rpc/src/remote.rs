@@ -133,7 +133,7 @@ impl<B: IoBackend> Router<B> {
         async move {
             match call {
                 Either::Left(local) => local.await,
-                Either::Right(there) => match there.outcome().await {
+                Either::Right(remote) => match remote.outcome().await {
                     CallOutcome::Response(response) => response.map(R::from_any),
                     CallOutcome::Lost { error, .. } => Err(error),
                 },
@@ -185,13 +185,13 @@ impl<B: IoBackend> Router<B> {
     ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let call = match self.remote.get() {
             Some(remote) => Either::Right(self.call_with_retries(remote, raft_group, request.into())),
-            // Boxed because it is large and rare: it would otherwise be part of every connection's task.
+            // Boxed because it is rare: it would otherwise enlarge every connection's task.
             None => Either::Left(Box::pin(self.call(CONTROLLER, request))),
         };
         async move {
             match call {
-                Either::Left(alone) => alone.await,
-                Either::Right(led) => led.await.map(R::from_any),
+                Either::Left(local) => local.await,
+                Either::Right(retried) => retried.await.map(R::from_any),
             }
         }
     }
@@ -253,7 +253,7 @@ impl<B: IoBackend> Router<B> {
         })
     }
 
-    /// Handles another node's request on a local shard, and passes the encoded response to the callback.
+    /// Handles another node's request on a local shard, and passes the encoded response to `respond`.
     ///
     /// # Errors
     /// The frame is so malformed that no error response can be sent.
@@ -261,13 +261,13 @@ impl<B: IoBackend> Router<B> {
         &self,
         shard: ShardId,
         frame: Bytes,
-        response: impl FnOnce(Vec<Bytes>) + 'static,
+        respond: impl FnOnce(Vec<Bytes>) + 'static,
     ) -> Result<()> {
         let (id, request) = AnyRequest::decode(frame)?;
-        let response = move |done| response(AnyResponse::encode(done, id));
-        match request.and_then(|request| Ok((self.service(shard)?, request))) {
-            Ok((service, request)) => request.serve_in_background(service, response),
-            Err(error) => response(Err(error)),
+        let respond = move |result| respond(AnyResponse::encode(result, id));
+        match request.and_then(|request| Ok((self.handler(shard)?, request))) {
+            Ok((handler, request)) => self.handle_in_background(handler, request, respond),
+            Err(error) => respond(Err(error)),
         }
         Ok(())
     }
@@ -317,11 +317,11 @@ fn is_idempotent(request: &AnyRequest) -> bool {
         AnyRequest::NewProducer(_)
         | AnyRequest::ChangeMetadata(_)
         | AnyRequest::MetadataVersion(_)
-        | AnyRequest::Order(_)
-        | AnyRequest::NoteReader(_)
+        | AnyRequest::AdminOperation(_)
+        | AnyRequest::ReaderHeartbeat(_)
         | AnyRequest::Reassign(_) => true,
-        AnyRequest::Groups(ask) => matches!(
-            ask,
+        AnyRequest::Groups(request) => matches!(
+            request,
             Ask::Heartbeat(_)
                 | Ask::FetchOffsets(_)
                 | Ask::ListGroups(_)

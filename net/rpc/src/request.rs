@@ -1,26 +1,23 @@
 //! The RPC requests and their responses: plain values that can be sent between cores and nodes. Each request
 //! type determines its response type. Errors are the engine's, and each protocol maps their codes to its own.
-//! A new request needs a row in the table below and a kind number in `codec.rs`.
+//! A new request needs a row in the table below, a kind number in `codec.rs` and a handler in `flumen-service`.
 
-use crate::ReaderHeartbeat;
+use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::fetch::FetchId;
 use crate::isr::{OutOfSync, OutOfSyncReport};
+use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{ElectPreferred, ForceReconfigure, NodeLeaderships, PollLeaderships, Reassign};
-use crate::service::ShardService;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::{Acks, Appended, Records, groups};
-use flumen_io::{IoBackend, Mono};
+use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::node::topic::Change;
 use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
-use std::future::Future;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Appends one batch per partition, in this order and after all earlier appends. Responds when every batch
@@ -108,6 +105,11 @@ pub struct OffsetsByTime(pub Vec<(RaftGroupId, Option<u32>, i64)>);
 /// epoch that never existed.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct EpochEnds(pub Vec<(RaftGroupId, Option<u32>, u32)>);
+
+/// Requests the leader epoch of the batch that holds each offset, or the current epoch at the log end. The
+/// result is `None` where there is no such batch.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
 
 /// Deletes the records of partitions before an offset; `None` means the high watermark. The result is the new
 /// log start offset.
@@ -219,16 +221,24 @@ pub struct MissingRecords(pub RaftGroupId, pub (Offset, Offset));
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct TransferLeadership;
 
+/// The interval of a reader's heartbeats. The controller forgets a reader after three intervals.
+pub const READER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Registers or unregisters a reader. The response is the number of other readers.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct ReaderHeartbeat {
+    /// The subscription's name.
+    pub subscription: String,
+    /// A unique id of the reader.
+    pub reader: u64,
+    /// False unregisters the reader.
+    pub is_active: bool,
+}
+
 /// A request type with its response type.
 pub trait Request: Into<AnyRequest> + 'static {
     /// The response to a successful request.
     type Response: 'static;
-
-    /// Starts to handle the request. Steps that determine ordering are done before this returns.
-    fn serve<B: IoBackend>(
-        self,
-        service: Rc<ShardService<B>>,
-    ) -> impl Future<Output = Result<Self::Response>> + 'static;
 
     /// Extracts this request's response.
     ///
@@ -237,13 +247,8 @@ pub trait Request: Into<AnyRequest> + 'static {
     fn from_any(response: AnyResponse) -> Self::Response;
 }
 
-/// Requests the leader epoch of the batch that holds each offset, or the current epoch at the log end. The
-/// result is `None` where there is no such batch.
-#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
-
 macro_rules! requests {
-    ($($name:ident($request:ty) -> $response:ty, by $serve:ident;)*) => {
+    ($($name:ident($request:ty) -> $response:ty;)*) => {
         /// A request of any kind.
         #[derive(Clone, Debug)]
         pub enum AnyRequest { $(#[doc = concat!("See [`", stringify!($request), "`].")] $name($request),)* }
@@ -251,23 +256,6 @@ macro_rules! requests {
         /// A response of any kind.
         #[derive(Debug)]
         pub enum AnyResponse { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $name($response),)* }
-
-        impl AnyRequest {
-            /// Handles the request in a task of its own and passes the result to `then`.
-            pub(crate) fn serve_in_background<B: IoBackend>(
-                self,
-                service: Rc<ShardService<B>>,
-                then: impl FnOnce(Result<AnyResponse>) + 'static,
-            ) {
-                let backend = service.shard().backend().clone();
-                match self {
-                    $(AnyRequest::$name(request) => {
-                        let response = request.serve(service);
-                        drop(backend.spawn(async move { then(response.await.map(AnyResponse::$name)) }));
-                    })*
-                }
-            }
-        }
 
         $(
             impl From<$request> for AnyRequest {
@@ -278,12 +266,6 @@ macro_rules! requests {
 
             impl Request for $request {
                 type Response = $response;
-
-                fn serve<B: IoBackend>(self, service: Rc<ShardService<B>>) -> impl Future<Output = Result<$response>> + 'static {
-                    // Reads that rely on the leader lease must account for a pause of the process.
-                    service.shard().detect_pause();
-                    service.$serve(self)
-                }
 
                 fn from_any(response: AnyResponse) -> $response {
                     match response {
@@ -298,46 +280,46 @@ macro_rules! requests {
 
 requests! {
     // Handled by the shard of a partition.
-    Append(Append) -> AppendsDone, by append;
-    Fetch(Fetch) -> Vec<Result<FetchedPart>>, by fetch;
-    CompleteFetch(CompleteFetch) -> (), by complete_fetch;
-    OffsetsByTime(OffsetsByTime) -> Vec<Result<(Option<Offset>, UnixMillis)>>, by offsets_by_time;
-    EpochEnds(EpochEnds) -> Vec<Result<Option<(u32, Offset)>>>, by epoch_ends;
-    DeleteRecords(DeleteRecords) -> Vec<Result<Offset>>, by delete_records;
-    LeaderEpochs(LeaderEpochs) -> Vec<Result<u32>>, by leader_epochs;
-    DiskBytes(DiskBytes) -> Vec<Result<u64>>, by disk_bytes;
-    Producers(Producers) -> Vec<Result<Vec<ProducerState>>>, by producers;
-    TransferLeadership(TransferLeadership) -> (), by transfer_leadership;
-    DescribePartitions(DescribePartitions) -> Vec<Result<PartitionDescription>>, by describe;
-    FetchSnapshot(FetchSnapshot) -> Bytes, by fetch_snapshot;
-    MissingRecords(MissingRecords) -> Records, by missing_records;
-    Acquire(Acquire) -> AcquiredRecords, by acquire;
-    Acknowledge(Acknowledge) -> (), by acknowledge;
-    LeaveQueue(LeaveQueue) -> (), by leave_queue;
-    CountQueues(CountQueues) -> Vec<Result<QueueStatus>>, by count_queues;
-    AcquireShared(AcquireShared) -> AcquireOutcome, by acquire_shared;
-    AcknowledgeShared(AcknowledgeShared) -> (), by acknowledge_shared;
-    CountShared(CountShared) -> Vec<Result<Option<QueueStatus>>>, by count_shared;
-    ResetShared(ResetShared) -> Vec<Result<()>>, by reset_shared;
-    Survey(Survey) -> Vec<Holding>, by replica_report;
-    ElectPreferred(ElectPreferred) -> Vec<Result<()>>, by elect;
-    ForceReconfigure(ForceReconfigure) -> (), by force_reconfigure;
-    PollLeaderships(PollLeaderships) -> NodeLeaderships, by leaderships;
-    OutOfSync(OutOfSync) -> OutOfSyncReport, by out_of_sync;
-    EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>, by epochs_at;
+    Append(Append) -> AppendsDone;
+    Fetch(Fetch) -> Vec<Result<FetchedPart>>;
+    CompleteFetch(CompleteFetch) -> ();
+    OffsetsByTime(OffsetsByTime) -> Vec<Result<(Option<Offset>, UnixMillis)>>;
+    EpochEnds(EpochEnds) -> Vec<Result<Option<(u32, Offset)>>>;
+    DeleteRecords(DeleteRecords) -> Vec<Result<Offset>>;
+    LeaderEpochs(LeaderEpochs) -> Vec<Result<u32>>;
+    DiskBytes(DiskBytes) -> Vec<Result<u64>>;
+    Producers(Producers) -> Vec<Result<Vec<ProducerState>>>;
+    TransferLeadership(TransferLeadership) -> ();
+    DescribePartitions(DescribePartitions) -> Vec<Result<PartitionDescription>>;
+    FetchSnapshot(FetchSnapshot) -> Bytes;
+    MissingRecords(MissingRecords) -> Records;
+    Acquire(Acquire) -> AcquiredRecords;
+    Acknowledge(Acknowledge) -> ();
+    LeaveQueue(LeaveQueue) -> ();
+    CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
+    AcquireShared(AcquireShared) -> AcquireOutcome;
+    AcknowledgeShared(AcknowledgeShared) -> ();
+    CountShared(CountShared) -> Vec<Result<Option<QueueStatus>>>;
+    ResetShared(ResetShared) -> Vec<Result<()>>;
+    ReplicaReport(Survey) -> Vec<Holding>;
+    ElectPreferred(ElectPreferred) -> Vec<Result<()>>;
+    ForceReconfigure(ForceReconfigure) -> ();
+    PollLeaderships(PollLeaderships) -> NodeLeaderships;
+    OutOfSync(OutOfSync) -> OutOfSyncReport;
+    EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
     // Handled by shard 0 of any node.
-    ExchangeDefaults(DefaultsRequest) -> DefaultsResponse, by exchange_defaults;
+    ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.
-    Order(Order) -> Progress, by admin_operation;
-    Reassign(Reassign) -> Vec<Result<()>>, by reassign;
-    NoteReader(ReaderHeartbeat) -> u64, by reader_heartbeat;
-    CreateTopic(CreateTopic) -> (), by create_topic;
-    GrowTopic(GrowTopic) -> (), by grow_topic;
-    AlterTopic(AlterTopic) -> (), by alter_topic;
-    DeleteTopic(DeleteTopic) -> (), by delete_topic;
-    NewProducer(NewProducer) -> ProducerId, by new_producer;
-    ChangeMetadata(ChangeMetadata) -> (), by change_metadata;
-    MetadataVersion(MetadataVersion) -> u64, by metadata_version;
+    AdminOperation(Order) -> Progress;
+    Reassign(Reassign) -> Vec<Result<()>>;
+    ReaderHeartbeat(ReaderHeartbeat) -> u64;
+    CreateTopic(CreateTopic) -> ();
+    GrowTopic(GrowTopic) -> ();
+    AlterTopic(AlterTopic) -> ();
+    DeleteTopic(DeleteTopic) -> ();
+    NewProducer(NewProducer) -> ProducerId;
+    ChangeMetadata(ChangeMetadata) -> ();
+    MetadataVersion(MetadataVersion) -> u64;
     // Handled by the group coordinator.
-    Groups(groups::Ask) -> groups::Answer, by coordinator_request;
+    Groups(groups::Ask) -> groups::Answer;
 }

@@ -5,12 +5,11 @@
 mod validation;
 
 use crate::fetch::{FetchId, MultiShardFetch};
+use crate::handler::{PendingResponse, RequestHandler};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, UpdateSource};
-use crate::reassignment_manager::ReassignmentManager;
 use crate::remote::RemoteCalls;
 use crate::request::{AnyRequest, AnyResponse, Request};
-use crate::service::ShardService;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_engine::{Leadership, Shard};
@@ -73,7 +72,7 @@ pub struct Router<B: IoBackend> {
     cores: usize,
     /// Sends a message to another core; returns false if that core has stopped.
     send: Box<dyn Fn(usize, Message) -> bool>,
-    services: RefCell<BTreeMap<ShardId, Rc<ShardService<B>>>>,
+    handlers: RefCell<BTreeMap<ShardId, Rc<dyn RequestHandler<B>>>>,
     leaders: Leaders,
     pub(crate) isr: IsrReports,
     pending: RefCell<Slab<PendingCall>>,
@@ -100,7 +99,7 @@ impl<B: IoBackend> Router<B> {
             core,
             cores,
             send: Box::new(send),
-            services: RefCell::default(),
+            handlers: RefCell::default(),
             leaders: Leaders::default(),
             isr: IsrReports::default(),
             pending: RefCell::default(),
@@ -122,7 +121,8 @@ impl<B: IoBackend> Router<B> {
         usize::from(shard.0) % self.cores
     }
 
-    pub(crate) fn backend(&self) -> &B {
+    /// This core's I/O backend.
+    pub fn backend(&self) -> &B {
         &self.backend
     }
 
@@ -132,17 +132,15 @@ impl<B: IoBackend> Router<B> {
         FetchId { node: self.node(), core: self.core, number: self.fetches.get() }
     }
 
-    /// Starts to serve requests for a shard of this core.
-    pub fn open(self: &Rc<Self>, shard: Rc<Shard<B>>) {
-        let service = ShardService::new(shard.clone(), Rc::downgrade(self));
-        drop(self.backend.spawn(service.clone().run()));
-        drop(self.backend.spawn(service.clone().run_dead_letter_writer()));
+    /// Routes the requests for a shard of this core to its handler, and starts the tasks that feed the leader
+    /// cache.
+    pub fn open(self: &Rc<Self>, handler: Rc<dyn RequestHandler<B>>) {
+        let shard = handler.shard().clone();
         if shard.id() == CONTROLLER && !self.is_alone() {
-            drop(self.backend.spawn(ReassignmentManager::new(self.clone(), service.clone()).run()));
             drop(self.backend.spawn(self.clone().track_leaderships(shard.clone())));
             drop(self.backend.spawn(self.clone().track_isr(shard.clone())));
         }
-        self.services.borrow_mut().insert(shard.id(), service);
+        self.handlers.borrow_mut().insert(shard.id(), handler);
         drop(self.backend.spawn(self.clone().publish_shard_leaderships(shard)));
     }
 
@@ -184,8 +182,27 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    pub(crate) fn service(&self, shard: ShardId) -> Result<Rc<ShardService<B>>> {
-        self.services.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
+    /// A shard of this core.
+    ///
+    /// # Errors
+    /// The shard is not open yet, or the node is shutting down.
+    pub fn local_shard(&self, shard: ShardId) -> Result<Rc<Shard<B>>> {
+        Ok(self.handler(shard)?.shard().clone())
+    }
+
+    /// Handles a request for a local shard in a task of its own, and passes the result to `respond`.
+    pub(crate) fn handle_in_background(
+        &self,
+        handler: Rc<dyn RequestHandler<B>>,
+        request: AnyRequest,
+        respond: impl FnOnce(Result<AnyResponse>) + 'static,
+    ) {
+        let response = handler.handle(request);
+        drop(self.backend.spawn(async move { respond(response.wait().await) }));
+    }
+
+    pub(crate) fn handler(&self, shard: ShardId) -> Result<Rc<dyn RequestHandler<B>>> {
+        self.handlers.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
             true => shutting_down(),
             false => {
                 Error::new(Code::NotReady, format!("shard {shard} is still starting; retry in a moment"))
@@ -206,12 +223,12 @@ impl<B: IoBackend> Router<B> {
     ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let core = self.core_of(shard);
         let call = match core == self.core {
-            true => Call::Local(self.service(shard).map(|service| request.serve(service))),
+            true => Call::Local(self.handler(shard).map(|handler| handler.handle(request.into()))),
             false => Call::OtherCore(self.send(core, shard, request.into())),
         };
         async move {
             match call {
-                Call::Local(response) => response?.await,
+                Call::Local(response) => response?.wait().await.map(R::from_any),
                 Call::OtherCore(receiver) => {
                     receiver.receive().await.unwrap_or_else(|| Err(shutting_down())).map(R::from_any)
                 }
@@ -226,8 +243,8 @@ impl<B: IoBackend> Router<B> {
             return self.send(core, shard, request);
         }
         let (sender, receiver) = oneshot();
-        match self.service(shard) {
-            Ok(service) => request.serve_in_background(service, |response| sender.send(response)),
+        match self.handler(shard) {
+            Ok(handler) => self.handle_in_background(handler, request, |response| sender.send(response)),
             Err(error) => sender.send(Err(error)),
         }
         receiver
@@ -244,7 +261,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Reports to the core that sent a fetch how many more bytes a shard has found.
-    pub(crate) fn report_fetch_progress(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
+    pub fn report_fetch_progress(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
         match fetch_id.core == self.core {
             // A fetch never spans shards of different nodes.
             _ if fetch_id.node != self.node() => {}
@@ -260,12 +277,12 @@ impl<B: IoBackend> Router<B> {
             Message::Request { id, shard, request } => {
                 let this = self.clone();
                 // A stopped core needs no response.
-                let response = move |response| {
+                let respond = move |response| {
                     let _ = (this.send)(core, Message::Response { id, response: Box::new(response) });
                 };
-                match self.service(shard) {
-                    Ok(service) => request.serve_in_background(service, response),
-                    Err(error) => response(Err(error)),
+                match self.handler(shard) {
+                    Ok(handler) => self.handle_in_background(handler, *request, respond),
+                    Err(error) => respond(Err(error)),
                 }
             }
             Message::Response { id, response } => {
@@ -293,28 +310,30 @@ impl<B: IoBackend> Router<B> {
 
     /// Rejects further appends to this core's shards, and completes their waiting fetches.
     pub fn close(&self) {
-        self.services.borrow().values().for_each(|service| service.close());
+        self.handlers.borrow().values().for_each(|handler| handler.close());
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    /// Whether [`Router::shut_down`] was called. Background tasks stop then.
+    pub fn is_closed(&self) -> bool {
         self.closed.get()
     }
 
     /// Releases the shards after they have stopped, and fails all pending calls.
     pub fn shut_down(&self) {
         self.closed.set(true);
-        self.services.take();
+        self.handlers.take();
         self.multi_shard_fetches.take();
         drop(self.pending.take());
         self.drop_remote_calls();
     }
 }
 
-enum Call<F> {
-    Local(Result<F>),
+enum Call<B> {
+    Local(Result<PendingResponse<B>>),
     OtherCore(Receiver<Result<AnyResponse>>),
 }
 
-pub(crate) fn shutting_down() -> Error {
+/// The error for a request that is cut off by the shutdown of its node.
+pub fn shutting_down() -> Error {
     Error::new(Code::Closed, "the node is shutting down")
 }

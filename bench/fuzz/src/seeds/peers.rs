@@ -4,7 +4,6 @@
 use super::clients::batch;
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
-use flumen_rpc::{AnyRequest, AnyResponse};
 use flumen_model::RaftGroupId;
 use flumen_model::batch::Compression;
 use flumen_peers::fuzz_targets::{frame_of, greeting_of};
@@ -12,6 +11,7 @@ use flumen_replication::{
     Conf, ConfChange, Config, Driver, EntryKind, Index, Message, ReplicaId, Restored, Role, SnapshotPoint,
     Term,
 };
+use flumen_rpc::{AnyRequest, AnyResponse};
 use std::collections::BTreeMap;
 
 pub(super) fn seeds() -> Vec<Seed> {

@@ -15,11 +15,13 @@ const PURE: [&str; 6] = [
 ];
 
 /// Folders that may do I/O only through the I/O traits.
-const THROUGH_IO_TRAITS: [&str; 7] = [
+const THROUGH_IO_TRAITS: [&str; 9] = [
     "engine/src/",
     "engine/log/src/",
     "net/src/",
     "net/rpc/src/",
+    "net/service/src/",
+    "net/controller/src/",
     "net/peers/src/",
     "net/kafka-server/src/",
     "net/node/src/",

@@ -6,7 +6,6 @@ use crate::connection::Connection;
 use crate::handlers::{outcome, partition, text};
 use crate::setup::Broker;
 use bytes::Bytes;
-use flumen_rpc::NewProducer;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use flumen_kafka::messages::describe_cluster_response::DescribeClusterBroker;
@@ -18,6 +17,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::{APIS, Api, EncodedList, Header, StrBytes, codes, encode_reply};
 use flumen_model::Result;
+use flumen_rpc::NewProducer;
 use std::rc::Rc;
 
 /// The FindCoordinator key type of a consumer group.

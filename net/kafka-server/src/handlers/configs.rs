@@ -10,7 +10,6 @@ use super::bounded::Repeats;
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
-use flumen_rpc::AlterTopic;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;
@@ -25,6 +24,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef};
 use flumen_model::node::topic::{Change, Effective, SettingType, Source};
 use flumen_model::{Code, Error, Result};
+use flumen_rpc::AlterTopic;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The `ConfigResource.Type` of a topic.

@@ -3,7 +3,6 @@
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
 use crate::{KafkaResult, kafka_code};
-use flumen_rpc::{EpochEnds, EpochsAt, OffsetsByTime};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use flumen_kafka::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
@@ -12,6 +11,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::{Api, codes};
 use flumen_model::{RaftGroupId, ShardId};
+use flumen_rpc::{EpochEnds, EpochsAt, OffsetsByTime};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

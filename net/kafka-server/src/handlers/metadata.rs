@@ -5,7 +5,6 @@ use crate::brokers::Brokers;
 use crate::connection::Connection;
 use crate::handlers::{name_of, text};
 use crate::{KafkaResult, kafka_code};
-use flumen_rpc::CreateTopic;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
@@ -21,6 +20,7 @@ use flumen_kafka::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicN
 use flumen_kafka::{Api, TopicRef, codes};
 use flumen_model::node::topic::{check_name, check_not_reserved};
 use flumen_model::{Code, TopicId};
+use flumen_rpc::CreateTopic;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -6,7 +6,6 @@ use crate::connection::Connection;
 use crate::handlers::code_of;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
-use flumen_rpc::{DescribePartitions, single_result};
 use flumen_engine::groups::{
     ClearOffsets, CommitOffsets, DeleteGroups, DeleteOffsets, ListGroups, TopicOffsets, unknown_group,
 };
@@ -28,6 +27,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::{Api, EncodedList, Header, codes};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId};
+use flumen_rpc::{DescribePartitions, single_result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

@@ -7,7 +7,6 @@ use crate::connection::Connection;
 use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use bytes::BytesMut;
-use flumen_rpc::Append;
 use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
 use flumen_io::{IoBackend, Stream};
@@ -15,6 +14,7 @@ use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceReq
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
+use flumen_rpc::Append;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -2,7 +2,6 @@
 
 use crate::connection::Connection;
 use crate::handlers::{signed, text};
-use flumen_rpc::CONTROLLER;
 use flumen_engine::metadata::Node;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -13,6 +12,7 @@ use flumen_kafka::messages::describe_quorum_response::{
 use flumen_kafka::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
 use flumen_model::RaftGroupId;
 use flumen_model::cluster::{Holding, Survey};
+use flumen_rpc::CONTROLLER;
 use std::time::Duration;
 
 /// Kafka's name for the metadata log. It has one partition.

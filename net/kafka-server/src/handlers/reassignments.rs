@@ -5,7 +5,6 @@ use super::placement::StaticError;
 use crate::connection::Connection;
 use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
-use flumen_rpc::{ChangeMetadata, ElectPreferred, Reassign};
 use flumen_engine::metadata::{
     MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Topic, TopologyChange,
 };
@@ -25,6 +24,7 @@ use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::cluster::Target;
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Kind, NodeId, RaftGroupId, Result};
+use flumen_rpc::{ChangeMetadata, ElectPreferred, Reassign};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,6 @@ use crate::connection::Connection;
 use crate::handlers::{name_of, signed, text};
 use crate::kafka_code;
 use bytes::Bytes;
-use flumen_rpc::{DeleteRecords, DiskBytes, Producers};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -20,6 +19,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::{Api, EncodedList, Header, codes};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
+use flumen_rpc::{DeleteRecords, DiskBytes, Producers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

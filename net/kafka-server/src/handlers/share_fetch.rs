@@ -9,10 +9,6 @@ use crate::KafkaResult;
 use crate::connection::Connection;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use bytes::Bytes;
-use flumen_rpc::{
-    Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
-    single_result,
-};
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::shares::{Rules, Share};
 use flumen_io::IoBackend;
@@ -20,6 +16,10 @@ use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
+use flumen_rpc::{
+    Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
+    single_result,
+};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

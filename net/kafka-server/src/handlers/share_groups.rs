@@ -6,7 +6,6 @@ use super::groups::{GROUP_OPERATIONS, owned};
 use super::{name_of, outcome, partition, refusal, signed, text};
 use crate::connection::Connection;
 use bytes::Bytes;
-use flumen_rpc::{QueueStatus, single_result};
 use flumen_engine::groups::{
     AlterShareGroup, ConsumerDescription, DescribeShareGroups, ShareChange, ShareGroup,
     ShareGroupDescription, ShareHeartbeat,
@@ -29,6 +28,7 @@ use flumen_kafka::share::KafkaError;
 use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
 use flumen_kafka::{Api, EncodedList, Header};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, TopicId};
+use flumen_rpc::{QueueStatus, single_result};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<B: IoBackend> Connection<B> {

@@ -4,7 +4,6 @@
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
-use flumen_rpc::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
 use flumen_engine::metadata::{Command, topic_exists};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
@@ -19,6 +18,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef, codes};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result, TopicId};
+use flumen_rpc::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
 use std::collections::BTreeSet;
 
 use super::configs::source_of;

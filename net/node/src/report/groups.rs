@@ -1,7 +1,6 @@
 //! The consumer groups' part of a core's report: their committed offsets, and the ends of the partitions that they read.
 
 use super::{CoreReport, GroupReport, PartitionEnd};
-use flumen_rpc::{DescribePartitions, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::{Offsets, Subscription};
@@ -9,6 +8,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::GROUPS_SHOWN_MAX;
 use flumen_model::{PartitionNumber, RaftGroupId, TopicId};
+use flumen_rpc::{DescribePartitions, Router};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -3,9 +3,10 @@
 use super::NOW;
 use crate::FetchId;
 use crate::ReaderHeartbeat;
+use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::isr::{OutOfSync, OutOfSyncReport};
+use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{ElectPreferred, ForceReconfigure, NodeLeaderships, PollLeaderships, Reassign};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
     DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart,

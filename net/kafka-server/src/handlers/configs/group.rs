@@ -3,7 +3,6 @@
 
 use super::ConfigEntry;
 use crate::connection::Connection;
-use flumen_rpc::ChangeMetadata;
 use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
@@ -14,6 +13,7 @@ use flumen_engine::offsets::SubscriptionName;
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Result};
+use flumen_rpc::ChangeMetadata;
 
 fn config_entry(
     key: &str,

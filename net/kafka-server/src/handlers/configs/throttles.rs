@@ -3,11 +3,11 @@
 
 use super::{ConfigChange, ConfigEntry};
 use crate::connection::Connection;
-use flumen_rpc::ChangeMetadata;
 use flumen_engine::metadata::{Node, ThrottleSide, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Error, NodeId, Result};
+use flumen_rpc::ChangeMetadata;
 
 const RATES: [(&str, ThrottleSide); 2] = [
     ("leader.replication.throttled.rate", ThrottleSide::Leader),

@@ -3,11 +3,11 @@
 
 use crate::connection::Connection;
 use crate::share_session::ShareSession;
-use flumen_rpc::ShareAcquireParams;
 use flumen_engine::shares::{Share, Start, Terms};
 use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;
 use flumen_model::{RaftGroupId, Result, ShardId};
+use flumen_rpc::ShareAcquireParams;
 use std::time::Duration;
 
 impl<B: IoBackend> Connection<B> {

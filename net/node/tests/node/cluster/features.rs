@@ -4,7 +4,6 @@
 use super::each_unstarted;
 use crate::cluster::nodes::{Nodes, PEERS, SECRET};
 use bytes::Bytes;
-use flumen_rpc::{CONTROLLER, ChangeMetadata, Router};
 use flumen_engine::metadata::Command;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemProcess};
@@ -15,6 +14,7 @@ use flumen_peers::{
     Identity, LinkHandler, Links, Member, PeerListener, Roster, introduce, verify_membership,
 };
 use flumen_replication::{Message, ReplicaId};
+use flumen_rpc::{CONTROLLER, ChangeMetadata, Router};
 use flumen_wire::CreateTopicRequest;
 use std::rc::{Rc, Weak};
 use std::time::Duration;

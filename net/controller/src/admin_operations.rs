@@ -1,0 +1,248 @@
+//! Admin operations on the controller. Each is committed to the metadata; the reassignment manager then
+//! carries it out.
+
+use crate::ControllerService;
+use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
+use flumen_engine::metadata::{
+    Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
+    TopologyChange,
+};
+use flumen_io::IoBackend;
+use flumen_model::cluster::{Order, Progress, Target};
+use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
+use flumen_rpc::Reassign;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often the handler checks whether the reassignment manager has seen an operation.
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of such checks before it times out.
+const PROGRESS_POLLS_MAX: usize = 500;
+
+impl<B: IoBackend> ControllerService<B> {
+    /// Handles [`Order`].
+    pub async fn admin_operation(self: Rc<Self>, operation: Order) -> Result<Progress> {
+        let view = self.latest_metadata()?;
+        if !view.is_cluster() {
+            return Err(invalid(
+                "this node is not part of a cluster; start it with --peer, and the other nodes with --join"
+                    .to_owned(),
+            ));
+        }
+        if operation != Order::Look {
+            tracing::info!(order = ?operation, "admin operation requested");
+        }
+        match operation {
+            Order::Finalize => self.shard.finalize_all().await?,
+            Order::Move(raft_group, to) => self
+                .clone()
+                .reassign(Reassign(vec![(raft_group, to)]))
+                .await?
+                .into_iter()
+                .collect::<Result<()>>()?,
+            operation => {
+                for command in self.commands(&view, operation)? {
+                    self.change_topology(&command).await?;
+                }
+            }
+        }
+        self.progress().await
+    }
+
+    /// Commits a command that needs the reassignment feature. The command is validated first, so a rejected
+    /// one enables no feature.
+    pub(crate) async fn change_topology(&self, command: &Command) -> Result<()> {
+        self.shard
+            .require_controller()?
+            .metadata
+            .read(|metadata| metadata.validate_with_reassignments(command))??;
+        let replaces = matches!(
+            command,
+            Command::Topology(TopologyChange::Join(_))
+                | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
+        );
+        self.shard.enable_reassignments(replaces).await?;
+        self.shard.commit(command).await.map(drop)
+    }
+
+    fn latest_metadata(&self) -> Result<MetadataView> {
+        self.shard.require_controller()?.metadata.read(Metadata::view)
+    }
+
+    fn commands(&self, view: &MetadataView, operation: Order) -> Result<Vec<Command>> {
+        let set = |node, state| Command::SetNodeState { node, state };
+        let state = |node| view.node(node).map(|node| node.state);
+        Ok(match operation {
+            Order::Look | Order::Finalize | Order::Move(..) => Vec::new(),
+            Order::Balance if view.balance_ticket().is_some() => Vec::new(),
+            Order::Balance => vec![TopologyChange::Balance.into()],
+            Order::StopBalance => view
+                .balance_ticket()
+                .map(|ticket| TopologyChange::EndBalance(ticket).into())
+                .into_iter()
+                .collect(),
+            Order::Drain(node) => vec![set(node, NodeState::Draining)],
+            Order::Undrain(node) if self.shard.limits().auto_balance => {
+                vec![set(node, NodeState::Active), TopologyChange::Balance.into()]
+            }
+            Order::Undrain(node) => vec![set(node, NodeState::Active)],
+            Order::Remove(node, _)
+                if view.is_removed(node)
+                    || matches!(state(node), Some(NodeState::Leaving | NodeState::Lost)) =>
+            {
+                Vec::new()
+            }
+            Order::Remove(node, false)
+                if view.node(node).is_some_and(Node::is_eligible)
+                    && (2..=REPLICAS_MAX).contains(&view.size()) =>
+            {
+                return Err(invalid(format!(
+                    "removing node {node} would leave acks on a single disk, whose loss would stop the \
+                     cluster; add another node first, or pass --shrink"
+                )));
+            }
+            Order::Remove(node, _) => vec![set(node, NodeState::Leaving)],
+            Order::Replicate(topic, replicas) => vec![
+                TopologyChange::SetReplication(
+                    self.shard.topic(&topic)?.id,
+                    ReplicationFactor::new(replicas, view.size())?,
+                )
+                .into(),
+            ],
+        })
+    }
+
+    /// The progress of reassignments, once the reassignment manager has seen everything that is committed
+    /// now.
+    async fn progress(&self) -> Result<Progress> {
+        let (view, router) = (self.latest_metadata()?, self.router()?);
+        if !view.has_reassignments() {
+            return Ok(Progress::default());
+        }
+        for _ in 0..PROGRESS_POLLS_MAX {
+            let view_now = self.latest_metadata()?;
+            if let Some((_, progress)) =
+                self.progress.borrow().as_ref().filter(|(seen, _)| *seen >= view.version())
+            {
+                let is_not_preferred = |partition: &&Partition| {
+                    let (first, leader) = (
+                        partition.replicas[0],
+                        router.leaders().of(partition.raft_group).and_then(|known| known.leader),
+                    );
+                    leader.is_some_and(|leader| leader != first.place())
+                        && view_now.node(first.node).is_some_and(|node| !node.offline)
+                };
+                return Ok(Progress {
+                    leaders_astray: view_now.partitions().filter(is_not_preferred).count() as u32,
+                    ..progress.clone()
+                });
+            }
+            self.shard.backend().sleep(PROGRESS_POLL_INTERVAL).await;
+        }
+        Err(Error::new(Code::Timeout, "the controller is still planning the reassignments; retry"))
+    }
+
+    /// Handles [`Reassign`].
+    pub async fn reassign(self: Rc<Self>, Reassign(request): Reassign) -> Result<Vec<Result<()>>> {
+        let mut results = Vec::with_capacity(request.len());
+        for some in request.chunks(PARTITIONS_PER_COMMAND) {
+            let mut assignments = Vec::new();
+            self.shard.require_controller()?.metadata.read(|metadata| {
+                let mut placer = ReplicaPlacer {
+                    metadata,
+                    assigned: BTreeMap::new(),
+                    per_shard_max: self.shard.limits().partitions_per_shard_max,
+                };
+                for (raft_group, to) in some {
+                    results.push(
+                        placer
+                            .assign(*raft_group, to)
+                            .map(|new| assignments.extend(new.map(|new| (*raft_group, new)))),
+                    );
+                }
+            })?;
+            if !assignments.is_empty() {
+                self.change_topology(&TopologyChange::Assign(assignments).into()).await?;
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// Chooses shards for replicas of which the request names only the node.
+struct ReplicaPlacer<'a> {
+    metadata: &'a Metadata,
+    assigned: BTreeMap<Place, u32>,
+    per_shard_max: usize,
+}
+
+impl ReplicaPlacer<'_> {
+    /// Returns `None` if the partition already has the requested assignment.
+    fn assign(&mut self, raft_group: RaftGroupId, to: &[Target]) -> Result<Option<Assignment>> {
+        let view = self.metadata.view();
+        let (_, partition) = view
+            .partition(raft_group)
+            .ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
+        let assignment = match (to, &partition.reassignment) {
+            ([], None) => return Ok(None),
+            ([], Some(moving)) => {
+                Assignment { places: moving.original.clone(), is_single: Some(moving.was_single) }
+            }
+            ([_, _], _) if view.size() >= REPLICAS_MAX => {
+                return Err(Error::new(
+                    Code::InvalidReplication,
+                    "a partition with two voters becomes unavailable when either fails; name one node, \
+                     or three",
+                ));
+            }
+            ([(first, _), (second, _)], _)
+                if view.node(*second).is_some_and(|node| node.votes) && first != second =>
+            {
+                return Err(Error::new(
+                    Code::InvalidReplication,
+                    format!("with two nodes the voter must be the leader; name node {second} first"),
+                ));
+            }
+            _ => {
+                let places =
+                    to.iter().map(|target| self.place(&view, partition, *target)).collect::<Result<_>>()?;
+                Assignment { places, is_single: Some(to.len() == 1).filter(|_| view.size() > 1) }
+            }
+        };
+        view.check_places(partition, &assignment.places)?;
+        Ok(Some(assignment)
+            .filter(|new| new.places != partition.places() || new.is_single == Some(!partition.is_single)))
+    }
+
+    fn place(&mut self, view: &MetadataView, partition: &Partition, (node, shard): Target) -> Result<Place> {
+        let held = |shard: &ShardId| {
+            self.metadata.held_by(node, *shard) + self.assigned.get(&(node, *shard)).copied().unwrap_or(0)
+        };
+        let emptiest = || (0..view.node(node)?.shards).map(ShardId).min_by_key(held);
+        let shard =
+            shard.or(partition.on(node).map(|replica| replica.shard)).or_else(emptiest).unwrap_or_default();
+        if partition.at((node, shard)).is_none() {
+            if held(&shard) as usize >= self.per_shard_max {
+                return Err(full(node, self.per_shard_max));
+            }
+            *self.assigned.entry((node, shard)).or_default() += 1;
+        }
+        Ok((node, shard))
+    }
+}
+
+fn full(node: NodeId, limit: usize) -> Error {
+    Error::new(
+        Code::LimitReached,
+        format!(
+            "node {node} has reached the limit of {limit} partitions on that shard; choose another \
+             node or shard"
+        ),
+    )
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(Code::InvalidRequest, message)
+}

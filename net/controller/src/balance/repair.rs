@@ -1,0 +1,121 @@
+//! The moves that are required even without a rebalance: each partition gets its replication factor, on nodes
+//! that stay in the cluster. A replica is not moved until a better place exists.
+
+use super::layout::{Layout, PlannedPartition};
+use super::{Objection, for_each_partition, objection};
+use flumen_engine::metadata::{Move, Node, Place, Places};
+use flumen_model::node::limits::REPLICAS_MAX;
+
+impl Layout<'_> {
+    pub(super) async fn repair(&mut self, pause: &impl AsyncFn()) {
+        let most = self.view.size().min(REPLICAS_MAX);
+        for_each_partition(self.parts.len(), pause, |at| {
+            if self.parts[at].weight.is_some() {
+                self.set(at, self.repaired(&self.parts[at], most));
+            }
+        })
+        .await;
+    }
+
+    fn objection(&self, (node, _): Place) -> Objection {
+        objection(self.node(node), &self.input.dead)
+    }
+
+    /// A required new replica on a full node counts as dead. One that an operator or a rebalance placed there
+    /// waits for free space.
+    fn objection_in(&self, part: &PlannedPartition<'_>, place: Place) -> Objection {
+        let Some(Move { original: before, .. }) = part.partition.reassignment.as_deref() else {
+            return self.objection(place);
+        };
+        let is_needed = before.len() < part.places.len()
+            || before
+                .iter()
+                .any(|old| self.view.node(old.0).is_some() && self.objection(*old) > Objection::None);
+        match is_needed && !before.contains(&place) && self.input.full.contains(&place.0) {
+            true => Objection::Dead,
+            false => self.objection(place),
+        }
+    }
+
+    fn repaired(&self, part: &PlannedPartition<'_>, most: usize) -> Places {
+        let mut places = part.places.clone();
+        let stays_alone = part.is_default && !self.input.grows && places.len() == 1;
+        let wanted = if part.partition.is_single || stays_alone { 1 } else { most };
+        if places.len() > wanted {
+            places.sort_by_key(|place| (self.objection(*place), self.node(place.0).offline));
+            places.truncate(wanted);
+        }
+        for at in 0..places.len() {
+            let objection_level = self.objection_in(part, places[at]);
+            if objection_level > Objection::None
+                && let Some(better) =
+                    self.best_place(part, &places, at).filter(|new| self.objection(*new) < objection_level)
+            {
+                places[at] = better;
+            }
+        }
+        while places.len() < wanted
+            && let Some(more) = self.best_place(part, &places, places.len())
+        {
+            places.push(more);
+        }
+        if places.len() == 2 {
+            // Keep all voters on one node, or the loss of either node would make some partitions unavailable.
+            places.sort_by_key(|(node, _)| !self.node(*node).votes);
+        } else if self.objection(places[0]) > Objection::None {
+            let open = (0..places.len()).filter(|at| self.input.is_eligible(self.node(places[*at].0)));
+            let next = open.min_by_key(|at| self.by_node.of(places[*at].0).leaders);
+            // A dead node leads nothing anyway, and regains its leaderships when it returns.
+            if let Some(next) = next.filter(|_| self.objection(places[0]) != Objection::Dead) {
+                places.swap(0, next);
+            }
+        }
+        places
+    }
+
+    /// The best alternative node for the replica at an index.
+    fn best_place(&self, part: &PlannedPartition<'_>, places: &[Place], at: usize) -> Option<Place> {
+        let is_free = |node: &&Node| {
+            self.input.accepts_replicas(node) && places.iter().all(|(taken, _)| *taken != node.id)
+        };
+        let mut free: Vec<&Node> = self.view.nodes().iter().filter(is_free).collect();
+        free.sort_by_cached_key(|node| {
+            let (all, own) = (self.by_node.of(node.id), self.by_topic.of((part.topic, node.id)));
+            (
+                !self.input.is_eligible(node),
+                self.in_same_rack(places, at, node),
+                part.partition.on(node.id).is_none(),
+                all.replicas,
+                own.replicas,
+            )
+        });
+        free.into_iter().find_map(|node| self.place_on(part, node))
+    }
+
+    /// Moves replicas out of racks that hold several replicas of a partition, if another rack holds fewer.
+    pub(super) async fn spread_over_racks(&mut self, pause: &impl AsyncFn()) {
+        for_each_partition(self.parts.len(), pause, |number| {
+            while let Some(places) = self.more_racks(&self.parts[number]) {
+                self.set(number, places);
+            }
+        })
+        .await;
+    }
+
+    fn more_racks(&self, part: &PlannedPartition<'_>) -> Option<Places> {
+        let mut places = part.weight.map(|_| part.places.clone())?;
+        let crowd = |at: usize| {
+            (
+                self.in_same_rack(&places, at, self.node(places[at].0)),
+                self.by_node.of(places[at].0).replicas,
+                at,
+            )
+        };
+        let (in_same_rack, _, at) =
+            (0..places.len()).map(crowd).max().filter(|(in_same_rack, ..)| *in_same_rack > 0)?;
+        places[at] = self.best_place(part, &places, at)?;
+        let node = self.node(places[at].0);
+        (self.input.is_eligible(node) && self.in_same_rack(&places, at, node) < in_same_rack)
+            .then_some(places)
+    }
+}

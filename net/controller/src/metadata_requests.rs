@@ -1,0 +1,65 @@
+//! Handlers for the requests that create, change and delete topics, or otherwise use the metadata Raft group.
+
+use crate::ControllerService;
+use flumen_engine::metadata::Command;
+use flumen_io::IoBackend;
+use flumen_model::{ProducerId, Result};
+use flumen_rpc::{
+    AlterTopic, ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic, MetadataVersion, NewProducer,
+};
+use std::rc::Rc;
+
+impl<B: IoBackend> ControllerService<B> {
+    /// Handles [`CreateTopic`].
+    pub async fn create_topic(self: Rc<Self>, request: CreateTopic) -> Result<()> {
+        let settings = request.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        match request.validate_only {
+            true => {
+                self.shard.validate_new_topic(&request.name, request.partitions, request.replicas, settings)
+            }
+            false => self
+                .shard
+                .create_topic(&request.name, request.partitions, request.replicas, settings)
+                .await
+                .map(|_| ()),
+        }
+    }
+
+    /// Handles [`GrowTopic`].
+    pub async fn grow_topic(self: Rc<Self>, request: GrowTopic) -> Result<()> {
+        self.shard.add_partitions(&request.name, request.partitions, request.validate_only).await
+    }
+
+    /// Handles [`AlterTopic`].
+    pub async fn alter_topic(self: Rc<Self>, request: AlterTopic) -> Result<()> {
+        self.shard.change_topic(&request.name, &request.changes, request.replace, request.validate_only).await
+    }
+
+    /// Handles [`DeleteTopic`].
+    pub async fn delete_topic(self: Rc<Self>, request: DeleteTopic) -> Result<()> {
+        self.shard.delete_topic(&request.0).await
+    }
+
+    /// Handles [`NewProducer`].
+    pub async fn new_producer(self: Rc<Self>, _: NewProducer) -> Result<ProducerId> {
+        self.shard.allocate_producer_id().await
+    }
+
+    /// Handles [`ChangeMetadata`].
+    pub async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
+        match &*request.0 {
+            // Needs a check of all nodes: one that cannot read the new format would stop.
+            Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
+            command @ (Command::Topology(_) | Command::SetNodeState { .. }) => {
+                self.change_topology(command).await
+            }
+            Command::DeleteTopic { topic } => self.shard.delete_topic_by_id(*topic).await,
+            command => self.shard.commit(command).await.map(|_| ()),
+        }
+    }
+
+    /// Handles [`MetadataVersion`].
+    pub async fn metadata_version(self: Rc<Self>, _: MetadataVersion) -> Result<u64> {
+        self.shard.latest_metadata_version().await
+    }
+}

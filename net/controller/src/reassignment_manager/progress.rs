@@ -1,0 +1,99 @@
+//! The progress of reassignments, from replica reports: which are complete, how many bytes remain, and what
+//! blocks them. No I/O.
+
+use super::PlanState;
+use crate::replica_reports::ReplicaReports;
+use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
+use flumen_model::NodeId;
+use flumen_model::cluster::Holding;
+
+fn report<'a>(partition: &Partition, replica: &Replica, reports: &'a ReplicaReports) -> Option<&'a Holding> {
+    reports
+        .of(partition.raft_group)
+        .iter()
+        .map(|(_, report)| report)
+        .find(|report| report.replica == replica.id.0)
+}
+
+/// The ticket of a reassignment whose old replicas may be deleted: they no longer vote, and the remaining
+/// replicas have all their data on disk. A remaining replica may be offline or full only if it is not a new
+/// one.
+pub(super) fn is_complete(
+    view: &MetadataView,
+    partition: &Partition,
+    reports: &ReplicaReports,
+) -> Option<u64> {
+    let ticket = partition.reassignment.as_ref()?.ticket;
+    let fence = reports.fence(partition.raft_group, ticket)?;
+    let has_all = |replica: &Replica| {
+        report(partition, replica, reports).is_some_and(|one| one.is_whole && one.applied >= fence)
+    };
+    let is_excused = |replica: &Replica| {
+        let is_full = report(partition, replica, reports).is_some_and(|one| one.is_full);
+        !partition.is_adding(replica) && (is_full || view.is_any_offline(&[replica.place()]))
+    };
+    let voters = partition.voters();
+    let is_safe = 2 * voters.iter().filter(|voter| has_all(voter)).count() > voters.len()
+        && partition.target_replicas().iter().all(|replica| has_all(replica) || is_excused(replica));
+    is_safe.then_some(ticket)
+}
+
+/// The bytes that a reassignment has yet to copy.
+pub(super) fn bytes_left(partition: &Partition, reports: &ReplicaReports) -> u64 {
+    let all = reports.of(partition.raft_group).iter().map(|(_, report)| report.bytes).max().unwrap_or(0);
+    let newcomers = partition.target_replicas().iter().filter(|replica| partition.is_adding(replica));
+    newcomers.map(|replica| all - report(partition, replica, reports).map_or(0, |one| one.bytes)).sum()
+}
+
+/// The nodes that block progress, each with a remedy for the operator.
+pub(super) fn obstacles(
+    view: &MetadataView,
+    state: &PlanState,
+    reassigning: &[&Partition],
+    reports: &ReplicaReports,
+) -> Vec<(NodeId, String)> {
+    let shape = &state.shape;
+    let obstacle = |node: &Node| {
+        let id = node.id;
+        let awaits =
+            |one: &&Partition| one.target_replicas().iter().any(|new| new.node == id && one.is_adding(new));
+        let is_awaited = shape.balance.is_some() && shape.awaited() == Some(node);
+        if is_awaited || (node.offline && reassigning.iter().any(awaits)) {
+            return Some(format!(
+                "node {id} is offline and reassignments are waiting for it; start it, or run `flumen \
+                 cluster remove {id}`"
+            ));
+        }
+        if state.full.contains(&id) && reassigning.iter().any(awaits) {
+            return Some(format!(
+                "node {id} has a full disk and reassignments are waiting for it; free some space, or \
+                 cancel them"
+            ));
+        }
+        let is_stranded = |one: &&Partition| awaits(one) && reports.leader(one.raft_group).is_none();
+        if reassigning.iter().any(is_stranded) {
+            return Some(format!(
+                "node {id} is waiting for partitions that have no leader; start the offline nodes, or \
+                 see `flumen cluster recover`"
+            ));
+        }
+        let must_be_empty = node.state != NodeState::Active || shape.dead.contains(&id);
+        let (led, leaderless): (Vec<&Partition>, Vec<_>) =
+            reassigning.iter().partition(|one| reports.leader(one.raft_group).is_some());
+        if !(must_be_empty && state.steps.is_empty() && led.is_empty()) {
+            return None;
+        }
+        match view.partitions().filter(|partition| partition.on(id).is_some()).count() {
+            0 => None,
+            kept if state.leaderless + leaderless.len() > 0 => Some(format!(
+                "node {id} still has replicas ({kept}) of partitions that have no leader; start the \
+                 offline nodes, or see `flumen cluster recover`"
+            )),
+            kept => Some(format!(
+                "node {id} still has replicas ({kept}) that no other node can take; add a node, free \
+                 disk space, or start the offline nodes"
+            )),
+        }
+    };
+    view.nodes().iter().filter_map(|node| Some((node.id, obstacle(node)?))).collect()
+}

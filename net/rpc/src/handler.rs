@@ -1,0 +1,56 @@
+//! The interface between the router and the code that serves a shard's requests.
+
+use crate::request::{AnyRequest, AnyResponse, AppendsDone};
+use crate::router::shutting_down;
+use flumen_engine::oneshot::Receiver;
+use flumen_engine::{Appended, Shard};
+use flumen_io::{IoBackend, Mono};
+use flumen_model::Result;
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+
+/// Serves the requests for one shard. Registered with [`Router::open`](crate::Router::open).
+pub trait RequestHandler<B: IoBackend> {
+    /// The shard.
+    fn shard(&self) -> &Rc<Shard<B>>;
+
+    /// Starts to handle a request. Steps that determine ordering must be done before this returns: appends
+    /// are queued, and fetches are registered.
+    fn handle(self: Rc<Self>, request: AnyRequest) -> PendingResponse<B>;
+
+    /// Rejects further appends and completes all waiting fetches.
+    fn close(&self);
+}
+
+/// The results of one request's appends, and the time at which the last batch was assigned its offset.
+pub type AppendOutcome = (Vec<Result<Appended>>, Mono);
+
+/// The response to a request that a handler has started.
+pub enum PendingResponse<B> {
+    /// Queued appends, and the clock for the time of their ack. This variant keeps a boxed future off the
+    /// produce path.
+    Append(Receiver<AppendOutcome>, B),
+    /// Any other request.
+    Other(Pin<Box<dyn Future<Output = Result<AnyResponse>>>>),
+}
+
+impl<B: IoBackend> PendingResponse<B> {
+    /// Wraps a handler's future; `variant` is the [`AnyResponse`] of its request.
+    pub fn boxed<T: 'static>(
+        response: impl Future<Output = Result<T>> + 'static,
+        variant: fn(T) -> AnyResponse,
+    ) -> PendingResponse<B> {
+        PendingResponse::Other(Box::pin(async move { response.await.map(variant) }))
+    }
+
+    pub(crate) async fn wait(self) -> Result<AnyResponse> {
+        match self {
+            PendingResponse::Append(outcome, backend) => {
+                let (results, accepted) = outcome.receive().await.ok_or_else(shutting_down)?;
+                Ok(AnyResponse::Append(AppendsDone { results, accepted, durable: backend.now() }))
+            }
+            PendingResponse::Other(response) => response.await,
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The table that maps each RPC request to its handler, in the shard service or in the controller.
+
+use crate::ShardService;
+use flumen_engine::Shard;
+use flumen_io::IoBackend;
+use flumen_model::{Code, Error};
+use flumen_rpc::{AnyRequest, AnyResponse, PendingResponse, RequestHandler};
+use std::future::ready;
+use std::rc::Rc;
+
+macro_rules! dispatch {
+    (
+        $service:ident, $request:ident,
+        shard { $($kind:ident => $handler:ident,)* }
+        controller { $($controller_kind:ident => $controller_handler:ident,)* }
+    ) => {
+        match $request {
+            AnyRequest::Append(request) => $service.append(request),
+            $(AnyRequest::$kind(request) => PendingResponse::boxed($service.$handler(request), AnyResponse::$kind),)*
+            $(AnyRequest::$controller_kind(request) => match $service.controller.clone() {
+                Some(controller) => {
+                    PendingResponse::boxed(controller.$controller_handler(request), AnyResponse::$controller_kind)
+                }
+                None => wrong_shard(),
+            },)*
+        }
+    };
+}
+
+impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
+    fn shard(&self) -> &Rc<Shard<B>> {
+        &self.shard
+    }
+
+    fn handle(self: Rc<Self>, request: AnyRequest) -> PendingResponse<B> {
+        // Reads that rely on the leader lease must account for a pause of the process.
+        self.shard.detect_pause();
+        dispatch! {
+            self, request,
+            shard {
+                Fetch => fetch,
+                CompleteFetch => complete_fetch,
+                OffsetsByTime => offsets_by_time,
+                EpochEnds => epoch_ends,
+                EpochsAt => epochs_at,
+                DeleteRecords => delete_records,
+                LeaderEpochs => leader_epochs,
+                DiskBytes => disk_bytes,
+                Producers => producers,
+                TransferLeadership => transfer_leadership,
+                DescribePartitions => describe,
+                FetchSnapshot => fetch_snapshot,
+                MissingRecords => missing_records,
+                Acquire => acquire,
+                Acknowledge => acknowledge,
+                LeaveQueue => leave_queue,
+                CountQueues => count_queues,
+                AcquireShared => acquire_shared,
+                AcknowledgeShared => acknowledge_shared,
+                CountShared => count_shared,
+                ResetShared => reset_shared,
+                ReplicaReport => replica_report,
+                ElectPreferred => elect,
+                ForceReconfigure => force_reconfigure,
+                PollLeaderships => leaderships,
+                OutOfSync => out_of_sync,
+                ExchangeDefaults => exchange_defaults,
+                Groups => coordinator_request,
+            }
+            controller {
+                AdminOperation => admin_operation,
+                Reassign => reassign,
+                ReaderHeartbeat => reader_heartbeat,
+                CreateTopic => create_topic,
+                GrowTopic => grow_topic,
+                AlterTopic => alter_topic,
+                DeleteTopic => delete_topic,
+                NewProducer => new_producer,
+                ChangeMetadata => change_metadata,
+                MetadataVersion => metadata_version,
+            }
+        }
+    }
+
+    fn close(&self) {
+        self.appends.close();
+        self.read_ahead.clear();
+        self.fetches.borrow().values().for_each(|fetch| fetch.complete());
+    }
+}
+
+fn wrong_shard<B: IoBackend>() -> PendingResponse<B> {
+    let error =
+        Error::new(Code::WrongShard, "only shard 0 serves requests for the controller; connect to shard 0");
+    PendingResponse::Other(Box::pin(ready(Err(error))))
+}

@@ -1,0 +1,266 @@
+//! Delayed fetch on one shard: reads several partitions and waits until they have enough data. Batches are
+//! returned as the log stores them. After a wake-up, only the partitions that advanced are read again.
+
+use crate::ShardService;
+use bytes::Bytes;
+use flumen_engine::{Partition, TailRead, Watcher};
+use flumen_io::IoBackend;
+use flumen_io::local::{Notify, timeout};
+use flumen_model::batch::Batches;
+use flumen_model::{Offset, Result};
+use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchedPart, REFUSED_WAIT};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::future::{Future, ready};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The core is yielded after reading this many partitions, which takes about 100 µs.
+const YIELD_EVERY_PARTS: usize = 1000;
+
+/// The results of a fetch so far, with running totals.
+struct FetchState {
+    request: Fetch,
+    parts: Vec<Result<FetchedPart>>,
+    bytes: usize,
+    refused: usize,
+    truncated: usize,
+    /// The part of `bytes` that was reported to the requesting core.
+    reported: usize,
+}
+
+impl FetchState {
+    /// Replaces the result of one partition.
+    fn replace(&mut self, part: usize, now: Result<FetchedPart>) {
+        let counts = |part: &Result<FetchedPart>| match part {
+            Ok(part) => (bytes_of(&part.records), 0, usize::from(part.is_truncated)),
+            Err(_) => (0, 1, 0),
+        };
+        let (bytes, refused, truncated) = counts(&now);
+        let (bytes_before, refused_before, truncated_before) = counts(&self.parts[part]);
+        self.parts[part] = now;
+        self.bytes = self.bytes + bytes - bytes_before;
+        self.refused = self.refused + refused - refused_before;
+        self.truncated = self.truncated + truncated - truncated_before;
+    }
+
+    /// Whether the fetch can complete now, regardless of what other shards have found.
+    fn is_enough(&self) -> bool {
+        self.bytes >= self.request.bytes_min
+            || self.truncated > 0
+            || (self.refused > 0 && !self.request.was_refused)
+    }
+
+    /// The change in bytes since the last report, if the fetch spans several shards.
+    fn take_delta(&mut self) -> Option<i64> {
+        let delta = self.bytes as i64 - self.reported as i64;
+        self.reported = self.bytes;
+        (self.request.is_multi_shard && delta != 0).then_some(delta)
+    }
+
+    /// The total time to wait for more data.
+    fn wait(&self) -> Duration {
+        if self.refused > 0 { self.request.wait.min(REFUSED_WAIT) } else { self.request.wait }
+    }
+}
+
+/// The wake-up state of a waiting fetch.
+#[derive(Default)]
+pub(crate) struct FetchWaiter {
+    /// The indexes of the partitions that have advanced.
+    advanced: RefCell<BTreeSet<usize>>,
+    /// The fetch must complete now with the data that it has.
+    must_complete: Cell<bool>,
+    wake: Notify,
+}
+
+impl FetchWaiter {
+    pub(crate) fn complete(&self) {
+        self.must_complete.set(true);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn must_complete(&self) -> bool {
+        self.must_complete.get()
+    }
+
+    /// Waits until a partition advances or the fetch must complete.
+    pub(crate) async fn woken(&self) {
+        self.wake.notified().await;
+        self.advanced.borrow_mut().clear();
+    }
+}
+
+impl Watcher for FetchWaiter {
+    fn on_progress(&self, key: u64) {
+        self.advanced.borrow_mut().insert(key as usize);
+        self.wake.notify_one();
+    }
+}
+
+impl<B: IoBackend> ShardService<B> {
+    /// The fetch is registered when this returns, so a later [`CompleteFetch`] finds it.
+    pub(crate) fn fetch(
+        self: Rc<Self>,
+        request: Fetch,
+    ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> + 'static {
+        let waiter = Rc::new(FetchWaiter::default());
+        let fetch_id = request.fetch_id;
+        self.fetches.borrow_mut().insert(fetch_id, waiter.clone());
+        async move {
+            let all: Vec<usize> = (0..request.parts.len()).collect();
+            let parts = vec![Ok(FetchedPart::default()); all.len()];
+            let mut state = FetchState { request, parts, bytes: 0, refused: 0, truncated: 0, reported: 0 };
+            self.read_parts(&mut state, &all).await;
+            if !state.request.wait.is_zero() && !self.is_enough(&mut state) && !waiter.must_complete.get() {
+                self.wait_for_more(&mut state, &waiter).await;
+            }
+            self.fetches.borrow_mut().remove(&fetch_id);
+            Ok(state.parts)
+        }
+    }
+
+    /// Whether the fetch can complete now. If not, and it spans several shards, reports the progress to the
+    /// requesting core, which keeps the total.
+    fn is_enough(&self, state: &mut FetchState) -> bool {
+        let is_enough = state.is_enough();
+        if !is_enough
+            && let Some(delta) = state.take_delta()
+            && let Some(router) = self.router.upgrade()
+        {
+            router.report_fetch_progress(state.request.fetch_id, delta);
+        }
+        is_enough
+    }
+
+    async fn wait_for_more(&self, state: &mut FetchState, waiter: &Rc<FetchWaiter>) {
+        let watcher: Rc<dyn Watcher> = waiter.clone();
+        let watched: Vec<_> = (0..)
+            .zip(&state.request.parts)
+            .filter_map(|(key, part)| {
+                let partition = self.partition(part.raft_group, part.leader_epoch).ok()?;
+                let watch = partition.watch(watcher.clone(), key);
+                Some((partition, watch))
+            })
+            .collect();
+        // Records that arrived between the first read and the watch would cause no wake-up.
+        *waiter.advanced.borrow_mut() = (0..state.parts.len()).collect();
+        let backend = self.shard.backend();
+        let began = backend.now();
+        loop {
+            let parts = Vec::from_iter(waiter.advanced.take());
+            self.read_parts(state, &parts).await;
+            let is_enough = self.is_enough(state);
+            let left = began.plus(state.wait()).since(backend.now());
+            if is_enough
+                || waiter.must_complete.get()
+                || left.is_zero()
+                || timeout(backend, left, waiter.wake.notified()).await.is_err()
+            {
+                break;
+            }
+        }
+        watched.into_iter().for_each(|(partition, watch)| partition.unwatch(watch));
+    }
+
+    pub(crate) fn complete_fetch(
+        self: Rc<Self>,
+        CompleteFetch(fetch_id): CompleteFetch,
+    ) -> impl Future<Output = Result<()>> + 'static {
+        if let Some(fetch) = self.fetches.borrow().get(&fetch_id) {
+            fetch.complete();
+        }
+        ready(Ok(()))
+    }
+
+    async fn read_parts(&self, state: &mut FetchState, parts: &[usize]) {
+        // Clear the old results first, so that they do not count against the size limit.
+        parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
+        for some in parts.chunks(YIELD_EVERY_PARTS) {
+            for &part in some {
+                let now = self.read_part(state, state.request.parts[part]).await;
+                state.replace(part, now);
+            }
+            if some.len() == YIELD_EVERY_PARTS {
+                self.shard.backend().yield_now().await;
+            }
+        }
+    }
+
+    /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always makes
+    /// progress (KIP-74).
+    async fn read_part(&self, state: &FetchState, part: FetchPart) -> Result<FetchedPart> {
+        let partition = self.partition(part.raft_group, part.leader_epoch)?;
+        let usual = part.bytes_max.min(state.request.bytes_max);
+        let bytes_max = usual.min(state.request.bytes_max.saturating_sub(state.bytes));
+        let is_first = state.bytes == 0;
+        // The size up to which the records are certain to fit the response.
+        let capacity = match (is_first, state.request.is_multi_shard) {
+            (true, false) => usize::MAX,
+            (true, true) => state.request.bytes_max,
+            (false, _) => bytes_max,
+        };
+        let mut records = match bytes_max == 0 && !is_first {
+            true => partition.check_readable(part.offset).map(|()| Vec::new())?,
+            false => {
+                self.read(&partition, FetchPart { bytes_max, ..part }, usual, is_first, capacity).await?
+            }
+        };
+        if !is_first && bytes_of(&records) > bytes_max {
+            records.clear();
+        }
+        let next = match records.is_empty() {
+            true => (!is_first).then_some(part.offset),
+            // Only needed if the fetch would otherwise wait for more.
+            false if state.bytes + bytes_of(&records) < state.request.bytes_min => end_of(&records),
+            false => None,
+        };
+        // A new leader does not know the previous high watermark yet, and a client must never see it
+        // decrease.
+        let high_watermark = partition.readable_end()?;
+        let is_truncated = next.is_some_and(|next| next < high_watermark);
+        Ok(FetchedPart { high_watermark, log_start: partition.log_start(), records, is_truncated })
+    }
+
+    /// Reads from the in-memory tail, the read-ahead cache or the disk, then reads ahead in chunks of the
+    /// `usual` size. A batch that exceeds `capacity` is cached, since the client may have to fetch it again.
+    async fn read(
+        &self,
+        partition: &Rc<Partition<B>>,
+        part: FetchPart,
+        usual: usize,
+        is_first: bool,
+        capacity: usize,
+    ) -> Result<Vec<Bytes>> {
+        let mut records = Vec::new();
+        if partition.read_tail(part.offset, part.bytes_max, &mut records)? != TailRead::OnDisk {
+            return Ok(records);
+        }
+        if part.bytes_max < usual && !is_first {
+            // The remaining budget is too small to justify a disk read. This partition comes first in the
+            // next fetch.
+            self.read_ahead.start(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
+            return Ok(records);
+        }
+        let records = match self.read_ahead.take(&part) {
+            Some(reading) => reading.await?,
+            None => self.shard.read(partition, part.offset, part.bytes_max).await?,
+        };
+        if bytes_of(&records) > capacity {
+            self.read_ahead.cache(&self.shard, part, &records);
+        }
+        if let Some(offset) = end_of(&records) {
+            self.read_ahead.start(&self.shard, partition, FetchPart { offset, bytes_max: usual, ..part });
+        }
+        Ok(records)
+    }
+}
+
+fn bytes_of(runs: &[Bytes]) -> usize {
+    runs.iter().map(Bytes::len).sum()
+}
+
+/// The offset after the last batch.
+fn end_of(runs: &[Bytes]) -> Option<Offset> {
+    Batches::new(runs.last()?).last().map(|batch| batch.next_offset())
+}

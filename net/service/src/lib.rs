@@ -1,0 +1,19 @@
+//! The per-shard service: the handlers of the RPC requests that reach a shard from any core or node.
+//!
+//! [`ShardService`] queues appends, runs delayed fetches with read-ahead, serves queue workers and share groups,
+//! and writes dead-letter records. It passes requests for the controller to `flumen-controller`.
+#![forbid(unsafe_code)]
+
+mod append;
+mod dead_letters;
+mod defaults;
+mod dispatch;
+mod fetch;
+mod partition_requests;
+mod queue;
+mod read_ahead;
+mod sequence_gaps;
+mod service;
+mod share;
+
+pub use service::ShardService;

@@ -1,0 +1,166 @@
+//! Handlers for the requests other than appends and fetches. Each calls the shard, one partition at a time.
+
+use crate::ShardService;
+use bytes::Bytes;
+use flumen_engine::producers::ProducerState;
+use flumen_engine::{Records, groups};
+use flumen_io::IoBackend;
+use flumen_model::cluster::{Holding, Survey};
+use flumen_model::{Offset, Result, UnixMillis};
+use flumen_rpc::{
+    DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot,
+    ForceReconfigure, LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync,
+    OutOfSyncReport, PartitionDescription, PollLeaderships, Producers, TransferLeadership,
+};
+use std::rc::Rc;
+
+/// The core is yielded after this many items of one request.
+const YIELD_EVERY: usize = 256;
+
+impl<B: IoBackend> ShardService<B> {
+    /// Handles the items of a request one by one. An error for one item does not affect the others.
+    async fn each<Q, A>(
+        &self,
+        requests: Vec<Q>,
+        handle: impl AsyncFn(Q) -> Result<A>,
+    ) -> Result<Vec<Result<A>>> {
+        let mut responses = Vec::with_capacity(requests.len());
+        for request in requests {
+            responses.push(handle(request).await);
+            if responses.len() % YIELD_EVERY == 0 {
+                self.shard.backend().yield_now().await;
+            }
+        }
+        Ok(responses)
+    }
+
+    pub(crate) async fn offsets_by_time(
+        self: Rc<Self>,
+        request: OffsetsByTime,
+    ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
+        self.each(request.0, async |(raft_group, leader_epoch, time)| {
+            let partition = self.partition(raft_group, leader_epoch)?;
+            let found = self.shard.offset_for_time(&partition, time).await?;
+            Ok((found.offset, found.timestamp))
+        })
+        .await
+    }
+
+    pub(crate) async fn epochs_at(self: Rc<Self>, request: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
+        self.each(request.0, async |(raft_group, offset)| {
+            self.shard.epoch_at(&self.partition(raft_group, None)?, offset).await
+        })
+        .await
+    }
+
+    pub(crate) async fn epoch_ends(
+        self: Rc<Self>,
+        request: EpochEnds,
+    ) -> Result<Vec<Result<Option<(u32, Offset)>>>> {
+        self.each(request.0, async |(raft_group, leader_epoch, epoch)| {
+            let partition = self.partition(raft_group, leader_epoch)?;
+            self.shard.epoch_end(&partition, epoch).await
+        })
+        .await
+    }
+
+    pub(crate) async fn delete_records(
+        self: Rc<Self>,
+        request: DeleteRecords,
+    ) -> Result<Vec<Result<Offset>>> {
+        self.each(request.0, async |(raft_group, before)| {
+            let readable = self.shard.partition(raft_group)?.high_watermark();
+            self.shard.trim(raft_group, before.unwrap_or(readable)).await
+        })
+        .await
+    }
+
+    pub(crate) async fn leader_epochs(self: Rc<Self>, request: LeaderEpochs) -> Result<Vec<Result<u32>>> {
+        let epoch = |raft_group| Ok(self.shard.partition(raft_group)?.leader_epoch().0);
+        Ok(request.0.into_iter().map(epoch).collect())
+    }
+
+    pub(crate) async fn disk_bytes(self: Rc<Self>, request: DiskBytes) -> Result<Vec<Result<u64>>> {
+        Ok(request.0.into_iter().map(|raft_group| Ok(self.shard.partition(raft_group)?.bytes())).collect())
+    }
+
+    pub(crate) async fn producers(
+        self: Rc<Self>,
+        request: Producers,
+    ) -> Result<Vec<Result<Vec<ProducerState>>>> {
+        let producers = |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
+            // A follower's producer state may be stale.
+            partition.readable_end().map(|_| partition.producers())
+        };
+        Ok(request.0.into_iter().map(producers).collect())
+    }
+
+    pub(crate) async fn describe(
+        self: Rc<Self>,
+        request: DescribePartitions,
+    ) -> Result<Vec<Result<PartitionDescription>>> {
+        let is_full = self.shard.log().is_full();
+        let describe = |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
+            Ok(PartitionDescription {
+                log_start: partition.log_start(),
+                high_watermark: partition.readable_end()?,
+                log_end: partition.log_end(),
+                bytes: partition.bytes(),
+                leader_epoch: partition.leader_epoch().0,
+                is_full,
+                corrupt_from: partition.corruption().map(|corrupt| corrupt.from),
+            })
+        };
+        Ok(request.0.into_iter().map(describe).collect())
+    }
+
+    pub(crate) async fn fetch_snapshot(self: Rc<Self>, request: FetchSnapshot) -> Result<Bytes> {
+        self.shard.snapshot(request.0).await
+    }
+
+    pub(crate) async fn missing_records(self: Rc<Self>, request: MissingRecords) -> Result<Records> {
+        self.shard.records(request.0, request.1).await
+    }
+
+    pub(crate) async fn transfer_leadership(self: Rc<Self>, _: TransferLeadership) -> Result<()> {
+        self.shard.transfer_all_leaderships().await;
+        Ok(())
+    }
+
+    pub(crate) async fn replica_report(self: Rc<Self>, request: Survey) -> Result<Vec<Holding>> {
+        self.shard.replica_report(request).await
+    }
+
+    pub(crate) async fn elect(self: Rc<Self>, request: ElectPreferred) -> Result<Vec<Result<()>>> {
+        Ok(self.shard.elect_preferred_leaders(&request.0).await)
+    }
+
+    pub(crate) async fn force_reconfigure(self: Rc<Self>, request: ForceReconfigure) -> Result<()> {
+        self.shard.force_reconfigure(request.0).await
+    }
+
+    pub(crate) async fn leaderships(self: Rc<Self>, request: PollLeaderships) -> Result<NodeLeaderships> {
+        Ok(self.router()?.wait_for_leaderships(request).await)
+    }
+
+    pub(crate) async fn out_of_sync(self: Rc<Self>, request: OutOfSync) -> Result<OutOfSyncReport> {
+        Ok(match request {
+            OutOfSync::Shard => OutOfSyncReport { version: 0, replicas: self.shard.out_of_sync().await },
+            OutOfSync::Node(known) => self.router()?.wait_for_isr_report(known).await,
+        })
+    }
+
+    pub(crate) async fn coordinator_request(self: Rc<Self>, request: groups::Ask) -> Result<groups::Answer> {
+        self.allow_share_groups(&request).await?;
+        match request {
+            groups::Ask::DeleteGroups(request) => {
+                let deleted =
+                    self.each(request.groups, async |group| Box::pin(self.delete_group(group)).await).await;
+                deleted.map(groups::Answer::DeleteGroups)
+            }
+            request => self.shard.handle_request(request).await,
+        }
+    }
+}

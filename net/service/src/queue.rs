@@ -1,0 +1,194 @@
+//! Queue requests on one shard: workers acquire and acknowledge records. Each worker long-polls for records
+//! of its own.
+
+use crate::ShardService;
+use crate::fetch::FetchWaiter;
+use flumen_engine::shares::{Holder, Share};
+use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
+use flumen_io::local::timeout;
+use flumen_io::{IoBackend, Mono};
+use flumen_model::batch::Batches;
+use flumen_model::{RaftGroupId, Result};
+use flumen_rpc::{
+    Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus,
+};
+use std::future::Future;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The core is yielded after scanning this many partitions.
+const YIELD_EVERY_PARTITIONS: usize = 64;
+/// The minimum pause between scans; scanning one partition's acquired records takes a few microseconds.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// The protocol by which a worker acquires records.
+pub(crate) enum AcquireMode {
+    /// As a member of each queue's own share group, from one partition per request.
+    Native,
+    /// As a member of a Kafka share group.
+    Shared { share: Share, whole_batches: bool },
+}
+
+impl<B: IoBackend> ShardService<B> {
+    /// The request is registered when this returns, so a later [`CompleteFetch`](flumen_rpc::CompleteFetch) finds
+    /// it.
+    pub(crate) fn acquire(
+        self: Rc<Self>,
+        request: Acquire,
+    ) -> impl Future<Output = Result<AcquiredRecords>> + 'static {
+        let requested = request.raft_groups.len();
+        let acquiring = self
+            .acquire_as(AcquireMode::Native, Acquire { records_max: request.records_max.max(1), ..request });
+        async move {
+            let AcquireOutcome { mut acquired, refused } = acquiring.await?;
+            let is_refused = refused.len() == requested;
+            let refusal = refused.into_iter().next().filter(|_| is_refused);
+            refusal.map_or_else(|| Ok(acquired.pop().unwrap_or_default()), |(_, error)| Err(error))
+        }
+    }
+
+    pub(crate) fn acquire_as(
+        self: Rc<Self>,
+        mode: AcquireMode,
+        request: Acquire,
+    ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
+        let waiter = Rc::new(FetchWaiter::default());
+        self.fetches.borrow_mut().insert(request.fetch_id, waiter.clone());
+        async move {
+            let watcher: Rc<dyn Watcher> = waiter.clone();
+            let partitions =
+                request.raft_groups.iter().filter_map(|raft_group| self.partition(*raft_group, None).ok());
+            let watched: Vec<_> =
+                partitions.map(|partition| (partition.watch(watcher.clone(), 0), partition)).collect();
+            if let AcquireMode::Shared { share, .. } = &mode {
+                self.open_all(share, watched.iter().map(|(_, partition)| partition)).await;
+            }
+            let acquired = self.acquire_within(&mode, &request, &waiter).await;
+            watched.into_iter().for_each(|(watch, partition)| partition.unwatch(watch));
+            self.fetches.borrow_mut().remove(&request.fetch_id);
+            acquired
+        }
+    }
+
+    async fn acquire_within(
+        &self,
+        mode: &AcquireMode,
+        request: &Acquire,
+        waiter: &FetchWaiter,
+    ) -> Result<AcquireOutcome> {
+        let backend = self.shard.backend();
+        let until = backend.now().plus(request.wait);
+        // A worker that has disconnected must not acquire records: they would stay locked.
+        while !waiter.must_complete() {
+            let (outcome, retry_at) = self.scan(mode, request).await;
+            if waiter.must_complete() {
+                for acquired in outcome.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
+                    self.shard
+                        .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.connection)
+                        .await?;
+                }
+                break;
+            }
+            let is_refused = match mode {
+                // A native response cannot report that a single partition has a new leader.
+                AcquireMode::Native => outcome.refused.len() == request.raft_groups.len(),
+                AcquireMode::Shared { .. } => !outcome.refused.is_empty(),
+            };
+            let now = backend.now();
+            let left = until.since(now);
+            if !outcome.acquired.is_empty() || is_refused || left.is_zero() {
+                return Ok(outcome);
+            }
+            // Expired locks and delayed redeliveries make records available without a wake-up.
+            let pause = retry_at.map_or(left, |again| again.since(now).max(PAUSE_MIN).min(left));
+            let _ = timeout(backend, pause, waiter.woken()).await;
+        }
+        Ok(AcquireOutcome::default())
+    }
+
+    /// Acquires from one partition after another until the limits are reached. Also returns when more records
+    /// may become available.
+    async fn scan(&self, mode: &AcquireMode, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
+        let (mut outcome, mut retry_at) = (AcquireOutcome::default(), None);
+        let whole_batches = matches!(mode, AcquireMode::Shared { whole_batches: true, .. });
+        let mut limits = AcquireLimits {
+            records_max: request.records_max,
+            bytes_max: request.bytes_max,
+            whole_batches,
+            has_records: false,
+        };
+        for (index, &raft_group) in request.raft_groups.iter().enumerate() {
+            if index % YIELD_EVERY_PARTITIONS == YIELD_EVERY_PARTITIONS - 1 {
+                self.shard.backend().yield_now().await;
+            }
+            match self.acquire_from(raft_group, mode, request.holder, limits).await {
+                Ok(AcquireResult::Nothing(again)) => retry_at = [retry_at, again].into_iter().flatten().min(),
+                Ok(AcquireResult::Records(acquired, records)) => {
+                    let left =
+                        limits.after(&acquired, &records).filter(|_| !matches!(mode, AcquireMode::Native));
+                    outcome.acquired.push(AcquiredRecords { raft_group, acquired, records });
+                    let Some(left) = left else { break };
+                    limits = left;
+                }
+                Err(error) => outcome.refused.push((raft_group, error)),
+            }
+        }
+        (outcome, retry_at)
+    }
+
+    async fn acquire_from(
+        &self,
+        raft_group: RaftGroupId,
+        mode: &AcquireMode,
+        holder: Holder,
+        limits: AcquireLimits,
+    ) -> Result<AcquireResult> {
+        let partition = self.partition(raft_group, None)?;
+        let share = match mode {
+            AcquireMode::Native => &self.shard.owner_of(&partition)?,
+            AcquireMode::Shared { share, .. } => {
+                partition.set_share_terms(share);
+                share
+            }
+        };
+        self.shard.acquire(&partition, share, holder, limits).await
+    }
+
+    pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {
+        self.shard.wait_to_acknowledge().await;
+        let partition = self.partition(request.raft_group, None)?;
+        let owner = self.shard.owner_of(&partition)?;
+        self.shard.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
+    }
+
+    pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {
+        let partition = self.partition(request.raft_group, None)?;
+        self.shard.leave_queue(&partition, request.connection).await
+    }
+
+    pub(crate) async fn count_queues(
+        self: Rc<Self>,
+        request: CountQueues,
+    ) -> Result<Vec<Result<QueueStatus>>> {
+        let mut statuses = Vec::with_capacity(request.0.len());
+        for raft_group in request.0 {
+            let status = match self.partition(raft_group, None) {
+                Ok(partition) => self.count(&partition).await,
+                Err(error) => Err(error),
+            };
+            statuses.push(status);
+        }
+        Ok(statuses)
+    }
+
+    async fn count(&self, partition: &Rc<Partition<B>>) -> Result<QueueStatus> {
+        let end = partition.readable_end()?;
+        let owner = self.shard.owner_of(partition)?;
+        let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();
+        let oldest = if first < end { self.shard.read(partition, first, 1).await? } else { Vec::new() };
+        let oldest = oldest.first().and_then(|run| Batches::new(run).next());
+        let since = oldest
+            .map(|batch| if batch.is_append_time() { batch.max_timestamp() } else { batch.base_timestamp() });
+        Ok(QueueStatus { counts, first, end, since })
+    }
+}

@@ -1,0 +1,105 @@
+//! `ShardService`: handles requests from any core for the partitions of one shard. Appends are proposed in
+//! arrival order and queue here while the journal is full. Long-polling fetches do not block other requests.
+//! The service never duplicates a decision of the shard.
+
+use crate::append::Proposal;
+use crate::fetch::FetchWaiter;
+use crate::read_ahead::ReadAhead;
+use crate::sequence_gaps::SequenceGaps;
+use flumen_controller::ControllerService;
+use flumen_engine::{Partition, Shard};
+use flumen_io::IoBackend;
+use flumen_io::local::LocalQueue;
+use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_rpc::{FetchId, Router, shutting_down};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+/// The service yields the core after proposing this many bytes. Validating them takes about 100 µs.
+const YIELD_EVERY_BYTES: usize = 256 * 1024;
+
+/// The request handler of one shard.
+pub struct ShardService<B: IoBackend> {
+    pub(crate) shard: Rc<Shard<B>>,
+    /// Reports the progress of a fetch to the core that sent it.
+    pub(crate) router: Weak<Router<B>>,
+    pub(crate) appends: LocalQueue<Proposal>,
+    /// Long-polling fetches and acquire requests.
+    pub(crate) fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
+    pub(crate) read_ahead: ReadAhead,
+    /// Handles the requests for the controller; shard 0 only.
+    pub(crate) controller: Option<Rc<ControllerService<B>>>,
+}
+
+impl<B: IoBackend> ShardService<B> {
+    /// Creates the service of a shard that follows the metadata, and spawns its tasks. Pass it to
+    /// [`Router::open`] to receive requests.
+    pub fn start(
+        shard: Rc<Shard<B>>,
+        router: &Rc<Router<B>>,
+        controller: Option<Rc<ControllerService<B>>>,
+    ) -> Rc<ShardService<B>> {
+        let service = Rc::new(ShardService {
+            shard,
+            router: Rc::downgrade(router),
+            appends: LocalQueue::unbounded(),
+            fetches: RefCell::default(),
+            read_ahead: ReadAhead::default(),
+            controller,
+        });
+        drop(router.backend().spawn(service.clone().run()));
+        drop(router.backend().spawn(service.clone().run_dead_letter_writer()));
+        service
+    }
+
+    pub(crate) fn router(&self) -> Result<Rc<Router<B>>> {
+        self.router.upgrade().ok_or_else(shutting_down)
+    }
+
+    /// Proposes appends in arrival order until the service closes. Appends that have queued up share a
+    /// journal write.
+    async fn run(self: Rc<Self>) {
+        let mut sequence_gaps = SequenceGaps::default();
+        while let Some(first) = self.appends.pop().await {
+            self.shard.detect_pause();
+            let (mut next, mut bytes) = (Some(first), 0);
+            while let Some(append) = next {
+                bytes += append.bytes();
+                self.shard.wait_to_produce(append.raft_group(), append.bytes()).await;
+                append.propose(&self.shard, &mut sequence_gaps);
+                next = if bytes < YIELD_EVERY_BYTES { self.appends.try_pop() } else { None };
+            }
+            self.shard.flush();
+            if bytes >= YIELD_EVERY_BYTES {
+                self.shard.backend().yield_now().await;
+            }
+        }
+    }
+
+    /// Looks up a partition and checks the client's leader epoch, if it sent one (KIP-320).
+    pub(crate) fn partition(
+        &self,
+        raft_group: RaftGroupId,
+        leader_epoch: Option<u32>,
+    ) -> Result<Rc<Partition<B>>> {
+        self.shard.detect_pause();
+        let partition = self.shard.partition(raft_group)?;
+        let ours = partition.leader_epoch().0;
+        match leader_epoch {
+            Some(known) if known < ours => Err(Error::new(
+                Code::FencedEpoch,
+                format!(
+                    "the leader of group {raft_group} has epoch {ours}, not {known}: refresh the metadata"
+                ),
+            )),
+            Some(known) if known > ours => Err(Error::new(
+                Code::UnknownEpoch,
+                format!(
+                    "the leader of group {raft_group} has no epoch {known} yet: try again after a moment"
+                ),
+            )),
+            _ => Ok(partition),
+        }
+    }
+}

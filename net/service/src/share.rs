@@ -1,0 +1,121 @@
+//! Kafka share groups: the requests for a shard's partitions, and the coordinator's operations that involve
+//! other shards.
+
+use crate::ShardService;
+use crate::queue::AcquireMode;
+use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
+use flumen_engine::metadata::Command;
+use flumen_engine::shares::Share;
+use flumen_engine::{Feature, Partition};
+use flumen_io::IoBackend;
+use flumen_model::Result;
+use flumen_rpc::{
+    AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CountShared, QueueStatus, ResetShared,
+    single_result,
+};
+use std::future::Future;
+use std::rc::Rc;
+
+/// The number of partitions for which one request has a command in flight. They share journal writes.
+const CONCURRENCY_MAX: usize = 256;
+
+impl<B: IoBackend> ShardService<B> {
+    pub(crate) fn acquire_shared(
+        self: Rc<Self>,
+        request: AcquireShared,
+    ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
+        let AcquireShared { share, acquire, whole_batches } = request;
+        self.acquire_as(AcquireMode::Shared { share, whole_batches }, acquire)
+    }
+
+    /// Starts a share group in all partitions at once. A group that starts at the latest offset must not skip
+    /// records that reach one partition while another is being read.
+    pub(crate) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<B>>>) {
+        let new = partitions.filter(|partition| !self.shard.has_share(partition, &share.name));
+        let opening = new.cloned().map(|partition| {
+            let (shard, share) = (self.shard.clone(), share.clone());
+            async move { shard.open_share(&partition, &share).await }
+        });
+        // Errors are reported by the acquire that follows.
+        self.run_concurrently(opening).await;
+    }
+
+    async fn run_concurrently(
+        &self,
+        mut work: impl Iterator<Item: Future<Output = Result<()>> + 'static>,
+    ) -> Vec<Result<()>> {
+        let mut done = Vec::new();
+        loop {
+            let some: Vec<_> =
+                work.by_ref().take(CONCURRENCY_MAX).map(|one| self.shard.backend().spawn(one)).collect();
+            if some.is_empty() {
+                return done;
+            }
+            for one in some {
+                done.push(one.await);
+            }
+        }
+    }
+
+    pub(crate) async fn acknowledge_shared(self: Rc<Self>, request: AcknowledgeShared) -> Result<()> {
+        let AcknowledgeShared { share, acknowledge } = request;
+        self.shard.wait_to_acknowledge().await;
+        let (partition, acknowledgements) =
+            (self.partition(acknowledge.raft_group, None)?, acknowledge.ranges());
+        self.shard.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
+        self.shard.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
+    }
+
+    pub(crate) async fn count_shared(
+        self: Rc<Self>,
+        request: CountShared,
+    ) -> Result<Vec<Result<Option<QueueStatus>>>> {
+        let count = |raft_group| {
+            let partition = self.partition(raft_group, None)?;
+            let (counts, end) =
+                (self.shard.share_counts(&partition, &request.share)?, partition.high_watermark());
+            Ok(counts.map(|(counts, first)| QueueStatus { counts, first, end, since: None }))
+        };
+        Ok(request.raft_groups.into_iter().map(count).collect())
+    }
+
+    pub(crate) async fn reset_shared(self: Rc<Self>, request: ResetShared) -> Result<Vec<Result<()>>> {
+        let resets = request.starts.into_iter().map(|(raft_group, start)| {
+            let (this, share) = (self.clone(), request.share.clone());
+            async move { this.shard.reset_share(&this.partition(raft_group, None)?, &share, start).await }
+        });
+        Ok(self.run_concurrently(resets).await)
+    }
+
+    /// Enables the share-group feature before a request creates the first group: all nodes must be able to
+    /// read its state.
+    pub(crate) async fn allow_share_groups(&self, request: &Ask) -> Result<()> {
+        let group = match request {
+            Ask::ShareHeartbeat(request) if request.is_join()? => &request.group,
+            Ask::AlterShareGroup(request) => &request.group,
+            _ => return Ok(()),
+        };
+        let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);
+        if view.features() & features != 0 || self.shard.require_controller()?.is_share_group(group) {
+            return Ok(());
+        }
+        if !view.is_cluster() {
+            return Box::pin(self.shard.enable_feature(Feature::ShareGroups)).await;
+        }
+        let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
+        self.router()?.call_controller(finalize).await
+    }
+
+    /// Deletes a group. The partitions drop a share group's state first, since only the coordinator knows
+    /// which partitions have any.
+    pub(crate) async fn delete_group(&self, group: String) -> Result<()> {
+        let groups = vec![group];
+        if let Ok(shared) =
+            single_result(self.shard.request(DescribeShareGroups { groups: groups.clone() }).await?)
+        {
+            let (router, topics) = (self.router()?, shared.without_members()?.topics);
+            router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
+        }
+        single_result(self.shard.request(DeleteGroups { groups }).await?)
+    }
+}
