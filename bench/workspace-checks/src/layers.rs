@@ -32,7 +32,7 @@ pub const CRATES: &[CrateEntry] = &[
     entry("flumen-tuning", 4, 0, "machine tuning"),
     entry("flumen-bench", 4, 0, "benchmarks"),
     entry("flumen-node", 3, 4, "a node on any I/O backend"),
-    entry("flumen-net", 3, 3, "connections"),
+    entry("flumen-native-server", 3, 3, "native server"),
     entry("flumen-client", 3, 3, "the native client"),
     entry("flumen-kafka-server", 3, 3, "Kafka server"),
     entry("flumen-service", 3, 2, "the per-shard service"),

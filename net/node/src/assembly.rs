@@ -18,7 +18,7 @@ use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{IoBackend, Listener, Machine};
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
-use flumen_net::Acceptor;
+use flumen_native_server::Acceptor;
 use flumen_rpc::{ChannelEnds, Router, TransferLeadership, create_channels};
 use std::cell::{Cell, RefCell};
 use std::future::Future;

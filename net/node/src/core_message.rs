@@ -8,7 +8,7 @@ use flumen_io::IoBackend;
 use flumen_kafka_server::Arrival;
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, ShardId};
-use flumen_net::Handoff;
+use flumen_native_server::Handoff;
 use flumen_peers::Member;
 use std::rc::Rc;
 

@@ -13,7 +13,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, Result, ShardId};
-use flumen_net::{Handoff, Server, ServerStatus};
+use flumen_native_server::{Handoff, Server, ServerStatus};
 use flumen_rpc::{CONTROLLER, MetadataVersion, Router};
 use flumen_service::ShardService;
 use std::collections::BTreeMap;

@@ -84,13 +84,13 @@ fn a_forbidden_dependency_is_reported_by_name() {
         dependency("flumen-model", "flumen-io", Kind::Normal),
         dependency("flumen-log", "flumen-engine", Kind::Build),
         dependency("flumen-engine", "flumen-wire", Kind::Dev),
-        dependency("flumen-net", "flumen-client", Kind::Normal),
-        dependency("flumen-net", "flumen-node", Kind::Normal),
+        dependency("flumen-native-server", "flumen-client", Kind::Normal),
+        dependency("flumen-native-server", "flumen-node", Kind::Normal),
         dependency("flumen-sim", "flumen-bench", Kind::Normal),
         dependency("flumen-bench", "flumen", Kind::Dev),
         dependency("flumen-node", "flumen-client", Kind::Normal),
         dependency("flumen-engine", "glommio", Kind::Normal),
-        dependency("flumen-net", "tokio", Kind::Dev),
+        dependency("flumen-native-server", "tokio", Kind::Dev),
     ];
     for dependency in bad {
         let violations = violations(&ours, std::slice::from_ref(&dependency));

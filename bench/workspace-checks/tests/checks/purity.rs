@@ -18,7 +18,7 @@ const PURE: [&str; 6] = [
 const THROUGH_IO_TRAITS: [&str; 9] = [
     "engine/src/",
     "engine/log/src/",
-    "net/src/",
+    "net/native-server/src/",
     "net/rpc/src/",
     "net/service/src/",
     "net/controller/src/",
