@@ -15,6 +15,7 @@ pub mod recovery;
 pub mod recovery_paths;
 mod reference;
 pub mod segment;
+mod semaphore;
 pub mod shard_log;
 mod shortage;
 pub mod superblock;

@@ -313,5 +313,4 @@ impl<B: IoBackend> RaftGroupLog<B> {
 }
 
 #[cfg(test)]
-#[path = "raft_group_log_tests.rs"]
 mod tests;

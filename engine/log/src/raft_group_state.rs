@@ -222,5 +222,4 @@ impl RaftGroupState {
 }
 
 #[cfg(test)]
-#[path = "raft_group_state_tests.rs"]
 mod tests;

@@ -1,7 +1,7 @@
 //! The tail cache of one partition: its newest batches, without gaps and oldest first. Batches that are
 //! placed in a segment can be evicted; the pending ones after them cannot. Batches are never copied.
 
-use super::BatchRef;
+use crate::segment::BatchRef;
 use bytes::Bytes;
 use flumen_model::Offset;
 use std::collections::VecDeque;

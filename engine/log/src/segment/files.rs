@@ -1,16 +1,19 @@
-//! A shard's LRU caches of open segment files and of index blocks, the naming of segment files, and the
-//! errors for failed file operations.
+//! A shard's LRU caches of open segment files and of index blocks, and the naming of segment files.
 
-use super::index_file::IndexBlock;
-use super::lru::Lru;
-use super::names::DirSyncs;
-use super::room::ShortageTracker;
-use super::spares::RecycledFiles;
-use crate::shortage::{Shortage, ShortageError};
+pub(super) mod dir_syncs;
+mod error;
+mod lru;
+pub(super) mod shortage;
+
+pub(crate) use error::{Checked, ReadFault, write_failed};
+
+use crate::segment::files::dir_syncs::DirSyncs;
+use crate::segment::files::lru::Lru;
+use crate::segment::files::shortage::ShortageTracker;
+use crate::segment::format::index_file::IndexBlock;
+use crate::segment::retention::recycle::RecycledFiles;
 use flumen_io::{Access, IoBackend};
-use flumen_model::{Code, Error};
 use std::cell::{Cell, RefCell};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -156,62 +159,4 @@ impl<B: IoBackend> OpenFiles<B> {
         drop(closed);
         self.blocks.borrow_mut().forget((owner, 0, 0)..=(owner, u64::MAX, u32::MAX));
     }
-}
-
-/// The location and description of stored data that is corrupt or unreadable.
-#[derive(Debug)]
-pub(crate) struct ReadFault {
-    pub(crate) file: PathBuf,
-    pub(crate) position: u64,
-    pub(crate) what: String,
-    /// The resource shortage that caused the failure, if any. The data may then be intact.
-    pub(crate) shortage: Option<Shortage>,
-}
-
-/// The result of a verified read.
-pub(crate) type Checked<T> = Result<T, ReadFault>;
-
-impl ReadFault {
-    /// Corruption at a position.
-    #[cold]
-    pub(crate) fn new(file: &Path, position: u64, what: impl std::fmt::Display) -> ReadFault {
-        ReadFault { file: file.to_owned(), position, what: what.to_string(), shortage: None }
-    }
-
-    /// A failed read. It counts as corruption, unless the cause is a resource shortage or a missing
-    /// permission.
-    #[cold]
-    pub(crate) fn read(file: &Path, position: u64, error: &io::Error) -> ReadFault {
-        let fault = match error.kind() {
-            io::ErrorKind::NotFound => ReadFault::new(file, position, "the file is missing"),
-            _ => ReadFault::new(file, position, format_args!("the read failed ({error})")),
-        };
-        let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
-        ReadFault { shortage: error.shortage().or(is_denied.then_some(Shortage::Permission)), ..fault }
-    }
-}
-
-impl From<ReadFault> for Error {
-    fn from(fault: ReadFault) -> Error {
-        let ReadFault { file, position, what, shortage } = fault;
-        let file = file.display();
-        if let Some(shortage) = shortage {
-            let message = format!("failed to read {file}: the node lacks {shortage}; retry");
-            return Error::new(Code::ReadFailed, message);
-        }
-        let message = format!(
-            "{file} is corrupt at byte {position}: {what}; run `flumen check` and restore it from a replica"
-        );
-        Error::new(Code::Corrupt, message)
-    }
-}
-
-/// The error for a failed write, fsync or directory operation.
-#[cold]
-pub(crate) fn write_failed(path: &Path, action: &str, error: &io::Error) -> Error {
-    let code = match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Code::DiskFull,
-        _ => Code::LogFailed,
-    };
-    Error::new(code, format!("failed to {action} {}: {error}", path.display()))
 }

@@ -5,61 +5,38 @@
 //! Only batches that bypass the journal are written here before their ack. They go to their final location,
 //! and are not visible until they are committed.
 //!
-//! `FORMAT-segments.md` specifies the format.
+//! [`Segments`] is the handle of one partition. Its methods are grouped by job:
+//!
+//! - `write`: flushes, fsyncs, journal bypass and backfill
+//! - `read`: fetches, and lookups by offset and timestamp
+//! - `retention`: expiry, trimming and file deletion
+//! - `repair`: verification, index rebuilds and rewrites of corrupt records
+//!
+//! They share `format` (specified in `FORMAT-segments.md`), `files` (the open files) and `cache` (the newest
+//! batches).
 
-mod active;
-mod ahead;
-mod budget;
 mod cache;
-mod cut;
-mod delete;
-mod entry;
-mod expiry;
 mod files;
-mod gate;
-mod index_file;
-mod index_read;
-mod join;
-mod lost;
-mod lru;
-mod names;
-mod patch;
-mod pieces;
+mod format;
 mod read;
 mod repair;
-mod retained;
-mod rewrite;
-mod room;
-mod run;
-mod sealed;
-mod seed;
+mod retention;
 mod segments;
-mod spares;
-mod spread;
-mod state;
-mod stream;
-mod sync;
-mod terms;
-mod time;
-mod trim;
-mod verify;
-mod view;
-mod walk;
+mod write;
 
 #[cfg(test)]
 mod tests;
 
-pub use budget::ReadBudget;
-pub(crate) use delete::list;
-pub use delete::{delete_all, empty_trash, move_to_trash};
 pub use files::OpenFiles;
 pub(crate) use files::write_failed;
-pub(crate) use gate::Semaphore;
-pub use index_file::fuzz_index;
+pub use format::index_file::fuzz_index;
+pub use format::state::{SegmentsState, fuzz_state};
+pub use read::budget::ReadBudget;
 pub use repair::RepairReport;
-pub use retained::DeletedPrefix;
-pub(crate) use run::BypassWrite;
+pub use repair::verify::{CorruptSegment, SegmentCorruption, VerifyVisitor};
+pub(crate) use retention::delete::list;
+pub use retention::delete::{delete_all, empty_trash, move_to_trash};
+pub use retention::retained::DeletedPrefix;
 pub use segments::{BatchRef, Segments, SegmentsSpec};
-pub use spread::FlushStats;
-pub use state::{SegmentsState, fuzz_state};
-pub use verify::{CorruptSegment, SegmentCorruption, VerifyVisitor};
+pub(crate) use write::bypass::BypassWrite;
+pub use write::flush::FlushStats;

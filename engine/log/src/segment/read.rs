@@ -2,12 +2,19 @@
 //! from disk is verified, offset gaps are skipped, and corruption is an error with file and position. A batch
 //! within one disk read is never copied.
 
-use super::budget::ReadBudget;
-use super::cut::{BatchSplitter, Verdict};
-use super::files::{Checked, FileKind, ReadFault};
-use super::pieces::SegmentReader;
-use super::segments::Segments;
-use super::view::SegmentView;
+pub(super) mod budget;
+mod index_lookup;
+pub(super) mod reader;
+pub(super) mod splitter;
+mod timestamp_lookup;
+pub(super) mod view;
+
+use crate::segment::files::{Checked, FileKind, ReadFault};
+use crate::segment::read::budget::ReadBudget;
+use crate::segment::read::reader::SegmentReader;
+use crate::segment::read::splitter::{BatchSplitter, Verdict};
+use crate::segment::read::view::SegmentView;
+use crate::segment::segments::Segments;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;

@@ -2,13 +2,19 @@
 //! are discarded only by [`Segments::repair`], at an operator's request, or if they are below the log start
 //! offset. Repair writes to a data file only to seal the active segment.
 
-use super::budget::ReadBudget;
-use super::files::{Checked, FileKind, ReadFault};
-use super::patch::IndexRebuild;
-use super::segments::Segments;
-use super::verify::Findings;
-use super::view::SegmentView;
-use super::walk::SegmentScan;
+pub(super) mod index_rebuild;
+pub(super) mod missing_timestamps;
+pub(super) mod rewrite;
+pub(super) mod scan;
+pub(super) mod verify;
+
+use crate::segment::files::{Checked, FileKind, ReadFault};
+use crate::segment::read::budget::ReadBudget;
+use crate::segment::read::view::SegmentView;
+use crate::segment::repair::index_rebuild::IndexRebuild;
+use crate::segment::repair::scan::SegmentScan;
+use crate::segment::repair::verify::Findings;
+use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::path::PathBuf;
@@ -63,7 +69,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Rebuilds corrupt indexes and discards corrupt records, which are the offsets that
-    /// [`super::VerifyVisitor::lost`] reports. Later reads skip them. Durable with the next checkpoint.
+    /// [`verify::VerifyVisitor::lost`] reports. Later reads skip them. Durable with the next checkpoint.
     ///
     /// # Errors
     /// An I/O error. The repairs made until then remain valid.

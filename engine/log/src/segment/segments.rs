@@ -2,18 +2,18 @@
 //! no I/O. An empty one takes a few hundred bytes and has no file. It is shared on one core through an `Rc`,
 //! and no borrow of its state is held across an await.
 
-use super::active::ActiveSegment;
-use super::ahead::BypassState;
-use super::cache::Cache;
-use super::files::{FileKind, OpenFiles, path};
-use super::gate::Semaphore;
-use super::lost::LostRanges;
-use super::names::SyncEpoch;
-use super::rewrite::RewriteRange;
-use super::sealed::SealedSegment;
-use super::state::SegmentsState;
-use super::terms::Terms;
 use crate::RollLimits;
+use crate::segment::cache::Cache;
+use crate::segment::files::dir_syncs::SyncEpoch;
+use crate::segment::files::{FileKind, OpenFiles, path};
+use crate::segment::format::active::ActiveSegment;
+use crate::segment::format::lost_ranges::LostRanges;
+use crate::segment::format::sealed::SealedSegment;
+use crate::segment::format::state::SegmentsState;
+use crate::segment::format::terms::Terms;
+use crate::segment::repair::rewrite::RewriteRange;
+use crate::segment::write::bypass_state::BypassState;
+use crate::semaphore::Semaphore;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;

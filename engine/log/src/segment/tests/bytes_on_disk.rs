@@ -1,7 +1,7 @@
 //! Golden-byte tests of the segment formats. A change here requires a new format version.
 
 use super::support::{DIR, SEED, batch, batches, empty, roll, run, spec};
-use crate::segment::active::ActiveSegment;
+use crate::segment::format::active::ActiveSegment;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemWorld};

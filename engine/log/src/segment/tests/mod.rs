@@ -2,9 +2,9 @@
 
 mod bytes_on_disk;
 mod corruption;
+mod dir_syncs;
 mod handle;
 mod model;
-mod names;
 mod recorder;
 mod repair;
 mod shortage;

@@ -5,7 +5,7 @@
 use super::recorder::Recorder;
 use super::support::{Chance, DIR, Found, batches, budget, check_read, read_all, roll, spec};
 use crate::segment::files::{FileKind, path};
-use crate::segment::index_file::block_position;
+use crate::segment::format::index_file::block_position;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemMachine, MemWorld};

@@ -165,7 +165,7 @@ struct Ear;
 
 impl Subscriber for Ear {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().ends_with("room")
+        metadata.target().ends_with("shortage")
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

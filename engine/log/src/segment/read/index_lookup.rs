@@ -1,0 +1,133 @@
+//! Index lookups, from memory where possible and otherwise block by block from the index file. Every entry is
+//! verified, and an invalid one is reported as corruption with its file and position.
+
+use crate::read_retry;
+use crate::segment::files::{Checked, FileKind, ReadFault};
+use crate::segment::format::index_entry::IndexEntry;
+use crate::segment::format::index_file::{IndexBlock, block_position, check_header};
+use crate::segment::format::seed::SegmentSeed;
+use crate::segment::read::view::{EntryAt, SegmentView};
+use crate::segment::segments::Segments;
+use bytes::Bytes;
+use flumen_io::{Access, IoBackend};
+use flumen_model::node::limits::BLOCK_BYTES;
+use std::path::Path;
+use std::rc::Rc;
+
+impl<B: IoBackend> Segments<B> {
+    /// The index entry of a chunk.
+    pub(in crate::segment) async fn entry(
+        &self,
+        backend: &B,
+        view: &SegmentView,
+        chunk: u32,
+    ) -> Checked<IndexEntry> {
+        match view.entry_at(self.spec.seed, chunk) {
+            EntryAt::Memory(entry) => Ok(entry),
+            EntryAt::Block(block) => Ok(self.index_block(backend, view, block).await?.entry(chunk)),
+        }
+    }
+
+    /// The position of a batch at, or shortly before, the batch that contains `offset` (or the next batch, if
+    /// none does).
+    pub(in crate::segment) async fn position_near(
+        &self,
+        backend: &B,
+        view: &SegmentView,
+        offset: u64,
+    ) -> Checked<u64> {
+        let relative = u32::try_from(offset.saturating_sub(view.base_offset())).unwrap_or(u32::MAX);
+        // Binary search for the last chunk whose first offset is at most `offset`.
+        let (mut low, mut high) = (0, view.entry_count());
+        let mut position = 0;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let entry = self.entry(backend, view, middle).await?;
+            if entry.first_offset() <= relative {
+                position = entry.position();
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(position)
+    }
+
+    /// Reads a block of the index file, through the cache.
+    pub(in crate::segment) async fn index_block(
+        &self,
+        backend: &B,
+        view: &SegmentView,
+        block: u32,
+    ) -> Checked<Rc<IndexBlock>> {
+        let base_offset = view.base_offset();
+        if let Some(known) = self.spec.open_files.block(self.owner, base_offset, block) {
+            return Ok(known);
+        }
+        let file = self.index_file(backend, view).await?;
+        let position = block_position(block);
+        let bytes = self.index_bytes(&file, base_offset, position).await?;
+        let seed = SegmentSeed::new(self.spec.seed, base_offset);
+        let parsed = IndexBlock::parse(&bytes, seed, block, view.entries_in_block(block)).map_err(|at| {
+            let path = self.path(base_offset, FileKind::Index);
+            ReadFault::new(&path, position + at as u64, "an index entry is corrupt")
+        })?;
+        let parsed = Rc::new(parsed);
+        self.spec.open_files.put_block(self.owner, base_offset, block, parsed.clone());
+        Ok(parsed)
+    }
+
+    /// Reads the raw bytes of one block of an index file.
+    pub(in crate::segment) async fn index_bytes(
+        &self,
+        file: &B::File,
+        base_offset: u64,
+        position: u64,
+    ) -> Checked<Bytes> {
+        let path = || self.path(base_offset, FileKind::Index);
+        let bytes = read_retry::read_at(file, position, BLOCK_BYTES).await;
+        let bytes = bytes.map_err(|error| ReadFault::read(&path(), position, &error))?;
+        if bytes.len() < BLOCK_BYTES {
+            return Err(ReadFault::new(&path(), position + bytes.len() as u64, "the file is truncated"));
+        }
+        Ok(bytes)
+    }
+
+    /// Opens the index file and validates its header.
+    pub(in crate::segment) async fn index_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
+        let base_offset = view.base_offset();
+        if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
+            return Ok(file);
+        }
+        let path = self.path(base_offset, FileKind::Index);
+        let file = self.open_to_read(backend, &path, view).await?;
+        let header = self.index_bytes(&file, base_offset, 0).await?;
+        let seed = SegmentSeed::new(self.spec.seed, base_offset);
+        check_header(&header, seed, base_offset).map_err(|what| ReadFault::new(&path, 0, what))?;
+        self.spec.open_files.put(self.owner, base_offset, FileKind::Index, file.clone());
+        Ok(file)
+    }
+
+    /// Opens the data file.
+    pub(in crate::segment) async fn log_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
+        let base_offset = view.base_offset();
+        if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
+            return Ok(file);
+        }
+        let path = self.path(base_offset, FileKind::Log);
+        let file = self.open_to_read(backend, &path, view).await?;
+        self.spec.open_files.put(self.owner, base_offset, FileKind::Log, file.clone());
+        Ok(file)
+    }
+
+    async fn open_to_read(&self, backend: &B, path: &Path, view: &SegmentView) -> Checked<B::File> {
+        let opened =
+            self.spec.open_files.try_with_descriptor(backend, || backend.open(path, access(view))).await;
+        opened.map_err(|error| ReadFault::read(path, 0, &error))
+    }
+}
+
+/// The active segment's open files are shared with the segment flusher, so they are opened for writing.
+fn access(view: &SegmentView) -> Access {
+    if view.is_sealed() { Access::READ } else { FileKind::WRITE_EXISTING }
+}

@@ -1,0 +1,8 @@
+//! Retention: finding the expired segments, dropping them from the state, and deleting or recycling their
+//! files.
+
+pub(super) mod delete;
+mod expiry;
+pub(super) mod recycle;
+pub(super) mod retained;
+pub(super) mod trim;

@@ -1,0 +1,127 @@
+//! Recycling of expired segment files for partitions that use the journal bypass. A durable write to blocks
+//! that were written before needs no filesystem metadata update. Files are kept only if such a partition
+//! rolled a segment recently, and are never reused after a restart.
+
+use crate::segment::files::{FileKind, OpenFiles};
+use crate::segment::retention::delete::{list, remove_file};
+use crate::segment::segments::Segments;
+use flumen_io::{IoBackend, Mono, PathKind};
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a recycled file is kept, and how long after a segment roll files are recycled.
+const KEPT_FOR: Duration = Duration::from_secs(20);
+/// The most recycled files per shard. Each costs three directory fsyncs during a trim.
+const RECYCLED_FILES_MAX: usize = 16;
+
+/// A file in which all blocks are written.
+pub(in crate::segment) struct RecycledFile {
+    path: PathBuf,
+    bytes: u64,
+    since: Mono,
+}
+
+/// The recycled files of one shard.
+#[derive(Default)]
+pub(in crate::segment) struct RecycledFiles {
+    /// Their directory. It is set once the files left by an earlier run have been listed.
+    dir: RefCell<Option<PathBuf>>,
+    bytes_max: Cell<u64>,
+    wanted_at: Cell<Option<Mono>>,
+    files: RefCell<Vec<RecycledFile>>,
+}
+
+impl RecycledFiles {
+    /// The directory to move a file of this size to, if it should be recycled.
+    fn dir_for(&self, bytes: u64, now: Mono) -> Option<PathBuf> {
+        let kept: u64 = self.files.borrow().iter().map(|recycled_file| recycled_file.bytes).sum();
+        let is_wanted = self.wanted_at.get().is_some_and(|at| now.since(at) < KEPT_FOR);
+        let has_capacity =
+            self.files.borrow().len() < RECYCLED_FILES_MAX && kept + bytes <= self.bytes_max.get();
+        self.dir.borrow().clone().filter(|_| is_wanted && has_capacity)
+    }
+}
+
+impl<B: IoBackend> OpenFiles<B> {
+    /// Deletes, in the background, the recycled files that have expired, or all of them if `bytes_max` is 0.
+    /// The first call also deletes those of an earlier run. One task must call this about once per second.
+    pub(crate) async fn expire_recycled_files(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
+        let (recycled, mut to_delete) = (&self.recycled, Vec::new());
+        if recycled.dir.borrow().is_none() {
+            let Ok(left) = list(backend, self, &dir).await else { return };
+            to_delete = left;
+            recycled.dir.replace(Some(dir));
+        }
+        recycled.bytes_max.set(bytes_max);
+        let is_over = |recycled_file: &mut RecycledFile| {
+            bytes_max == 0 || backend.now().since(recycled_file.since) >= KEPT_FOR
+        };
+        to_delete.extend(
+            recycled.files.borrow_mut().extract_if(.., is_over).map(|recycled_file| recycled_file.path),
+        );
+        if !to_delete.is_empty() {
+            let (backend, files) = (backend.clone(), self.clone());
+            drop(backend.clone().spawn(async move {
+                for path in to_delete {
+                    files.discard_recycled_file(&backend, &path).await;
+                }
+            }));
+        }
+    }
+
+    async fn discard_recycled_file(&self, backend: &B, path: &Path) {
+        if let Err(error) = remove_file(backend, self, path).await {
+            tracing::warn!(%error, "failed to delete a recycled segment file; it stays until the next restart");
+        }
+    }
+}
+
+impl<B: IoBackend> Segments<B> {
+    /// Recycles a trimmed segment's file if one is needed. The caller holds the write lock, so no other task
+    /// is deleting it.
+    pub(in crate::segment) async fn recycle_file(&self, backend: &B, base_offset: u64, bytes: u64) {
+        let files = &self.spec.open_files;
+        let Some(dir) = files.recycled.dir_for(bytes, backend.now()) else { return };
+        let (from, path) =
+            (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", backend.entropy())));
+        let is_complete = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
+        if !is_complete
+            || backend.create_dir_all(&dir).await.is_err()
+            || backend.rename(&from, &path).await.is_err()
+        {
+            return;
+        }
+        // The rename must be durable. If the old name reappeared after a crash, the next startup would delete
+        // the file along with its new contents.
+        for changed in [&self.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
+            if files.sync_dir(backend, changed).await.is_err() {
+                return files.discard_recycled_file(backend, &path).await;
+            }
+        }
+        files.recycled.files.borrow_mut().push(RecycledFile { path, bytes, since: backend.now() });
+    }
+
+    /// Renames a recycled file to a new segment's name, if the partition uses the journal bypass and the file
+    /// is about as large as the previous segment. The caller holds the write lock.
+    pub(in crate::segment) async fn reuse_recycled_file(&self, backend: &B, base_offset: u64) {
+        let (before, files) = (self.inner().sealed.last().map(|last| last.bytes), &self.spec.open_files);
+        let is_free = self.inner().bypass.kept_bytes(base_offset).is_none();
+        let Some(before) = before.filter(|_| is_free && self.inner().bypass.is_wanted) else { return };
+        files.recycled.wanted_at.set(Some(backend.now()));
+        let fits = |recycled_file: &mut RecycledFile| {
+            (before / 2..=before + before / 4).contains(&recycled_file.bytes)
+        };
+        let Some(recycled_file) = files.recycled.files.borrow_mut().extract_if(.., fits).next() else {
+            return;
+        };
+        match backend.rename(&recycled_file.path, &self.path(base_offset, FileKind::Log)).await {
+            Ok(()) => {
+                recycled_file.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
+                tracing::debug!(base_offset, "reusing the file of an expired segment");
+            }
+            Err(_) => files.recycled.files.borrow_mut().push(recycled_file),
+        }
+    }
+}

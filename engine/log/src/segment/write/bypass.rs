@@ -1,0 +1,224 @@
+//! Journal bypass on the segment side: large batches are written to their final location before they are
+//! committed. This needs an active segment with a durable directory entry and allocated space; otherwise
+//! batches go through the journal. The segment flusher later places and checksums these batches as usual, and
+//! skips the write.
+
+use crate::read_retry;
+use crate::reference::{BatchLocation, Reference};
+use crate::segment::files::{FileKind, write_failed};
+use crate::segment::format::active::ActiveSegment;
+use crate::segment::repair::verify::SegmentCorruption;
+use crate::segment::segments::{BatchRef, Inner, Segments};
+use crate::segment::write::batch_stream::BatchStream;
+use crate::segment::write::bypass_state::ReferencedBatch;
+use bytes::Bytes;
+use flumen_io::{Access, Durability, File, IoBackend};
+use flumen_model::node::limits::BLOCK_BYTES;
+use flumen_model::{Code, Error, Offset, Result};
+use std::io::ErrorKind;
+use std::ops::Range;
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+/// Batches that have their locations, to be written with [`Segments::write_bypass`].
+pub(crate) struct BypassWrite<B: IoBackend> {
+    file: B::File,
+    blocks: Range<u64>,
+    stream: BatchStream,
+    /// The Raft index and location of each batch that a frame will reference.
+    pub(crate) locations: Vec<(u64, BatchLocation)>,
+}
+
+impl<B: IoBackend> BypassWrite<B> {
+    pub(crate) fn bytes(&self) -> usize {
+        (self.blocks.end - self.blocks.start) as usize
+    }
+}
+
+fn block_of(position: u64) -> u64 {
+    position - position % BLOCK
+}
+
+impl<B: IoBackend> Segments<B> {
+    /// Handles the replacement of the log from `index` on. If that replaces batches in the active segment's
+    /// file, the segment is closed.
+    pub(crate) fn replace_from(&self, index: u64) {
+        let inner = &mut *self.inner_mut();
+        let active = inner.active.as_ref().map(|active| active.base_offset);
+        if inner.bypass.replace_from(index, active) {
+            inner.closed = active;
+        }
+    }
+
+    /// Whether all new batches, including small ones, must be passed to [`Segments::track_uncommitted`].
+    pub(crate) fn is_tracking_uncommitted(&self) -> bool {
+        !self.inner().bypass.uncommitted.is_empty()
+    }
+
+    /// Records uncommitted batches, in log order.
+    pub(crate) fn track_uncommitted(&self, batches: impl Iterator<Item = BatchRef>) {
+        let ahead = &mut self.inner_mut().bypass;
+        batches.for_each(|batch| ahead.track_uncommitted(batch));
+    }
+
+    /// Plans a bypass write for the tracked batches from `from_index` on that have at least `bytes_min`
+    /// bytes. `None` if their locations cannot be determined yet.
+    pub(crate) fn plan_bypass(&self, from_index: u64, bytes_min: usize) -> Option<BypassWrite<B>> {
+        let inner = &mut *self.inner_mut();
+        inner.bypass.is_wanted = true;
+        let active = inner.active.clone().filter(|active| inner.closed != Some(active.base_offset))?;
+        let file = self.spec.open_files.get(self.owner, active.base_offset, FileKind::Durable)?;
+        let referenced = inner.planned_references(&active, from_index, bytes_min)?;
+        let blocks = referenced.first()?.written.start..referenced.last()?.written.end;
+        if inner.retired || blocks.end > inner.allocated? {
+            return None;
+        }
+        let batches = inner.cache.pending().chain(&inner.bypass.uncommitted).map(|batch| batch.bytes.clone());
+        let mut stream: BatchStream = std::iter::once(active.tail.clone()).chain(batches).collect();
+        stream.consume(blocks.start - active.flushed_bytes, |_| {});
+        let locations = referenced.iter().map(|one| (one.index, one.location)).collect();
+        referenced.into_iter().for_each(|one| inner.bypass.add_reference(one));
+        inner.bypass.writing += 1;
+        Some(BypassWrite { file, blocks, stream, locations })
+    }
+
+    /// Performs a bypass write durably.
+    ///
+    /// # Errors
+    /// [`Code::DiskFull`]: the batches must not be referenced, and the segment flusher will write them later.
+    /// Any other error is a device failure.
+    pub(crate) async fn write_bypass(&self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<()> {
+        let buf = bypass_write.stream.fill(backend, bypass_write.blocks.end - bypass_write.blocks.start);
+        let (written, _) =
+            bypass_write.file.write_at(buf, bypass_write.blocks.start, Durability::Durable).await;
+        let path = || self.path(bypass_write.locations[0].1.segment, FileKind::Log);
+        let written = written.map_err(|error| write_failed(&path(), "write to", &error));
+        let inner = &mut *self.inner_mut();
+        if let Err(error) = &written {
+            bypass_write.locations.iter().for_each(|(_, location)| inner.bypass.withdraw(*location));
+            inner.failed |= error.code != Code::DiskFull;
+        }
+        inner.bypass.writing -= 1;
+        self.bypass_done.notify_all();
+        written
+    }
+
+    /// Waits until no bypass write is in flight. The caller ensures that no new one starts.
+    pub(in crate::segment) async fn wait_for_bypass_writes(&self) {
+        while self.inner().bypass.writing > 0 {
+            self.bypass_done.notified().await;
+        }
+    }
+
+    /// Opens the active segment's existing file for bypass writes. The caller holds the write lock.
+    pub(in crate::segment) async fn open_for_bypass(&self, backend: &B, base_offset: u64) -> Result<()> {
+        let files = &self.spec.open_files;
+        if files.get(self.owner, base_offset, FileKind::Durable).is_some() {
+            return Ok(());
+        }
+        if !self.inner().dirty_dirs.is_empty() {
+            self.sync_dirty(backend).await?;
+        }
+        let path = self.path(base_offset, FileKind::Durable);
+        // If this fails, the batches go through the journal.
+        if let Ok(file) = backend.open(&path, Access { create: false, ..Access::DURABLE }).await {
+            files.put(self.owner, base_offset, FileKind::Durable, file);
+        }
+        Ok(())
+    }
+
+    /// The total size of the batches that the journal references.
+    pub(crate) fn referenced_bytes(&self) -> u64 {
+        self.inner().bypass.bytes()
+    }
+
+    /// The index that a checkpoint must cover to end all current references.
+    pub fn last_referenced(&self) -> Option<u64> {
+        self.inner().bypass.last_into(|_| true)
+    }
+
+    /// Drops the references that a durable checkpoint at `index` covers.
+    pub(crate) fn checkpointed(&self, index: u64) {
+        self.inner_mut().bypass.checkpointed(index);
+    }
+
+    /// Registers a reference that recovery found. Must be called before any flush.
+    pub(crate) fn restore_reference(&self, index: u64, term: u32, location: BatchLocation) {
+        // The shared blocks at its ends may have been rewritten since, and torn.
+        let referenced =
+            ReferencedBatch { index, term: Some(term), location, written: location.referenced() };
+        self.inner_mut().bypass.add_reference(referenced);
+    }
+
+    /// Reads the batch of a reference whose first offset is `from`. The inner error means that it is missing
+    /// or corrupt.
+    ///
+    /// # Errors
+    /// The file exists but cannot be opened, and may be intact.
+    pub(crate) async fn read_back(
+        &self,
+        backend: &B,
+        reference: &Reference,
+        from: Offset,
+    ) -> Result<std::result::Result<Bytes, SegmentCorruption>> {
+        let (path, blocks) =
+            (self.path(reference.location.segment, FileKind::Log), reference.location.referenced());
+        let (files, bytes) = (&self.spec.open_files, reference.location.referenced_bytes() as usize);
+        let read = match files.with_descriptor(backend, || backend.open(&path, Access::READ)).await {
+            Ok(file) => {
+                files.with_descriptor(backend, || read_retry::read_at(&file, blocks.start, bytes)).await
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
+            Err(error) => {
+                let message =
+                    format!("failed to open {}: {error}; the node's user must own it", path.display());
+                return Err(Error::new(Code::ReadFailed, message));
+            }
+        };
+        let what = match read.map(|blocks| reference.batch(&blocks)) {
+            Ok(Some(batch)) => return Ok(Ok(batch)),
+            Ok(None) => "a batch that bypassed the journal does not match its checksum".to_owned(),
+            Err(error) => format!("failed to read a batch that bypassed the journal: {error}"),
+        };
+        Ok(Err(SegmentCorruption {
+            file: path,
+            position: reference.location.position,
+            from,
+            in_index: false,
+            what,
+        }))
+    }
+}
+
+impl Inner {
+    /// The future locations of the large uncommitted batches from `from_index` on. `None` unless all batches
+    /// are certain to go into this segment.
+    fn planned_references(
+        &self,
+        active: &ActiveSegment,
+        from_index: u64,
+        bytes_min: usize,
+    ) -> Option<Vec<ReferencedBatch>> {
+        let (roll, mut grown, mut next_offset) = (self.roll?, active.clone(), active.end_offset());
+        let mut referenced = Vec::new();
+        for batch in self.cache.pending().chain(&self.bypass.uncommitted) {
+            // An offset gap means that there are uncommitted batches from before tracking started.
+            if batch.base_offset != next_offset || !self.takes(&grown, batch, roll) {
+                return None;
+            }
+            let location = grown.next_location(batch);
+            if batch.index >= from_index && batch.bytes.len() >= bytes_min && location.referenced_bytes() > 0
+            {
+                let written = block_of(location.position)..block_of(location.end());
+                referenced.push(ReferencedBatch {
+                    index: batch.index,
+                    term: Some(batch.term),
+                    location,
+                    written,
+                });
+            }
+            (grown.bytes, next_offset) = (location.end(), batch.last_offset + 1);
+        }
+        Some(referenced)
+    }
+}

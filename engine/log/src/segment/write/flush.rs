@@ -1,0 +1,468 @@
+//! The segment flush: writes pending batches to the active segment's file as whole blocks, and seals full
+//! segments. It works in steps of complete batches, and the state is consistent after each step. A written
+//! block is never rewritten, and nothing is durable before [`Segments::sync`].
+
+use crate::RollLimits;
+use crate::segment::files::{FileKind, write_failed};
+use crate::segment::format::active::{ActiveSegment, IndexWrite};
+use crate::segment::segments::{BatchRef, Inner, Segments};
+use crate::segment::write::batch_stream::BatchStream;
+use flumen_io::local::join2;
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
+use flumen_model::node::limits::{CHUNK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::{Code, Result};
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+/// The target size of a step: large enough for the device, and small enough that copying and checksumming it
+/// does not block the core for long.
+const STEP_BYTES: usize = WRITE_GROUP_BYTES_MAX / 2;
+/// The bounds on the space that is preallocated at a time. It doubles with the file's size, so that a large
+/// file has few extents and a small one wastes little.
+const ALLOCATE_BYTES_MIN: u64 = 1 << 20;
+const ALLOCATE_BYTES_MAX: u64 = 32 << 20;
+
+/// The result of a flush.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FlushStats {
+    /// The bytes written, to data and index files.
+    pub bytes: u64,
+    /// Segments sealed.
+    pub sealed: u64,
+}
+
+/// Batches that were placed in a segment, ready to be written.
+struct Step<B> {
+    next: ActiveSegment,
+    batches: usize,
+    /// The total size of the batches.
+    bytes: u64,
+    /// The position of the first whole block that they fill.
+    position: u64,
+    /// The blocks that no bypass write has covered, with their positions.
+    blocks: Vec<(u64, B)>,
+}
+
+enum Plan<B> {
+    Append(Box<Step<B>>),
+    Seal(Rc<ActiveSegment>),
+}
+
+/// An open file, or the description of one that is missing or shorter than the checkpoint says.
+enum OpenOutcome<F> {
+    Open(F),
+    Broken(String),
+}
+
+impl<H: IoBackend> Segments<H> {
+    /// Writes the pending batches as whole blocks. Without `force`, it does nothing until at least a chunk is
+    /// pending. It waits for the write lock and for file descriptors. Batches that are pushed meanwhile are
+    /// flushed too, up to a bound.
+    ///
+    /// An error loses no data. `DiskFull` can be retried; any other error is a device failure.
+    pub async fn flush(&self, backend: &H, force: bool, roll: RollLimits) -> Result<FlushStats> {
+        if !force && self.unflushed_bytes() < CHUNK_BYTES as u64 {
+            return Ok(FlushStats::default());
+        }
+        let _write_lock = self.write_lock.acquire(1).await;
+        self.check_failed()?;
+        let mut done = FlushStats::default();
+        if self.inner().retired {
+            return Ok(done);
+        }
+        self.inner_mut().roll = Some(roll);
+        let mut left = self.inner().cache.pending_bytes() + WRITE_GROUP_BYTES_MAX as u64;
+        let mut ahead = None;
+        while left > 0 {
+            match ahead.take().or_else(|| self.plan(backend, roll)) {
+                None => break,
+                Some(Plan::Seal(active)) => self.seal(backend, active, &mut done).await?,
+                Some(Plan::Append(step)) => {
+                    left = left.saturating_sub(step.bytes);
+                    ahead = self.append(backend, *step, roll, &mut done).await?;
+                }
+            }
+        }
+        Ok(done)
+    }
+
+    /// Plans the next step: append pending batches to the active segment, or seal it.
+    fn plan(&self, backend: &H, roll: RollLimits) -> Option<Plan<H::Buf>> {
+        let inner = self.inner();
+        let first = inner.cache.pending().next()?;
+        let next = match &inner.active {
+            Some(active) if !inner.takes(active, first, roll) || inner.closed == Some(active.base_offset) => {
+                return Some(Plan::Seal(active.clone()));
+            }
+            Some(active) => ActiveSegment::clone(active),
+            None => ActiveSegment::begin(self.spec.seed, first),
+        };
+        drop(inner);
+        self.step(backend, next, 0, roll).map(Plan::Append)
+    }
+
+    /// Places one step's worth of the pending batches after the first `skip`, and builds their blocks. `None`
+    /// if there are no such batches, or the segment is full.
+    fn step(
+        &self,
+        backend: &H,
+        mut next: ActiveSegment,
+        skip: usize,
+        roll: RollLimits,
+    ) -> Option<Box<Step<H::Buf>>> {
+        let inner = self.inner();
+        let mut stream: BatchStream = [next.tail.clone()].into_iter().collect();
+        let (mut batches, mut bytes, mut written) = (0, 0, Vec::new());
+        for batch in inner.cache.pending().skip(skip) {
+            let fits = bytes == 0 || bytes + batch.bytes.len() <= STEP_BYTES;
+            if !fits || !inner.takes(&next, batch, roll) {
+                break;
+            }
+            written.extend(inner.bypass.written(batch, next.next_location(batch)));
+            next.place(batch);
+            (batches, bytes) = (batches + 1, bytes + batch.bytes.len());
+            stream.push(batch.bytes.clone());
+        }
+        if bytes == 0 {
+            return None;
+        }
+        let (position, end) = (next.flushed_bytes, next.flushed_bytes + next.whole_blocks() as u64);
+        let mut blocks = Vec::new();
+        for there in written.into_iter().chain(std::iter::once(end..end)) {
+            if next.flushed_bytes < there.start {
+                let (at, buf) = (next.flushed_bytes, stream.fill(backend, there.start - next.flushed_bytes));
+                next.take(self.spec.seed, buf.bytes());
+                blocks.push((at, buf));
+            }
+            stream.consume(there.end - there.start, |part| next.take(self.spec.seed, part));
+        }
+        next.take_tail(stream.rest());
+        Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
+    }
+
+    /// Writes a step. If enough batches are pending for another full step, it builds that one during the
+    /// write and returns it.
+    async fn append(
+        &self,
+        backend: &H,
+        step: Step<H::Buf>,
+        roll: RollLimits,
+        done: &mut FlushStats,
+    ) -> Result<Option<Plan<H::Buf>>> {
+        let Step { mut next, batches, bytes, position, blocks } = step;
+        if next.flushed_bytes == position {
+            self.publish(next, batches);
+            return Ok(None);
+        }
+        let base_offset = next.base_offset;
+        let file = match self.writer(backend, base_offset, position).await? {
+            OpenOutcome::Open(file) => file,
+            OpenOutcome::Broken(what) => {
+                return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
+            }
+        };
+        self.allocate(backend, &file, base_offset, next.flushed_bytes, roll.segment_bytes).await?;
+        if std::mem::take(&mut self.inner_mut().bypass.is_wanted) {
+            self.prepare_for_bypass(backend, &file, &next, roll).await?;
+        }
+        // The index is written first, so that no data block is written in vain if the index does not fit on
+        // the disk.
+        if let Some(write) = next.take_index_blocks(self.spec.seed) {
+            done.bytes += write.blocks.len() as u64;
+            if let OpenOutcome::Broken(what) = self.write_index(backend, base_offset, write).await? {
+                return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
+            }
+        }
+        done.bytes += blocks.iter().map(|(_, buf)| buf.bytes().len() as u64).sum::<u64>();
+        let write = async {
+            for (at, buf) in blocks {
+                self.write(&file, buf, at, base_offset, FileKind::Log).await?;
+            }
+            Ok(())
+        };
+        let ahead = async {
+            // Let the write reach the device first.
+            backend.yield_now().await;
+            let is_enough = self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
+            if is_enough { self.step(backend, next.clone(), batches, roll) } else { None }
+        };
+        let (written, ahead): (Result<()>, _) = join2(write, ahead).await;
+        written?;
+        self.publish(next, batches);
+        Ok(ahead.map(Plan::Append))
+    }
+
+    /// Preallocates space after the end of the active segment, about as much as the partition holds and is
+    /// about to receive, and opens the file for bypass writes.
+    async fn prepare_for_bypass(
+        &self,
+        backend: &H,
+        file: &H::File,
+        active: &ActiveSegment,
+        roll: RollLimits,
+    ) -> Result<()> {
+        let open: u64 = self.inner().bypass.uncommitted.iter().map(|batch| batch.bytes.len() as u64).sum();
+        let lead = (self.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
+        let end = (active.flushed_bytes + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
+        match self.allocate(backend, file, active.base_offset, end, roll.segment_bytes).await {
+            Err(error) if error.code != Code::DiskFull => Err(error),
+            _ => self.open_for_bypass(backend, active.base_offset).await,
+        }
+    }
+
+    fn publish(&self, next: ActiveSegment, batches: usize) {
+        let inner = &mut *self.inner_mut();
+        inner.active = Some(Rc::new(next));
+        inner.cache.placed(batches);
+    }
+
+    /// Seals an active segment whose file does not match the checkpoint, so that new records are unaffected.
+    /// Reads of its corrupt part fail, and `flumen check` reports it.
+    async fn seal_corrupt_active(&self, backend: &H, what: &str, done: &mut FlushStats) -> Result<()> {
+        let active = self.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
+        tracing::error!(what, "the active segment is corrupt; new records go to a new segment");
+        self.seal(backend, active, done).await
+    }
+
+    /// Seals the active segment before it is full. The caller holds the write lock.
+    pub(in crate::segment) async fn seal_active(&self, backend: &H) -> Result<()> {
+        let active = self.inner().active.clone();
+        match active {
+            Some(active) => self.seal(backend, active, &mut FlushStats::default()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Seals the active segment.
+    async fn seal(&self, backend: &H, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
+        let base_offset = active.base_offset;
+        // A bypass write may share its first block with the end of the segment.
+        self.inner_mut().closed = Some(base_offset);
+        self.wait_for_bypass_writes().await;
+        self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
+        let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
+        let file = match self.writer(backend, base_offset, active.flushed_bytes).await? {
+            OpenOutcome::Open(file) => file,
+            OpenOutcome::Broken(_) => {
+                self.inner_mut().allocated = Some(active.flushed_bytes);
+                self.create(backend, base_offset, FileKind::Log).await?
+            }
+        };
+        if seal.block.is_some() {
+            self.allocate(backend, &file, base_offset, seal.segment.file_bytes(), 0).await?;
+        }
+        done.bytes += seal.index.blocks.len() as u64;
+        let index_end = seal.index.position + seal.index.blocks.len() as u64;
+        match self.write_index(backend, base_offset, seal.index).await? {
+            OpenOutcome::Open(index) => {
+                self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?
+            }
+            // A reader will rebuild the missing index from the batches.
+            OpenOutcome::Broken(what) => {
+                tracing::error!(what, "a segment index is missing; it will be rebuilt from the batches")
+            }
+        }
+        if let Some(block) = seal.block {
+            let mut buf = backend.buf_unzeroed(block.len());
+            buf.bytes_mut().copy_from_slice(&block);
+            self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
+            done.bytes += block.len() as u64;
+        }
+        let kept = self.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
+        self.cut(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept)).await?;
+        done.sealed += 1;
+        let inner = &mut *self.inner_mut();
+        inner.sealed.push(seal.segment);
+        inner.active = None;
+        inner.allocated = None;
+        Ok(())
+    }
+
+    /// Opens the active segment's file, which must hold at least `flushed_bytes`.
+    async fn writer(
+        &self,
+        backend: &H,
+        base_offset: u64,
+        flushed_bytes: u64,
+    ) -> Result<OpenOutcome<H::File>> {
+        let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
+            Some(file) => file,
+            None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
+            None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
+                OpenOutcome::Open(file) => file,
+                broken => return Ok(broken),
+            },
+        };
+        if self.inner().allocated.is_none() {
+            let path = self.path(base_offset, FileKind::Log);
+            let size = file.size().map_err(|error| write_failed(&path, "read the size of", &error))?;
+            if size < flushed_bytes {
+                return Ok(OpenOutcome::Broken(format!(
+                    "{} is truncated to {size} bytes, expected {flushed_bytes}",
+                    path.display()
+                )));
+            }
+            self.inner_mut().allocated = Some(size);
+        }
+        Ok(OpenOutcome::Open(file))
+    }
+
+    async fn open_existing(
+        &self,
+        backend: &H,
+        base_offset: u64,
+        kind: FileKind,
+    ) -> Result<OpenOutcome<H::File>> {
+        let path = self.path(base_offset, kind);
+        match self.open(backend, &path, FileKind::WRITE_EXISTING).await {
+            Ok(file) => {
+                self.spec.open_files.put(self.owner, base_offset, kind, file.clone());
+                Ok(OpenOutcome::Open(file))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Ok(OpenOutcome::Broken(format!("{} is missing", path.display())))
+            }
+            Err(error) => Err(write_failed(&path, "open", &error)),
+        }
+    }
+
+    async fn open(&self, backend: &H, path: &Path, access: Access) -> io::Result<H::File> {
+        self.spec.open_files.with_descriptor(backend, || backend.open(path, access)).await
+    }
+
+    /// Opens or creates a file. Leftovers of a crash are overwritten, since no checkpoint covers them.
+    async fn create(&self, backend: &H, base_offset: u64, kind: FileKind) -> Result<H::File> {
+        self.make_dir(backend).await?;
+        // Never replace a file that was already started, since it may be open for bypass writes.
+        if kind == FileKind::Log && self.inner().allocated.is_none() {
+            self.reuse_recycled_file(backend, base_offset).await;
+        }
+        let path = self.path(base_offset, kind);
+        let opened = match self.open(backend, &path, Access::WRITE).await {
+            // The topic was deleted and its directory moved to the trash, but a crash came before this Raft
+            // group was removed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.inner_mut().dir_made = false;
+                self.make_dir(backend).await?;
+                self.open(backend, &path, Access::WRITE).await
+            }
+            opened => opened,
+        };
+        let file = opened.map_err(|error| write_failed(&path, "create", &error))?;
+        self.spec.open_files.put(self.owner, base_offset, kind, file.clone());
+        self.note_dirty_dir(&self.spec.dir);
+        Ok(file)
+    }
+
+    /// Creates the partition's directory. It and its ancestors may exist without being durable: created just
+    /// before a crash, or by another partition that has not fsynced them yet. So every directory on the path
+    /// `t/<topic>/<partition>` is fsynced once in any case.
+    async fn make_dir(&self, backend: &H) -> Result<()> {
+        if self.inner().dir_made {
+            return Ok(());
+        }
+        let (dir, files) = (&self.spec.dir, &self.spec.open_files);
+        let mut to_sync: Vec<&Path> = dir.ancestors().skip(1).take(3).collect();
+        for missing in dir.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty()) {
+            match files.with_descriptor(backend, || backend.path_kind(missing)).await {
+                Ok(_) => break,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => to_sync.extend(missing.parent()),
+                Err(error) => return Err(write_failed(missing, "stat", &error)),
+            }
+        }
+        let made = files.with_descriptor(backend, || backend.create_dir_all(dir)).await;
+        made.map_err(|error| write_failed(dir, "create", &error))?;
+        to_sync.iter().for_each(|dir| self.note_dirty_dir(dir));
+        self.inner_mut().dir_made = true;
+        Ok(())
+    }
+
+    async fn allocate(
+        &self,
+        backend: &H,
+        file: &H::File,
+        base_offset: u64,
+        end: u64,
+        segment_bytes: u64,
+    ) -> Result<()> {
+        let allocated = self.inner().allocated.expect("set when the file was opened");
+        if end <= allocated {
+            return Ok(());
+        }
+        let ahead = allocated.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
+        // A segment without a size limit is being backfilled, and needs no space beyond `end`.
+        let bound = segment_bytes.checked_next_multiple_of(CHUNK_BYTES as u64).unwrap_or(end);
+        let wanted = (allocated + ahead).min(bound).max(end);
+        let path = || self.path(base_offset, FileKind::Log);
+        let reserve = || file.allocate(allocated, wanted - allocated);
+        let result = self.spec.open_files.with_descriptor(backend, reserve).await;
+        result.map_err(|error| write_failed(&path(), "allocate space for", &error))?;
+        self.inner_mut().allocated = Some(wanted);
+        Ok(())
+    }
+
+    async fn write_index(
+        &self,
+        backend: &H,
+        base_offset: u64,
+        write: IndexWrite,
+    ) -> Result<OpenOutcome<H::File>> {
+        let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
+            Some(file) => file,
+            None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
+            None => match self.open_existing(backend, base_offset, FileKind::Index).await? {
+                OpenOutcome::Open(file) => file,
+                broken => return Ok(broken),
+            },
+        };
+        let mut buf = backend.buf_unzeroed(write.blocks.len());
+        buf.bytes_mut().copy_from_slice(&write.blocks);
+        self.write(&file, buf, write.position, base_offset, FileKind::Index).await?;
+        Ok(OpenOutcome::Open(file))
+    }
+
+    pub(in crate::segment) async fn write(
+        &self,
+        file: &H::File,
+        buf: H::Buf,
+        at: u64,
+        base_offset: u64,
+        kind: FileKind,
+    ) -> Result<()> {
+        let (result, _) = file.write_at(buf, at, Durability::Volatile).await;
+        let dirty = &mut self.inner_mut().dirty;
+        if !dirty.contains(&(base_offset, kind)) {
+            dirty.push((base_offset, kind));
+        }
+        result.map_err(|error| write_failed(&self.path(base_offset, kind), "write to", &error))
+    }
+
+    /// Truncates a file, which releases preallocated space and leftovers of a crash.
+    async fn cut(
+        &self,
+        backend: &H,
+        file: &H::File,
+        base_offset: u64,
+        kind: FileKind,
+        len: u64,
+    ) -> Result<()> {
+        // Some I/O backends need a file descriptor to truncate.
+        let result = self.spec.open_files.with_descriptor(backend, || file.truncate(len)).await;
+        result.map_err(|error| write_failed(&self.path(base_offset, kind), "cut", &error))
+    }
+}
+
+impl Inner {
+    pub(in crate::segment) fn takes(
+        &self,
+        active: &ActiveSegment,
+        batch: &BatchRef,
+        roll: RollLimits,
+    ) -> bool {
+        let is_between = |cut: &u64| active.base_offset < *cut && *cut <= batch.base_offset;
+        let is_barred =
+            || self.cuts.iter().any(is_between) || self.bypass.is_taken(batch, active.next_location(batch));
+        active.takes(batch, roll.segment_bytes, roll.segment_ms) && (active.batches == 0 || !is_barred())
+    }
+}

@@ -1,0 +1,85 @@
+//! Staging of backfilled records. They are written to separate segments in the partition's directory, and are
+//! merged into the segment list once they are durable. Existing segments are never rewritten.
+
+use crate::segment::segments::{Segments, SegmentsSpec};
+use flumen_io::IoBackend;
+use flumen_model::{Code, Error, Offset, Result};
+use std::rc::Rc;
+
+impl<B: IoBackend> Segments<B> {
+    /// Sets the missing ranges. The active segment rolls at each of them, so that backfilled segments fit in
+    /// between.
+    pub fn set_missing(&self, missing: &[(Offset, Offset)]) {
+        let cuts = &mut self.inner_mut().cuts;
+        cuts.clear();
+        cuts.extend(missing.iter().map(|(_, to)| to.0));
+    }
+
+    /// Starts a set of staged segments for a backfill. There is one at a time, until
+    /// [`Segments::end_staging`].
+    pub async fn begin_staging(&self) -> Rc<Segments<B>> {
+        // Wait until any running orphan removal has finished.
+        let _write_lock = self.write_lock.acquire(1).await;
+        let SegmentsSpec { dir, seed, open_files } = &self.spec;
+        let spec = SegmentsSpec { dir: dir.clone(), seed: *seed, open_files: open_files.clone() };
+        let staged = Rc::new(Segments::empty(spec));
+        staged.inner_mut().retired = self.inner().retired;
+        *self.staged.borrow_mut() = Some(staged.clone());
+        staged
+    }
+
+    /// Ends staging. Staged files that were not merged stay on disk until the next restart.
+    pub fn end_staging(&self) {
+        self.staged.take();
+    }
+
+    /// Seals the active segment and makes everything that was flushed durable.
+    ///
+    /// # Errors
+    /// [`Code::DiskFull`] if some batches are not flushed yet, or an I/O error.
+    pub async fn finish(&self, backend: &B) -> Result<()> {
+        {
+            let _write_lock = self.write_lock.acquire(1).await;
+            self.check_failed()?;
+            if self.inner().retired {
+                return Ok(());
+            }
+            if self.inner().cache.pending().next().is_some() {
+                return Err(Error::new(
+                    Code::DiskFull,
+                    "failed to flush some records to a segment: the disk is full",
+                ));
+            }
+            self.seal_active(backend).await?;
+        }
+        self.sync(backend).await
+    }
+
+    /// Merges finished staged segments into this partition. Returns false if older batches are not flushed
+    /// yet.
+    pub async fn merge_staged(&self, backend: &B, staged: &Segments<B>) -> Result<bool> {
+        let _write_lock = self.write_lock.acquire(1).await;
+        self.check_failed()?;
+        if self.inner().retired {
+            return Ok(true);
+        }
+        let Some(first) = staged.inner().sealed.first().map(|first| first.base_offset) else {
+            return Ok(true);
+        };
+        let is_older = |base_offset: u64| base_offset < first;
+        if self.inner().cache.pending().next().is_some_and(|batch| is_older(batch.base_offset)) {
+            return Ok(false);
+        }
+        if self.inner().active.as_ref().is_some_and(|active| is_older(active.base_offset)) {
+            self.seal_active(backend).await?;
+        }
+        let inner = &mut *self.inner_mut();
+        let joined = std::mem::take(&mut staged.inner_mut().sealed);
+        let end = joined.last().expect("the list is not empty").end_offset;
+        let at = inner.sealed.partition_point(|segment| is_older(segment.base_offset));
+        inner.sealed.splice(at..at, joined);
+        inner.end_offset = inner.end_offset.max(end);
+        inner.cache.note_backfilled(end);
+        Ok(true)
+    }
+}

@@ -1,0 +1,91 @@
+//! The fsync of flushed data: the files written and the directories changed since the last fsync. It runs off
+//! the ack path. A failed fsync is never retried, since the state on disk is then unknown. An open that fails
+//! for lack of a file descriptor is retried.
+
+use crate::segment::files::FileKind;
+use crate::segment::files::dir_syncs::SyncEpoch;
+use crate::segment::segments::Segments;
+use flumen_io::{File, IoBackend};
+use flumen_model::{Code, Error, Result};
+use std::io;
+use std::path::{Path, PathBuf};
+
+impl<B: IoBackend> Segments<B> {
+    /// Records that a directory has a new entry that must be made durable.
+    pub(in crate::segment) fn note_dirty_dir(&self, dir: &Path) {
+        let dirs = &mut self.inner_mut().dirty_dirs;
+        let now = self.spec.open_files.dir_syncs.now();
+        match dirs.iter_mut().find(|(known, _)| known == dir) {
+            Some((_, named)) => *named = now,
+            None if dir.as_os_str().is_empty() => {}
+            None => dirs.push((dir.to_owned(), now)),
+        }
+    }
+
+    /// Makes all flushed data durable: data files, index files and directory entries. After an error the
+    /// state on disk is unknown, so this partition neither flushes nor fsyncs again until a restart.
+    pub async fn sync(&self, backend: &B) -> Result<()> {
+        let _write_lock = self.write_lock.acquire(1).await;
+        self.check_failed()?;
+        if self.inner().retired {
+            return Ok(());
+        }
+        self.sync_dirty(backend).await
+    }
+
+    /// [`Segments::sync`] for a caller that holds the write lock.
+    pub(in crate::segment) async fn sync_dirty(&self, backend: &B) -> Result<()> {
+        // The lists are cleared only at the end, so that the next call repeats the work if this future is
+        // dropped.
+        let (dirty, dirs) = {
+            let inner = self.inner();
+            (inner.dirty.clone(), inner.dirty_dirs.clone())
+        };
+        let result = self.sync_all(backend, &dirty, &dirs).await;
+        let inner = &mut *self.inner_mut();
+        match &result {
+            Ok(()) => {
+                inner.dirty.clear();
+                inner.dirty_dirs.clear();
+            }
+            Err(_) => inner.failed = true,
+        }
+        result
+    }
+
+    async fn sync_all(
+        &self,
+        backend: &B,
+        dirty: &[(u64, FileKind)],
+        dirs: &[(PathBuf, SyncEpoch)],
+    ) -> Result<()> {
+        let failed = |path: &Path, error: &io::Error| {
+            Error::new(
+                Code::LogFailed,
+                format!("failed to fsync {}: {error}; restart the node", path.display()),
+            )
+        };
+        for &(base_offset, kind) in dirty {
+            let path = self.path(base_offset, kind);
+            let file = match self.spec.open_files.get(self.owner, base_offset, kind) {
+                Some(file) => file,
+                None => {
+                    let open = || backend.open(&path, FileKind::WRITE_EXISTING);
+                    self.spec
+                        .open_files
+                        .with_descriptor(backend, open)
+                        .await
+                        .map_err(|error| failed(&path, &error))?
+                }
+            };
+            file.sync_data().await.map_err(|error| failed(&path, &error))?;
+        }
+        let files = &self.spec.open_files;
+        for (dir, named) in dirs {
+            if !files.dir_syncs.covers(dir, *named) {
+                files.sync_dir(backend, dir).await.map_err(|error| failed(dir, &error))?;
+            }
+        }
+        Ok(())
+    }
+}
