@@ -8,6 +8,7 @@
 pub mod codec;
 mod frames;
 pub mod journal;
+mod partition_label;
 pub mod raft_group_log;
 pub mod raft_group_state;
 mod read_retry;
@@ -20,6 +21,7 @@ pub mod shard_log;
 mod shortage;
 pub mod superblock;
 
+pub use partition_label::PartitionLabel;
 pub use raft_group_log::RaftGroupLog;
 pub use raft_group_state::{CorruptRange, RaftGroupState};
 pub use recovery::{Recovered, RecoveredRaftGroup};

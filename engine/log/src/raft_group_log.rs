@@ -1,6 +1,8 @@
 //! The log of one Raft group on its shard: its live state, its segments, and the journal files that it still
 //! needs. It is confined to one core, and no `RefCell` borrow is held across an await. It does no I/O itself.
 
+use std::rc::Rc;
+use crate::PartitionLabel;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
@@ -19,6 +21,8 @@ struct Span {
 /// The log of one Raft group.
 pub struct RaftGroupLog<B: IoBackend> {
     raft_group: RaftGroupId,
+    /// Shared with the segments.
+    label: Rc<PartitionLabel>,
     state: RefCell<RaftGroupState>,
     segments: Option<Segments<B>>,
     /// The journal files with frames of this Raft group that no checkpoint covers yet, oldest first.
@@ -45,8 +49,13 @@ impl<B: IoBackend> RaftGroupLog<B> {
         if let Some(segments) = &segments {
             segments.set_missing(&state.holes);
         }
+        let label = match &segments {
+            Some(segments) => segments.label().clone(),
+            None => Rc::new(PartitionLabel::new(raft_group, state.topic, state.partition)),
+        };
         RaftGroupLog {
             raft_group,
+            label,
             state: RefCell::new(state),
             segments,
             spans: RefCell::new(Vec::new()),
@@ -63,6 +72,17 @@ impl<B: IoBackend> RaftGroupLog<B> {
     /// The id of the Raft group.
     pub fn raft_group(&self) -> RaftGroupId {
         self.raft_group
+    }
+
+    /// Sets the topic name that this partition's logs and errors use instead of the topic id. Later calls do
+    /// nothing.
+    pub fn set_topic_name(&self, name: &str) {
+        self.label.set_topic_name(name);
+    }
+
+    /// The name of the partition in logs and errors.
+    pub fn label(&self) -> &PartitionLabel {
+        &self.label
     }
 
     /// The live state. Its `start` is the last applied entry; `segments` and `machine` are as of the last

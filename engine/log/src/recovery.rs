@@ -25,7 +25,7 @@ use crate::superblock::{Feature, Superblock};
 use checkpoints::CheckpointScan;
 use flumen_io::IoBackend;
 use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
-use flumen_model::{Offset, RaftGroupId, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, Restored};
 use raft_group_replay::RaftGroupReplay;
 use replayer::Replayer;
@@ -183,14 +183,17 @@ async fn replay_journal<B: IoBackend>(
 ) -> Result<ReplayResult<B>> {
     let journal_spec = spec.journal_spec();
     let mut checkpoint_scan = CheckpointScan::new(replay);
-    journal::scan(backend, &journal_spec, &mut checkpoint_scan).await?;
+    // Only the visitor fails with `Unsupported`. The scan's own errors already have a path.
+    journal::scan(backend, &journal_spec, &mut checkpoint_scan)
+        .await
+        .map_err(|error| if error.code == Code::Unsupported { failed_in(spec, error) } else { error })?;
     let checkpoints = checkpoint_scan.finish();
-    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, checkpoints, replay)?;
+    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, checkpoints, replay).map_err(|error| failed_in(spec, error))?;
     let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
     replayer.assess_corruption(&report.corruption);
     let unread = replayer.assess_unreadable();
-    for (&id, raft_group) in &replayer.raft_groups {
-        raft_group.check_consistency(id);
+    for raft_group in replayer.raft_groups.values() {
+        raft_group.check_consistency(&journal_spec.dir);
     }
     Ok(ReplayResult {
         raft_groups: replayer.raft_groups,
@@ -199,6 +202,11 @@ async fn replay_journal<B: IoBackend>(
         orphans: replayer.orphans,
         report,
     })
+}
+
+/// Adds the shard's directory to an error about a Raft group, whose topic name recovery cannot know yet.
+fn failed_in(spec: &ShardLogSpec, error: Error) -> Error {
+    Error::new(error.code, format!("failed to recover {}: {error}", spec.dir.display()))
 }
 
 #[cfg(test)]

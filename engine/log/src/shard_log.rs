@@ -18,6 +18,7 @@ mod removal;
 mod segment_flusher;
 mod space;
 
+use crate::PartitionLabel;
 use crate::journal::{Journal, Ticket};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
@@ -76,9 +77,25 @@ impl ShardLogSpec {
         self.dir.join("trash")
     }
 
+    /// The configuration of a partition's segments.
+    pub(crate) fn segments_spec<B: IoBackend>(
+        &self,
+        raft_group: RaftGroupId,
+        topic: TopicId,
+        partition: PartitionNumber,
+        open_files: &Rc<OpenFiles<B>>,
+    ) -> SegmentsSpec<B> {
+        SegmentsSpec {
+            dir: self.partition_dir(topic, partition),
+            label: Rc::new(PartitionLabel::new(raft_group, topic, partition)),
+            seed: self.segment_seed(raft_group),
+            open_files: open_files.clone(),
+        }
+    }
+
     /// The seed of a Raft group's segment checksums. It depends on the data directory's id and the Raft group
     /// id, and not on the cluster or node.
-    pub(crate) fn segment_seed(&self, raft_group: RaftGroupId) -> u32 {
+    fn segment_seed(&self, raft_group: RaftGroupId) -> u32 {
         crc32c::crc32c_append(crc32c::crc32c(self.directory_id.as_bytes()), &raft_group.0.to_le_bytes())
     }
 }
@@ -316,24 +333,11 @@ impl<B: IoBackend> ShardLog<B> {
         state: RaftGroupState,
     ) -> Rc<RaftGroupLog<B>> {
         let segments = (!raft_group.is_state())
-            .then(|| Segments::empty(self.segments_spec(raft_group, topic, partition)));
+            .then(|| Segments::empty(self.spec.segments_spec(raft_group, topic, partition, &self.open_files)));
         let log = Rc::new(RaftGroupLog::new(raft_group, state, segments));
         let previous = self.raft_groups.borrow_mut().insert(raft_group, log.clone());
         assert!(previous.is_none(), "Raft group ids are never reused");
         log
-    }
-
-    pub(crate) fn segments_spec(
-        &self,
-        raft_group: RaftGroupId,
-        topic: TopicId,
-        partition: PartitionNumber,
-    ) -> SegmentsSpec<B> {
-        SegmentsSpec {
-            dir: self.spec.partition_dir(topic, partition),
-            seed: self.spec.segment_seed(raft_group),
-            open_files: self.open_files.clone(),
-        }
     }
 
     /// Signals that a client is waiting for the writes so far; see [`Journal::expedite`].

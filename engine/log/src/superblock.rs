@@ -199,10 +199,10 @@ impl Superblock {
         for name in COPIES.into_iter().filter(|name| !corrupt.contains(name)) {
             let path = dir.join(name);
             let file =
-                backend.open(&path, Access::READ).await.map_err(|error| failed(&path, "opened", &error))?;
-            file.sync_data().await.map_err(|error| failed(&path, "flushed", &error))?;
+                backend.open(&path, Access::READ).await.map_err(|error| failed(&path, "open", &error))?;
+            file.sync_data().await.map_err(|error| failed(&path, "fsync", &error))?;
         }
-        backend.sync_dir(dir).await.map_err(|error| failed(dir, "flushed", &error))?;
+        backend.sync_dir(dir).await.map_err(|error| failed(dir, "fsync", &error))?;
         for name in corrupt {
             tracing::warn!(copy = name, dir = %dir.display(), "a superblock copy is corrupt; restoring it from the other copy");
             newest.write(backend, dir, name).await?;
@@ -264,7 +264,7 @@ impl Superblock {
 
     async fn write<B: IoBackend>(&self, backend: &B, dir: &Path, name: &str) -> Result<()> {
         let path = dir.join(name);
-        let failed = |error| failed(&path, "written", &error);
+        let failed = |error| failed(&path, "write", &error);
         let file = backend.open(&path, Access::WRITE).await.map_err(failed)?;
         let mut buf = backend.buf(BLOCK_BYTES);
         self.encode(buf.bytes_mut());
@@ -280,7 +280,7 @@ async fn read<B: IoBackend>(backend: &B, path: &Path) -> Result<Option<Vec<u8>>>
     let file = match backend.open(path, Access::READ).await {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed(path, "opened", &error)),
+        Err(error) => return Err(failed(path, "open", &error)),
     };
     // A copy whose fsync failed must not be read from the page cache. The journal scan warns if the cache
     // cannot be dropped.
@@ -295,8 +295,8 @@ async fn read<B: IoBackend>(backend: &B, path: &Path) -> Result<Option<Vec<u8>>>
     }
 }
 
-fn failed(path: &Path, what: &str, error: &std::io::Error) -> Error {
-    Error::new(Code::LogFailed, format!("{} cannot be {what}: {error}; check the disk", path.display()))
+fn failed(path: &Path, action: &str, error: &std::io::Error) -> Error {
+    Error::new(Code::LogFailed, format!("failed to {action} {}: {error}; check the disk", path.display()))
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ pub async fn discard<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()
     for slot in 0..spec.files {
         match backend.remove_file(&spec.file_path(slot)).await {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(failed(spec, slot, "removed", &error));
+                return Err(failed(spec, slot, "delete", &error));
             }
             _ => {}
         }
@@ -127,11 +127,11 @@ pub(super) async fn unused_bytes<B: IoBackend>(backend: &B, spec: &JournalSpec, 
     let path = spec.file_path(slot);
     let bytes = match backend.path_kind(&path).await {
         Ok(PathKind::File(bytes @ 1..)) => bytes,
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(spec, slot, "found", &error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(spec, slot, "stat", &error)),
         _ => return Ok(0),
     };
     let file =
-        backend.open(&path, Access::READ).await.map_err(|error| failed(spec, slot, "opened", &error))?;
+        backend.open(&path, Access::READ).await.map_err(|error| failed(spec, slot, "open", &error))?;
     let front = file.read_at(0, COPIES * BLOCK_BYTES).await;
     let front = front.map_err(|error| failed(spec, slot, "read", &error))?;
     if FileHeader::newest(&front).is_none() {
@@ -150,7 +150,7 @@ async fn make<B: IoBackend>(
     there: u64,
     progress: impl FnMut(u64),
 ) -> Result<()> {
-    let file = open(backend, spec, slot).await.map_err(|error| failed(spec, slot, "made", &error))?;
+    let file = open(backend, spec, slot).await.map_err(|error| failed(spec, slot, "create", &error))?;
     fill(backend, spec, slot, &file, there, progress).await
 }
 
@@ -172,7 +172,7 @@ pub(super) async fn fill<B: IoBackend>(
     there: u64,
     mut progress: impl FnMut(u64),
 ) -> Result<()> {
-    let written = |error| failed(spec, slot, "written", &error);
+    let written = |error| failed(spec, slot, "write", &error);
     let mut chance = backend.entropy();
     let mut buf = backend.buf(WRITE_BYTES.min(spec.file_bytes) as usize);
     let mut done = 0;
@@ -190,7 +190,7 @@ pub(super) async fn fill<B: IoBackend>(
         done += bytes;
         progress(bytes);
     }
-    file.sync_data().await.map_err(|error| failed(spec, slot, "flushed", &error))?;
+    file.sync_data().await.map_err(|error| failed(spec, slot, "fsync", &error))?;
     Ok(())
 }
 

@@ -30,7 +30,7 @@ impl<B: IoBackend> Journal<B> {
             let mut buf = self.backend.buf(BLOCK_BYTES);
             header.encode(buf.bytes_mut());
             let (result, _) = file.write_at(buf, (copy * BLOCK_BYTES) as u64, Durability::Durable).await;
-            result.map_err(|error| scan::failed(&self.spec, start.slot, "written", &error))?;
+            result.map_err(|error| scan::failed(&self.spec, start.slot, "write", &error))?;
         }
         {
             let state = &mut *self.state.borrow_mut();
@@ -86,11 +86,11 @@ impl<B: IoBackend> Journal<B> {
     async fn ensure_preallocated(&self, start: &NextFile) -> Result<()> {
         let slot = start.slot;
         let size = if start.added { Ok(0) } else { self.file(slot).size() };
-        if size.map_err(|error| scan::failed(&self.spec, slot, "measured", &error))? >= self.spec.file_bytes {
+        if size.map_err(|error| scan::failed(&self.spec, slot, "read the size of", &error))? >= self.spec.file_bytes {
             return Ok(());
         }
         tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free; creating an additional one");
-        let failed = |error| scan::failed(&self.spec, slot, "made", &error);
+        let failed = |error| scan::failed(&self.spec, slot, "create", &error);
         // If no file descriptor is available, all appends wait and none is lost.
         let file =
             self.with_descriptor(|| prewrite::open(&self.backend, &self.spec, slot)).await.map_err(failed)?;

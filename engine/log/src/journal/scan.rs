@@ -43,9 +43,9 @@ pub async fn scan<B: IoBackend>(
     let mut heads = Vec::with_capacity(files.len());
     for (slot, file) in &files {
         // Data that is readable but not durable could vanish at the next power loss.
-        file.sync_data().await.map_err(|error| failed(spec, *slot, "flushed", &error))?;
+        file.sync_data().await.map_err(|error| failed(spec, *slot, "fsync", &error))?;
         let front = read_or_zeros::<B>(file.clone(), 0, DATA_START as usize + BLOCK_BYTES).await;
-        let bytes = file.size().map_err(|error| failed(spec, *slot, "measured", &error))?;
+        let bytes = file.size().map_err(|error| failed(spec, *slot, "read the size of", &error))?;
         heads.push(FileFront::read(*slot, &front, bytes));
     }
     let plan = plan::plan(heads, spec)?;
@@ -78,7 +78,7 @@ pub(crate) async fn open_files<B: IoBackend>(
         let Some(slot) = name.strip_prefix('J').and_then(|digits| digits.parse().ok()) else { continue };
         if spec.file_path(slot) == path {
             let file =
-                backend.open(&path, access).await.map_err(|error| failed(spec, slot, "opened", &error))?;
+                backend.open(&path, access).await.map_err(|error| failed(spec, slot, "open", &error))?;
             files.push((slot, file));
         }
     }
@@ -93,9 +93,9 @@ pub(crate) async fn open_files<B: IoBackend>(
 }
 
 /// The error for a failed operation on a journal file.
-pub(crate) fn failed(spec: &JournalSpec, slot: usize, what: &str, error: &std::io::Error) -> Error {
+pub(crate) fn failed(spec: &JournalSpec, slot: usize, action: &str, error: &std::io::Error) -> Error {
     let path = spec.file_path(slot);
-    Error::new(Code::LogFailed, format!("{} cannot be {what}: {error}; check the disk", path.display()))
+    Error::new(Code::LogFailed, format!("failed to {action} {}: {error}; check the disk", path.display()))
 }
 
 async fn scan_file<B: IoBackend, V: ScanVisitor>(

@@ -23,7 +23,7 @@ pub async fn create<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()>
     for slot in 0..spec.files {
         unused_bytes(backend, spec, slot).await?;
         let created = backend.open(&spec.file_path(slot), Access::WRITE).await;
-        created.map_err(|error| failed(spec, slot, "made", &error))?;
+        created.map_err(|error| failed(spec, slot, "create", &error))?;
     }
     for dir in [Some(spec.dir.as_path()), spec.dir.parent()].into_iter().flatten() {
         backend.sync_dir(dir).await.map_err(|error| dir_failed(dir, &error))?;
@@ -85,7 +85,7 @@ pub async fn preallocate<B: IoBackend>(
     };
     for spec in specs {
         for (slot, file) in open_files(backend, spec, EXISTING).await? {
-            let failed = |error| failed(spec, slot, "preallocated", &error);
+            let failed = |error| failed(spec, slot, "preallocate", &error);
             if file.size().map_err(failed)? == 0 {
                 let file = prewrite::open(backend, spec, slot).await.map_err(failed)?;
                 prewrite::fill(backend, spec, slot, &file, 0, &mut advance).await?;
@@ -128,7 +128,7 @@ async fn for_each_file<B: IoBackend>(
     mut action: impl AsyncFnMut(&B::File) -> io::Result<()>,
 ) -> Result<()> {
     for (slot, file) in open_files(backend, spec, EXISTING).await? {
-        action(&file).await.map_err(|error| failed(spec, slot, "resized", &error))?;
+        action(&file).await.map_err(|error| failed(spec, slot, "resize", &error))?;
     }
     Ok(())
 }

@@ -43,10 +43,10 @@ pub struct Durable {
 }
 
 /// The journal of one shard. Its methods take `&self` and are cheap; share it with an `Rc`.
-pub struct Journal<H: IoBackend> {
-    pub(super) backend: H,
+pub struct Journal<B: IoBackend> {
+    pub(super) backend: B,
     pub(super) spec: JournalSpec,
-    pub(super) files: RefCell<Vec<Option<H::File>>>,
+    pub(super) files: RefCell<Vec<Option<B::File>>>,
     pub(super) state: RefCell<State>,
 }
 
@@ -90,8 +90,8 @@ struct Scratch {
 }
 
 /// A write that is built and has its position in a file.
-struct PreparedWrite<B> {
-    buf: B,
+struct PreparedWrite<Buffer> {
+    buf: Buffer,
     target: WriteTarget,
     /// Bytes before padding.
     measured: usize,
@@ -101,13 +101,13 @@ struct PreparedWrite<B> {
     mark: bool,
 }
 
-impl<H: IoBackend> Journal<H> {
+impl<B: IoBackend> Journal<B> {
     /// Opens a scanned journal and starts a fresh file, so that new data never follows the remnants of a
     /// crash.
     ///
     /// # Errors
     /// A file cannot be opened, or the fresh file's header cannot be written.
-    pub async fn open(backend: &H, spec: JournalSpec, report: &ScanReport) -> Result<Journal<H>> {
+    pub async fn open(backend: &B, spec: JournalSpec, report: &ScanReport) -> Result<Journal<B>> {
         spec.check();
         let mut files = Vec::new();
         for (slot, file) in
@@ -279,7 +279,7 @@ impl<H: IoBackend> Journal<H> {
         scratch: &mut Scratch,
         mark: bool,
         on_durable: &mut impl FnMut(Durable),
-    ) -> Result<Option<PreparedWrite<H::Buf>>> {
+    ) -> Result<Option<PreparedWrite<B::Buf>>> {
         let built = match self.build(scratch, mark) {
             Some(built) => built,
             None => {
@@ -291,7 +291,7 @@ impl<H: IoBackend> Journal<H> {
     }
 
     /// Builds the next write from the queue; `None` if it does not fit in the current file.
-    fn build(&self, scratch: &mut Scratch, mark: bool) -> Option<PreparedWrite<H::Buf>> {
+    fn build(&self, scratch: &mut Scratch, mark: bool) -> Option<PreparedWrite<B::Buf>> {
         scratch.frames.clear();
         let taken = self.take(scratch, mark)?;
         let durability = self.state.borrow_mut().take_durability();
@@ -313,10 +313,10 @@ impl<H: IoBackend> Journal<H> {
     /// meanwhile.
     async fn write(
         &self,
-        built: PreparedWrite<H::Buf>,
+        built: PreparedWrite<B::Buf>,
         scratch: &mut Scratch,
         on_durable: &mut impl FnMut(Durable),
-    ) -> Result<Option<PreparedWrite<H::Buf>>> {
+    ) -> Result<Option<PreparedWrite<B::Buf>>> {
         let PreparedWrite { buf, target, measured, frames, taken, durability, mark } = built;
         let bytes = buf.bytes().len();
         let mut write = pin!(self.file(target.slot).write_at(buf, target.position, durability));
@@ -338,7 +338,7 @@ impl<H: IoBackend> Journal<H> {
             state.writing_since = None;
             state.stats.count_time(took);
         }
-        result.map_err(|error| scan::failed(&self.spec, target.slot, "written", &error))?;
+        result.map_err(|error| scan::failed(&self.spec, target.slot, "write", &error))?;
         self.count(bytes, measured, frames, taken, mark);
         self.report(target, bytes, taken, on_durable);
         Ok(next)
@@ -351,7 +351,7 @@ impl<H: IoBackend> Journal<H> {
     }
 
     /// Builds the next write if a full one has queued up. Otherwise registers to be woken when it has.
-    fn build_full(&self, scratch: &mut Scratch, cx: &mut Context<'_>) -> Option<PreparedWrite<H::Buf>> {
+    fn build_full(&self, scratch: &mut Scratch, cx: &mut Context<'_>) -> Option<PreparedWrite<B::Buf>> {
         let fills = self.state.borrow().queue.fills(self.spec.write_bytes_max);
         if fills && let Some(built) = self.build(scratch, false) {
             return Some(built);
@@ -395,7 +395,7 @@ impl<H: IoBackend> Journal<H> {
         }
     }
 
-    pub(super) fn file(&self, slot: usize) -> H::File {
+    pub(super) fn file(&self, slot: usize) -> B::File {
         self.files.borrow()[slot].clone().expect("every file of the ring is open")
     }
 

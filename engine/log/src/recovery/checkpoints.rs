@@ -7,7 +7,7 @@ use crate::frames;
 use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_state::RaftGroupState;
 use crate::recovery_paths;
-use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
+use crate::segment::{OpenFiles, Segments, SegmentsState};
 use crate::shard_log::{ShardLogSpec, join_parts};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -180,16 +180,12 @@ pub(super) fn restore_segments<B: IoBackend>(
     state: &RaftGroupState,
     log_start: Offset,
 ) -> Result<Segments<B>> {
-    let segments_spec = SegmentsSpec {
-        dir: spec.partition_dir(state.topic, state.partition),
-        seed: spec.segment_seed(id),
-        open_files: open_files.clone(),
-    };
+    let segments_spec = spec.segments_spec(id, state.topic, state.partition, open_files);
     if state.segments.is_empty() {
         return Ok(Segments::empty(segments_spec));
     }
     let segments = SegmentsState::decode(state.segments.clone())
-        .map_err(|error| Error::new(Code::Corrupt, format!("the checkpoint of group {id}: {error}")))?;
+        .map_err(|error| segments_spec.label.annotate(Error::new(Code::Corrupt, error.message)))?;
     let segments = Segments::restore(segments_spec, &segments);
     segments.log_start_moved(state.log_start.max(log_start));
     Ok(segments)

@@ -3,6 +3,7 @@
 use super::Replay;
 use super::raft_group_replay::RaftGroupReplay;
 use super::replayer::Replayer;
+use crate::partition_label::partition_event;
 use crate::journal::{AffectedRaftGroups, DirectoryEntry, FrameKind, JournalCorruption};
 use crate::raft_group_state::CorruptRange;
 use crate::recovery_paths;
@@ -32,7 +33,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                         if raft_group.base < one.to
                             && (raft_group.proven < one.to || !raft_group.is_sole_voter)
                         {
-                            Self::mark_corrupt(*id, raft_group, one);
+                            Self::mark_corrupt(raft_group, one);
                             lost_tails.insert(*id);
                         }
                     }
@@ -54,7 +55,9 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         let (id, had) = (owner.raft_group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
         let Some(raft_group) = self.raft_groups.get(&id) else {
             recovery_paths::record(recovery_paths::STATE_LOST);
-            tracing::error!(group = id.0, what = corruption.what, "the whole state of a group is lost");
+            // The topic and partition were in the lost checkpoint, so only the metadata can tell them.
+            tracing::error!(group = id.0, file = %corruption.file.display(), what = corruption.what,
+                "journal corruption destroyed the whole state of a Raft group; run `flumen check`");
             self.orphans.note_corruption(id);
             return;
         };
@@ -69,19 +72,21 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             if vote_lost {
                 recovery_paths::record(recovery_paths::VOTE_LOST);
             }
-            Self::mark_corrupt(id, raft_group, corruption);
+            Self::mark_corrupt(raft_group, corruption);
             lost_tails.extend(entries_lost.then_some(id));
         } else {
             recovery_paths::record(recovery_paths::CORRUPTION_SUPERSEDED);
         }
     }
 
-    fn mark_corrupt(id: RaftGroupId, raft_group: &RaftGroupReplay<B>, corruption: &JournalCorruption) {
+    fn mark_corrupt(raft_group: &RaftGroupReplay<B>, corruption: &JournalCorruption) {
         if raft_group.log.corrupt_range().is_none() {
             let from = raft_group.log.high_watermark();
             raft_group.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
         }
-        tracing::error!(group = id.0, file = %corruption.file.display(), position = corruption.position, what = corruption.what,
-            "acked data may be lost: the partition is read-only up to it");
+        partition_event!(error, raft_group.log.label(),
+            file = %corruption.file.display(), position = corruption.position, what = corruption.what,
+            "journal corruption affects a Raft group: acknowledged data may be lost, and its partition is \
+             read-only; run `flumen check`");
     }
 }

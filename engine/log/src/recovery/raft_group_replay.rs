@@ -4,6 +4,8 @@
 use super::references::UnreadableBatch;
 use super::replayed_tail::ReplayedTail;
 use super::{RecoveredRaftGroup, Replay};
+use std::path::Path;
+use crate::partition_label::partition_event;
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::recovery_paths;
@@ -140,13 +142,15 @@ impl<B: IoBackend> RaftGroupReplay<B> {
 
     /// Marks the log as corrupt if it is inconsistent, which a disk that silently loses writes can cause.
     /// Recovery never guesses which part is right.
-    pub(super) fn check_consistency(&self, id: RaftGroupId) {
+    pub(super) fn check_consistency(&self, journal_dir: &Path) {
         if self.log.corrupt_range().is_none()
             && let Err(what) = self.check()
         {
             let from = self.log.high_watermark();
             self.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
-            tracing::error!(group = id.0, %what, "acked data may be lost: the partition is read-only");
+            partition_event!(error, self.log.label(), path = %journal_dir.display(), %what,
+                "the log of a Raft group is inconsistent: acknowledged data may be lost, and its partition is \
+                 read-only; run `flumen check`");
         }
     }
 

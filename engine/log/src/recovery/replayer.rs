@@ -5,6 +5,7 @@ use super::checkpoints::{BaseCheckpoint, Reset, restore_segments};
 use super::raft_group_replay::RaftGroupReplay;
 use super::references::UnreadableBatch;
 use super::{OrphanFrames, Replay};
+use crate::partition_label::partition_event;
 use crate::frames;
 use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_log::RaftGroupLog;
@@ -58,7 +59,7 @@ impl<B: IoBackend, R: Replay> ScanVisitor for Replayer<'_, B, R> {
 
     async fn after_write(&mut self) -> Result<()> {
         if let Some(error) = self.error.take() {
-            return Err(error);
+            return Err(super::failed_in(&self.spec, error));
         }
         for scanned in std::mem::take(&mut self.waiting) {
             self.read_back(scanned).await?;
@@ -262,10 +263,11 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                 // A full disk must not prevent startup: fetches and deletions still work, and the journal
                 // still has the batches.
                 Err(error) if error.code == Code::DiskFull => {
-                    tracing::error!(%error, "failed to flush recovered records to segments: the disk is full; they stay in \
+                    partition_event!(error, log.label(), %error,
+                        "failed to flush a Raft group's recovered records to segments: the disk is full; they stay in \
                          the journal")
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(log.label().annotate(error)),
             }
             segments.evict(usize::MAX);
             self.cached_bytes += segments.cached_bytes();

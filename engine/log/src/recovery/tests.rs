@@ -4,6 +4,7 @@
 mod bypass;
 mod freeing;
 mod histories;
+mod labels;
 mod outcome;
 mod reset;
 mod voters;

@@ -95,7 +95,7 @@ impl<B: IoBackend> Segments<B> {
         if fault.shortage.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
             inner.suspects.insert(view.base_offset());
         }
-        fault.into()
+        self.label().annotate(fault.into())
     }
 
     pub(super) fn check_range(&self, from: Offset) -> Result<()> {
@@ -105,10 +105,8 @@ impl<B: IoBackend> Segments<B> {
             return Ok(());
         }
         let trimmed_below = inner.trimmed_below;
-        Err(Error::new(
-            Code::OffsetOutOfRange,
-            format!("offset {from} is out of range; the stored offsets are {trimmed_below} to {end}"),
-        ))
+        let message = format!("offset {from} is out of range; the stored offsets are {trimmed_below} to {end}");
+        Err(self.label().annotate(Error::new(Code::OffsetOutOfRange, message)))
     }
 
     /// The segment that contains the first batch with records at or after an offset.

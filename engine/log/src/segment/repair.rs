@@ -8,6 +8,7 @@ pub(super) mod rewrite;
 pub(super) mod scan;
 pub(super) mod verify;
 
+use crate::partition_label::partition_event;
 use crate::segment::files::{Checked, FileKind, ReadFault};
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::view::SegmentView;
@@ -63,7 +64,8 @@ impl<B: IoBackend> Segments<B> {
         if !rebuild.is_own {
             return Err(fault);
         }
-        tracing::warn!(path = %path.display(), what = fault.what, "segment index is corrupt; rebuilding it from the batches");
+        partition_event!(warn, self.label(), path = %path.display(), what = fault.what,
+            "segment index is corrupt; rebuilding it from the batches");
         let failed = |error: Error| ReadFault::new(&path, fault.position, error.message);
         self.rebuild_index(backend, budget, base_offset).await.map_err(failed)
     }

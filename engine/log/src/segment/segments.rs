@@ -2,7 +2,7 @@
 //! no I/O. An empty one takes a few hundred bytes and has no file. It is shared on one core through an `Rc`,
 //! and no borrow of its state is held across an await.
 
-use crate::RollLimits;
+use crate::{PartitionLabel, RollLimits};
 use crate::segment::cache::Cache;
 use crate::segment::files::dir_syncs::SyncEpoch;
 use crate::segment::files::{FileKind, OpenFiles, path};
@@ -29,6 +29,8 @@ use std::rc::Rc;
 pub struct SegmentsSpec<B: IoBackend> {
     /// The partition's directory, which is created when the first block is written.
     pub dir: PathBuf,
+    /// The name of the partition in logs and errors.
+    pub label: Rc<PartitionLabel>,
     /// The seed of all checksums, derived from the data directory's id and the Raft group id.
     pub seed: u32,
     /// The shard's open files.
@@ -185,6 +187,11 @@ impl<B: IoBackend> Segments<B> {
             bypass_done: Notify::new(),
             staged: part,
         }
+    }
+
+    /// The name of the partition in logs and errors.
+    pub(crate) fn label(&self) -> &Rc<PartitionLabel> {
+        &self.spec.label
     }
 
     pub(super) fn inner(&self) -> Ref<'_, Inner> {

@@ -204,7 +204,7 @@ impl<B: IoBackend> ShardLog<B> {
             }
             // Fall back to the journal, whose space is preallocated.
             Err(error) if error.code == Code::DiskFull => bypass.complete(log.raft_group(), number, &[]),
-            Err(error) => return self.journal.fail(error),
+            Err(error) => return self.journal.fail(log.label().annotate(error)),
         }
         while let Some(append) = bypass.release(log.raft_group()) {
             self.queue(append);

@@ -4,6 +4,7 @@
 use super::appends::indexes;
 use super::checkpointer::PART_BYTES_MAX;
 use super::{AppendPurpose, LogEvents, ShardLog};
+use crate::partition_label::partition_event;
 use crate::frames;
 use crate::journal::frame_bytes;
 use crate::raft_group_log::RaftGroupLog;
@@ -58,10 +59,11 @@ impl<B: IoBackend> ShardLog<B> {
         log.next_incarnation();
         let again = AppendPurpose::Rewritten { raft_group: log.raft_group(), indexes: indexes(&write) };
         self.append_reset(log.raft_group(), &state, frames::of_write(log.raft_group(), &write), Some(again));
-        tracing::info!(
-            group = log.raft_group().0,
+        partition_event!(
+            info,
+            log.label(),
             entries = write.entries.len(),
-            "open entries are written again: the group has no quorum"
+            "partition has no quorum; rewrote its uncommitted entries so that a journal file can be freed"
         );
         Ok(())
     }
@@ -72,10 +74,12 @@ impl<B: IoBackend> ShardLog<B> {
             self.enable_feature(Feature::LargeBatches).await?;
             self.journal.allow_large_appends();
         } else {
-            tracing::warn!(
-                group = log.raft_group().0,
+            partition_event!(
+                warn,
+                log.label(),
                 bytes,
-                "a group without a quorum has more open than one append takes: it holds the journal until it has one"
+                "partition has no quorum and too many uncommitted bytes to rewrite; journal files cannot be freed \
+                 until a majority of its replicas is back"
             );
         }
         Ok(())

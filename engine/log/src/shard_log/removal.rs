@@ -2,6 +2,7 @@
 //! the journal before its files are deleted.
 
 use super::ShardLog;
+use crate::partition_label::partition_event;
 use crate::frames;
 use crate::segment::{self, Segments};
 use flumen_io::IoBackend;
@@ -19,7 +20,7 @@ impl<B: IoBackend> ShardLog<B> {
             self.bypass.forget(raft_group);
             self.capacity_freed.notify_all();
             let cached = log.segments().map_or(0, Segments::cached_bytes);
-            tracing::debug!(group = raft_group.0, cached, "removed Raft group from the log");
+            partition_event!(debug, log.label(), cached, "removed a replica from the shard's log");
             if self.is_member.get() {
                 // Without a reset, its remaining frames would look like a lost replica if the Raft group
                 // returns.

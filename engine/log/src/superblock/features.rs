@@ -88,7 +88,7 @@ impl Feature {
             Feature::ShareGroups => "share groups",
             Feature::Delays => "delayed queues",
             Feature::ReplicaReplacement => "replica replacement",
-            Feature::Reassignments => "moves",
+            Feature::Reassignments => "replica reassignment",
             Feature::JournalBypass => "journal bypass",
             Feature::CompressionValidation => "the topic setting compression.validation.enable",
             Feature::GroupSettings => "consumer group settings",
@@ -139,7 +139,7 @@ impl Superblock {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     backend.sleep(LOCK_RETRY_INTERVAL).await
                 }
-                locked => break locked.map_err(|error| super::failed(&path, "locked", &error))?,
+                locked => break locked.map_err(|error| super::failed(&path, "lock", &error))?,
             }
         };
         let Some((mut block, _)) = Superblock::read(backend, dir).await? else {

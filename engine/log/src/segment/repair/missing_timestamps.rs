@@ -124,19 +124,20 @@ impl<B: IoBackend> Segments<B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::RollLimits;
+    use crate::{PartitionLabel, RollLimits};
     use crate::segment::{BatchRef, OpenFiles, SegmentCorruption, SegmentsSpec, VerifyVisitor};
     use bytes::Bytes;
     use flumen_io::Machine;
     use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
     use flumen_model::batch::{BatchBuilder, Compression, assign, correct_max_timestamp};
-    use flumen_model::{Offset, UnixMillis};
+    use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId, UnixMillis};
 
     const ROLL: RollLimits = RollLimits { segment_bytes: 300_000, segment_ms: u64::MAX };
     const COUNT: u64 = 30;
 
     fn spec() -> SegmentsSpec<MemBackend> {
-        SegmentsSpec { dir: "/data/t/topic/0".into(), seed: 7, open_files: Rc::new(OpenFiles::new(3)) }
+        let label = Rc::new(PartitionLabel::new(RaftGroupId(17), TopicId::from_random(5), PartitionNumber(0)));
+        SegmentsSpec { dir: "/data/t/topic/0".into(), label, seed: 7, open_files: Rc::new(OpenFiles::new(3)) }
     }
 
     /// Batch `number` as sarama sent it and early versions stored it. Its one record has the timestamp 1,000

@@ -2,6 +2,7 @@
 //! used by `flumen check`, by the scrubber, and after a read finds corruption. It reports each corruption and
 //! continues after it.
 
+use crate::partition_label::partition_event;
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::view::SegmentView;
 use crate::segment::repair::scan::SegmentScan;
@@ -140,7 +141,7 @@ impl<B: IoBackend> Segments<B> {
             if findings.in_index()
                 && let Err(error) = self.repair_below(backend, budget, base_offset, log_start).await
             {
-                tracing::warn!(%error, base_offset, "failed to rebuild a corrupt segment index");
+                partition_event!(warn, self.label(), %error, base_offset, "failed to rebuild a corrupt segment index");
             }
         }
         None

@@ -2,6 +2,7 @@
 //! that were written before needs no filesystem metadata update. Files are kept only if such a partition
 //! rolled a segment recently, and are never reused after a restart.
 
+use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, OpenFiles};
 use crate::segment::retention::delete::{list, remove_file};
 use crate::segment::segments::Segments;
@@ -119,7 +120,7 @@ impl<B: IoBackend> Segments<B> {
         match backend.rename(&recycled_file.path, &self.path(base_offset, FileKind::Log)).await {
             Ok(()) => {
                 recycled_file.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
-                tracing::debug!(base_offset, "reusing the file of an expired segment");
+                partition_event!(debug, self.label(), base_offset, "reusing the file of an expired segment");
             }
             Err(_) => files.recycled.files.borrow_mut().push(recycled_file),
         }

@@ -2,7 +2,7 @@
 //! created before it.
 
 use super::recorder::Recorder;
-use super::support::{SEED, batches, read_all, roll, run, spec_at};
+use super::support::{batches, read_all, roll, run, spec_at};
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
 use flumen_io::mem::MemWorld;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
             let mut begun = Vec::new();
             for &number in *round {
                 let spec =
-                    SegmentsSpec { dir: dir(number).into(), seed: SEED, open_files: open_files.clone() };
+                    SegmentsSpec { open_files: open_files.clone(), ..spec_at(&dir(number)) };
                 let segments = Segments::empty(spec);
                 batches(number, 20, 3000, false).into_iter().for_each(|batch| segments.push(batch));
                 segments.flush(&backend, true, roll(1 << 20)).await.expect("space");

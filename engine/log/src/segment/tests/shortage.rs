@@ -1,7 +1,7 @@
 //! Tests of file descriptor shortages: writers wait, readers get a retriable error, and nothing is mistaken
 //! for corruption.
 
-use super::support::{DIR, Found, SEED, batches, budget, empty, read_all, roll, run, spec, spec_at};
+use super::support::{DIR, Found, batches, budget, empty, read_all, roll, run, spec, spec_at};
 use crate::segment::files::ReadFault;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, delete_all};
 use flumen_io::IoBackend;
@@ -68,7 +68,7 @@ fn a_shard_closes_cached_files_during_a_shortage_and_reopens_them_afterwards() {
         let partition = |number: u64| {
             let dir = format!("/data/t/topic/{number}").into();
             let segments =
-                Rc::new(Segments::empty(SegmentsSpec { dir, seed: SEED, open_files: open_files.clone() }));
+                Rc::new(Segments::empty(SegmentsSpec { dir, open_files: open_files.clone(), ..spec() }));
             batches(number, 60, 3000, false).into_iter().for_each(|batch| segments.push(batch));
             segments
         };

@@ -1,7 +1,7 @@
 //! Shared helpers of the segment tests: batches, simulated runs and small limits. All data is derived from a
 //! seed.
 
-use crate::RollLimits;
+use crate::{PartitionLabel, RollLimits};
 use crate::segment::{
     BatchRef, OpenFiles, ReadBudget, SegmentCorruption, Segments, SegmentsSpec, VerifyVisitor,
 };
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
-use flumen_model::{Offset, UnixMillis};
+use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId, UnixMillis};
 use std::cell::RefCell;
 use std::future::Future;
 use std::path::PathBuf;
@@ -120,9 +120,14 @@ where
     rx.recv().expect("the main ran to its end")
 }
 
+/// The label of partition 3 of a topic whose name is not known yet.
+pub(super) fn label() -> Rc<PartitionLabel> {
+    Rc::new(PartitionLabel::new(RaftGroupId(17), TopicId::from_random(5), PartitionNumber(3)))
+}
+
 pub(super) fn spec_at<B: IoBackend>(dir: &str) -> SegmentsSpec<B> {
     // A small limit, so that files are closed and reopened all the time.
-    SegmentsSpec { dir: PathBuf::from(dir), seed: SEED, open_files: Rc::new(OpenFiles::new(3)) }
+    SegmentsSpec { dir: PathBuf::from(dir), label: label(), seed: SEED, open_files: Rc::new(OpenFiles::new(3)) }
 }
 
 pub(super) fn spec<B: IoBackend>() -> SegmentsSpec<B> {

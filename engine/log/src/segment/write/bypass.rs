@@ -172,7 +172,7 @@ impl<B: IoBackend> Segments<B> {
             Err(error) => {
                 let message =
                     format!("failed to open {}: {error}; the node's user must own it", path.display());
-                return Err(Error::new(Code::ReadFailed, message));
+                return Err(self.label().annotate(Error::new(Code::ReadFailed, message)));
             }
         };
         let what = match read.map(|blocks| reference.batch(&blocks)) {

@@ -2,6 +2,7 @@
 //! segments. It works in steps of complete batches, and the state is consistent after each step. A written
 //! block is never rewritten, and nothing is durable before [`Segments::sync`].
 
+use crate::partition_label::partition_event;
 use crate::RollLimits;
 use crate::segment::files::{FileKind, write_failed};
 use crate::segment::format::active::{ActiveSegment, IndexWrite};
@@ -33,7 +34,7 @@ pub struct FlushStats {
 }
 
 /// Batches that were placed in a segment, ready to be written.
-struct Step<B> {
+struct Step<Buffer> {
     next: ActiveSegment,
     batches: usize,
     /// The total size of the batches.
@@ -41,11 +42,11 @@ struct Step<B> {
     /// The position of the first whole block that they fill.
     position: u64,
     /// The blocks that no bypass write has covered, with their positions.
-    blocks: Vec<(u64, B)>,
+    blocks: Vec<(u64, Buffer)>,
 }
 
-enum Plan<B> {
-    Append(Box<Step<B>>),
+enum Plan<Buffer> {
+    Append(Box<Step<Buffer>>),
     Seal(Rc<ActiveSegment>),
 }
 
@@ -55,13 +56,13 @@ enum OpenOutcome<F> {
     Broken(String),
 }
 
-impl<H: IoBackend> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Writes the pending batches as whole blocks. Without `force`, it does nothing until at least a chunk is
     /// pending. It waits for the write lock and for file descriptors. Batches that are pushed meanwhile are
     /// flushed too, up to a bound.
     ///
     /// An error loses no data. `DiskFull` can be retried; any other error is a device failure.
-    pub async fn flush(&self, backend: &H, force: bool, roll: RollLimits) -> Result<FlushStats> {
+    pub async fn flush(&self, backend: &B, force: bool, roll: RollLimits) -> Result<FlushStats> {
         if !force && self.unflushed_bytes() < CHUNK_BYTES as u64 {
             return Ok(FlushStats::default());
         }
@@ -88,7 +89,7 @@ impl<H: IoBackend> Segments<H> {
     }
 
     /// Plans the next step: append pending batches to the active segment, or seal it.
-    fn plan(&self, backend: &H, roll: RollLimits) -> Option<Plan<H::Buf>> {
+    fn plan(&self, backend: &B, roll: RollLimits) -> Option<Plan<B::Buf>> {
         let inner = self.inner();
         let first = inner.cache.pending().next()?;
         let next = match &inner.active {
@@ -106,11 +107,11 @@ impl<H: IoBackend> Segments<H> {
     /// if there are no such batches, or the segment is full.
     fn step(
         &self,
-        backend: &H,
+        backend: &B,
         mut next: ActiveSegment,
         skip: usize,
         roll: RollLimits,
-    ) -> Option<Box<Step<H::Buf>>> {
+    ) -> Option<Box<Step<B::Buf>>> {
         let inner = self.inner();
         let mut stream: BatchStream = [next.tail.clone()].into_iter().collect();
         let (mut batches, mut bytes, mut written) = (0, 0, Vec::new());
@@ -145,11 +146,11 @@ impl<H: IoBackend> Segments<H> {
     /// write and returns it.
     async fn append(
         &self,
-        backend: &H,
-        step: Step<H::Buf>,
+        backend: &B,
+        step: Step<B::Buf>,
         roll: RollLimits,
         done: &mut FlushStats,
-    ) -> Result<Option<Plan<H::Buf>>> {
+    ) -> Result<Option<Plan<B::Buf>>> {
         let Step { mut next, batches, bytes, position, blocks } = step;
         if next.flushed_bytes == position {
             self.publish(next, batches);
@@ -197,8 +198,8 @@ impl<H: IoBackend> Segments<H> {
     /// about to receive, and opens the file for bypass writes.
     async fn prepare_for_bypass(
         &self,
-        backend: &H,
-        file: &H::File,
+        backend: &B,
+        file: &B::File,
         active: &ActiveSegment,
         roll: RollLimits,
     ) -> Result<()> {
@@ -219,14 +220,14 @@ impl<H: IoBackend> Segments<H> {
 
     /// Seals an active segment whose file does not match the checkpoint, so that new records are unaffected.
     /// Reads of its corrupt part fail, and `flumen check` reports it.
-    async fn seal_corrupt_active(&self, backend: &H, what: &str, done: &mut FlushStats) -> Result<()> {
+    async fn seal_corrupt_active(&self, backend: &B, what: &str, done: &mut FlushStats) -> Result<()> {
         let active = self.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
-        tracing::error!(what, "the active segment is corrupt; new records go to a new segment");
+        partition_event!(error, self.label(), what, "the active segment is corrupt; new records go to a new segment");
         self.seal(backend, active, done).await
     }
 
     /// Seals the active segment before it is full. The caller holds the write lock.
-    pub(in crate::segment) async fn seal_active(&self, backend: &H) -> Result<()> {
+    pub(in crate::segment) async fn seal_active(&self, backend: &B) -> Result<()> {
         let active = self.inner().active.clone();
         match active {
             Some(active) => self.seal(backend, active, &mut FlushStats::default()).await,
@@ -235,7 +236,7 @@ impl<H: IoBackend> Segments<H> {
     }
 
     /// Seals the active segment.
-    async fn seal(&self, backend: &H, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
+    async fn seal(&self, backend: &B, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
         let base_offset = active.base_offset;
         // A bypass write may share its first block with the end of the segment.
         self.inner_mut().closed = Some(base_offset);
@@ -260,7 +261,7 @@ impl<H: IoBackend> Segments<H> {
             }
             // A reader will rebuild the missing index from the batches.
             OpenOutcome::Broken(what) => {
-                tracing::error!(what, "a segment index is missing; it will be rebuilt from the batches")
+                partition_event!(error, self.label(), what, "a segment index is missing; it will be rebuilt from the batches")
             }
         }
         if let Some(block) = seal.block {
@@ -282,10 +283,10 @@ impl<H: IoBackend> Segments<H> {
     /// Opens the active segment's file, which must hold at least `flushed_bytes`.
     async fn writer(
         &self,
-        backend: &H,
+        backend: &B,
         base_offset: u64,
         flushed_bytes: u64,
-    ) -> Result<OpenOutcome<H::File>> {
+    ) -> Result<OpenOutcome<B::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
             Some(file) => file,
             None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
@@ -310,10 +311,10 @@ impl<H: IoBackend> Segments<H> {
 
     async fn open_existing(
         &self,
-        backend: &H,
+        backend: &B,
         base_offset: u64,
         kind: FileKind,
-    ) -> Result<OpenOutcome<H::File>> {
+    ) -> Result<OpenOutcome<B::File>> {
         let path = self.path(base_offset, kind);
         match self.open(backend, &path, FileKind::WRITE_EXISTING).await {
             Ok(file) => {
@@ -327,12 +328,12 @@ impl<H: IoBackend> Segments<H> {
         }
     }
 
-    async fn open(&self, backend: &H, path: &Path, access: Access) -> io::Result<H::File> {
+    async fn open(&self, backend: &B, path: &Path, access: Access) -> io::Result<B::File> {
         self.spec.open_files.with_descriptor(backend, || backend.open(path, access)).await
     }
 
     /// Opens or creates a file. Leftovers of a crash are overwritten, since no checkpoint covers them.
-    async fn create(&self, backend: &H, base_offset: u64, kind: FileKind) -> Result<H::File> {
+    async fn create(&self, backend: &B, base_offset: u64, kind: FileKind) -> Result<B::File> {
         self.make_dir(backend).await?;
         // Never replace a file that was already started, since it may be open for bypass writes.
         if kind == FileKind::Log && self.inner().allocated.is_none() {
@@ -358,7 +359,7 @@ impl<H: IoBackend> Segments<H> {
     /// Creates the partition's directory. It and its ancestors may exist without being durable: created just
     /// before a crash, or by another partition that has not fsynced them yet. So every directory on the path
     /// `t/<topic>/<partition>` is fsynced once in any case.
-    async fn make_dir(&self, backend: &H) -> Result<()> {
+    async fn make_dir(&self, backend: &B) -> Result<()> {
         if self.inner().dir_made {
             return Ok(());
         }
@@ -380,8 +381,8 @@ impl<H: IoBackend> Segments<H> {
 
     async fn allocate(
         &self,
-        backend: &H,
-        file: &H::File,
+        backend: &B,
+        file: &B::File,
         base_offset: u64,
         end: u64,
         segment_bytes: u64,
@@ -404,10 +405,10 @@ impl<H: IoBackend> Segments<H> {
 
     async fn write_index(
         &self,
-        backend: &H,
+        backend: &B,
         base_offset: u64,
         write: IndexWrite,
-    ) -> Result<OpenOutcome<H::File>> {
+    ) -> Result<OpenOutcome<B::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
             Some(file) => file,
             None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
@@ -424,8 +425,8 @@ impl<H: IoBackend> Segments<H> {
 
     pub(in crate::segment) async fn write(
         &self,
-        file: &H::File,
-        buf: H::Buf,
+        file: &B::File,
+        buf: B::Buf,
         at: u64,
         base_offset: u64,
         kind: FileKind,
@@ -441,15 +442,15 @@ impl<H: IoBackend> Segments<H> {
     /// Truncates a file, which releases preallocated space and leftovers of a crash.
     async fn cut(
         &self,
-        backend: &H,
-        file: &H::File,
+        backend: &B,
+        file: &B::File,
         base_offset: u64,
         kind: FileKind,
         len: u64,
     ) -> Result<()> {
         // Some I/O backends need a file descriptor to truncate.
         let result = self.spec.open_files.with_descriptor(backend, || file.truncate(len)).await;
-        result.map_err(|error| write_failed(&self.path(base_offset, kind), "cut", &error))
+        result.map_err(|error| write_failed(&self.path(base_offset, kind), "truncate", &error))
     }
 }
 

@@ -20,8 +20,8 @@ impl<B: IoBackend> Segments<B> {
     pub async fn begin_staging(&self) -> Rc<Segments<B>> {
         // Wait until any running orphan removal has finished.
         let _write_lock = self.write_lock.acquire(1).await;
-        let SegmentsSpec { dir, seed, open_files } = &self.spec;
-        let spec = SegmentsSpec { dir: dir.clone(), seed: *seed, open_files: open_files.clone() };
+        let SegmentsSpec { dir, label, seed, open_files } = &self.spec;
+        let spec = SegmentsSpec { dir: dir.clone(), label: label.clone(), seed: *seed, open_files: open_files.clone() };
         let staged = Rc::new(Segments::empty(spec));
         staged.inner_mut().retired = self.inner().retired;
         *self.staged.borrow_mut() = Some(staged.clone());

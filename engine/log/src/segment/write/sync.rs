@@ -30,7 +30,7 @@ impl<B: IoBackend> Segments<B> {
         if self.inner().retired {
             return Ok(());
         }
-        self.sync_dirty(backend).await
+        self.sync_dirty(backend).await.map_err(|error| self.label().annotate(error))
     }
 
     /// [`Segments::sync`] for a caller that holds the write lock.
