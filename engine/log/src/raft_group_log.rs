@@ -1,7 +1,6 @@
 //! The log of one Raft group on its shard: its live state, its segments, and the journal files that it still
 //! needs. It is confined to one core, and no `RefCell` borrow is held across an await. It does no I/O itself.
 
-use std::rc::Rc;
 use crate::PartitionLabel;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::segment::{BatchRef, Segments};
@@ -10,6 +9,7 @@ use flumen_io::IoBackend;
 use flumen_model::{Offset, RaftGroupId};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, SnapshotPoint, Term};
 use std::cell::{Cell, Ref, RefCell};
+use std::rc::Rc;
 
 /// The highest Raft index that a Raft group has in one journal file.
 #[derive(Clone, Copy, Debug)]

@@ -188,7 +188,8 @@ async fn replay_journal<B: IoBackend>(
         .await
         .map_err(|error| if error.code == Code::Unsupported { failed_in(spec, error) } else { error })?;
     let checkpoints = checkpoint_scan.finish();
-    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, checkpoints, replay).map_err(|error| failed_in(spec, error))?;
+    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, checkpoints, replay)
+        .map_err(|error| failed_in(spec, error))?;
     let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
     replayer.assess_corruption(&report.corruption);
     let unread = replayer.assess_unreadable();

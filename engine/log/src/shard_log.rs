@@ -332,8 +332,9 @@ impl<B: IoBackend> ShardLog<B> {
         partition: PartitionNumber,
         state: RaftGroupState,
     ) -> Rc<RaftGroupLog<B>> {
-        let segments = (!raft_group.is_state())
-            .then(|| Segments::empty(self.spec.segments_spec(raft_group, topic, partition, &self.open_files)));
+        let segments = (!raft_group.is_state()).then(|| {
+            Segments::empty(self.spec.segments_spec(raft_group, topic, partition, &self.open_files))
+        });
         let log = Rc::new(RaftGroupLog::new(raft_group, state, segments));
         let previous = self.raft_groups.borrow_mut().insert(raft_group, log.clone());
         assert!(previous.is_none(), "Raft group ids are never reused");

@@ -48,12 +48,12 @@ impl Sticky {
         Sticky { batch_bytes, bytes_left: 0, current: 0 }
     }
 
-    /// Picks the partition for a record of `record_bytes` bytes. The last argument is a random number, used
+    /// Picks the partition for a record of `record_bytes` bytes. `random` is a random number, used
     /// when it is time to switch.
-    pub fn pick(&mut self, partitions: NonZeroU32, record_bytes: usize, chance: u64) -> PartitionNumber {
+    pub fn pick(&mut self, partitions: NonZeroU32, record_bytes: usize, random: u64) -> PartitionNumber {
         if self.bytes_left == 0 || self.current >= partitions.get() {
             self.bytes_left = self.batch_bytes;
-            self.current = (chance % u64::from(partitions.get())) as u32;
+            self.current = (random % u64::from(partitions.get())) as u32;
         }
         self.bytes_left = self.bytes_left.saturating_sub(record_bytes);
         PartitionNumber(self.current)
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn sticky_keeps_a_partition_until_a_batch_is_full() {
         let mut sticky = Sticky::new(100);
-        let picked: Vec<u32> = (10..16).map(|chance| sticky.pick(partitions(7), 40, chance).0).collect();
+        let picked: Vec<u32> = (10..16).map(|random| sticky.pick(partitions(7), 40, random).0).collect();
         assert_eq!(picked, [3, 3, 3, 6, 6, 6]);
     }
 

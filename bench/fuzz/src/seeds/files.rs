@@ -7,10 +7,10 @@ use crate::targets::{EDIT_BYTES, on_core, recovery_files};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemWorld};
-use flumen_log::{PartitionLabel, RollLimits};
 use flumen_log::journal::{self, Frame, FrameKind, Journal, JournalSpec, ScanReport, ScanVisitor};
 use flumen_log::segment::{BatchRef, OpenFiles, Segments, SegmentsSpec};
 use flumen_log::superblock::{FEATURES_KNOWN, FORMAT_VERSION, Member, Superblock};
+use flumen_log::{PartitionLabel, RollLimits};
 use flumen_model::batch::{BatchView, Compression, assign};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Lsn, NodeId, Offset, PartitionNumber, RaftGroupId, ShardId, TopicId};
@@ -133,8 +133,10 @@ fn ends_origin(report: &ScanReport) -> u64 {
 fn segments() -> Vec<Seed> {
     let world = MemWorld::new();
     let (states, names) = on_core(&world, |backend| async move {
-        let label = Rc::new(PartitionLabel::new(RaftGroupId::FIRST_DATA, TopicId::INTERNAL, PartitionNumber(0)));
-        let spec = SegmentsSpec { dir: "/data/t/0".into(), label, seed: 7, open_files: Rc::new(OpenFiles::new(8)) };
+        let label =
+            Rc::new(PartitionLabel::new(RaftGroupId::FIRST_DATA, TopicId::INTERNAL, PartitionNumber(0)));
+        let spec =
+            SegmentsSpec { dir: "/data/t/0".into(), label, seed: 7, open_files: Rc::new(OpenFiles::new(8)) };
         let segments = Segments::empty(spec);
         let roll = RollLimits { segment_bytes: 8 * 1024, segment_ms: u64::MAX };
         let mut states = Vec::new();

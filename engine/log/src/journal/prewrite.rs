@@ -130,8 +130,7 @@ pub(super) async fn unused_bytes<B: IoBackend>(backend: &B, spec: &JournalSpec, 
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(spec, slot, "stat", &error)),
         _ => return Ok(0),
     };
-    let file =
-        backend.open(&path, Access::READ).await.map_err(|error| failed(spec, slot, "open", &error))?;
+    let file = backend.open(&path, Access::READ).await.map_err(|error| failed(spec, slot, "open", &error))?;
     let front = file.read_at(0, COPIES * BLOCK_BYTES).await;
     let front = front.map_err(|error| failed(spec, slot, "read", &error))?;
     if FileHeader::newest(&front).is_none() {
@@ -173,7 +172,7 @@ pub(super) async fn fill<B: IoBackend>(
     mut progress: impl FnMut(u64),
 ) -> Result<()> {
     let written = |error| failed(spec, slot, "write", &error);
-    let mut chance = backend.entropy();
+    let mut rng_state = backend.entropy();
     let mut buf = backend.buf(WRITE_BYTES.min(spec.file_bytes) as usize);
     let mut done = 0;
     while done < spec.file_bytes {
@@ -182,7 +181,7 @@ pub(super) async fn fill<B: IoBackend>(
             if bytes < buf.bytes().len() as u64 {
                 buf = backend.buf(bytes as usize);
             }
-            fill_with_noise(buf.bytes_mut(), &mut chance);
+            fill_with_noise(buf.bytes_mut(), &mut rng_state);
             let (result, back) = file.write_at(buf, done, Durability::Volatile).await;
             result.map_err(written)?;
             buf = back;
@@ -201,10 +200,10 @@ async fn is_written_before(file: &impl File, end: u64) -> bool {
 }
 
 /// Generates SplitMix64 output, which a device can neither compress nor deduplicate.
-fn fill_with_noise(bytes: &mut [u8], chance: &mut u64) {
+fn fill_with_noise(bytes: &mut [u8], rng_state: &mut u64) {
     for word in bytes.chunks_exact_mut(8) {
-        *chance = chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut noise = *chance;
+        *rng_state = rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut noise = *rng_state;
         noise = (noise ^ (noise >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         noise = (noise ^ (noise >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         word.copy_from_slice(&(noise ^ (noise >> 31)).to_le_bytes());

@@ -86,7 +86,9 @@ impl<B: IoBackend> Journal<B> {
     async fn ensure_preallocated(&self, start: &NextFile) -> Result<()> {
         let slot = start.slot;
         let size = if start.added { Ok(0) } else { self.file(slot).size() };
-        if size.map_err(|error| scan::failed(&self.spec, slot, "read the size of", &error))? >= self.spec.file_bytes {
+        if size.map_err(|error| scan::failed(&self.spec, slot, "read the size of", &error))?
+            >= self.spec.file_bytes
+        {
             return Ok(());
         }
         tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free; creating an additional one");

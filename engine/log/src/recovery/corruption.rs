@@ -3,8 +3,8 @@
 use super::Replay;
 use super::raft_group_replay::RaftGroupReplay;
 use super::replayer::Replayer;
-use crate::partition_label::partition_event;
 use crate::journal::{AffectedRaftGroups, DirectoryEntry, FrameKind, JournalCorruption};
+use crate::partition_label::partition_event;
 use crate::raft_group_state::CorruptRange;
 use crate::recovery_paths;
 use flumen_io::IoBackend;

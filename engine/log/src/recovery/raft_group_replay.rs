@@ -4,7 +4,6 @@
 use super::references::UnreadableBatch;
 use super::replayed_tail::ReplayedTail;
 use super::{RecoveredRaftGroup, Replay};
-use std::path::Path;
 use crate::partition_label::partition_event;
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
@@ -14,6 +13,7 @@ use flumen_model::batch::BatchView;
 use flumen_model::{Lsn, Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, EntryKind, HardState, Restored, SnapshotPoint};
 use std::collections::VecDeque;
+use std::path::Path;
 use std::rc::Rc;
 
 /// One Raft group during the second pass.

@@ -42,13 +42,13 @@ fn spec() -> ShardLogSpec {
 
 /// One of three voters.
 fn one_of_three() -> SnapshotPoint {
-    SnapshotPoint { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
+    SnapshotPoint { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..initial_point() }
 }
 
 /// An engine without state machines.
-struct Quiet;
+struct NoopEngine;
 
-impl LogEvents for Quiet {
+impl LogEvents for NoopEngine {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, _: RaftGroupId) -> Option<Bytes> {
@@ -62,7 +62,7 @@ impl LogEvents for Quiet {
     }
 }
 
-impl Replay for Quiet {
+impl Replay for NoopEngine {
     fn restore(&mut self, _: RaftGroupId, _: &RaftGroupState) -> Result<()> {
         Ok(())
     }
@@ -145,9 +145,9 @@ async fn formatted_as(backend: &MemBackend, spec: &ShardLogSpec) {
 }
 
 async fn opened(backend: &MemBackend) -> (Recovered<MemBackend>, impl Future<Output = Result<()>> + use<'_>) {
-    let recovered = recover(backend, spec(), &mut Quiet).await.expect("the directory is intact");
+    let recovered = recover(backend, spec(), &mut NoopEngine).await.expect("the directory is intact");
     let log = recovered.log.clone();
-    let writer = backend.spawn(async move { log.run_writer(Rc::new(Quiet)).await });
+    let writer = backend.spawn(async move { log.run_writer(Rc::new(NoopEngine)).await });
     (recovered, writer)
 }
 
@@ -167,10 +167,10 @@ fn a_corrupt_raft_group_keeps_its_journal_entries_and_pins_no_journal_file() {
             log.note_corruption(Offset(4)) && !log.note_corruption(Offset(6)),
             "only a lower offset is new"
         );
-        recovered.log.checkpoint(&log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&log, &NoopEngine).await.expect("space");
         recovered.log.write(&log, 2, &write(10..15, 11));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     for seed in [2, 3] {
         run(&world, seed, |backend| async move {
@@ -188,18 +188,18 @@ fn a_corrupt_raft_group_keeps_its_journal_entries_and_pins_no_journal_file() {
             let expected: Vec<u8> = (0..15).flat_map(|offset| entry(offset).data.to_vec()).collect();
             assert!(bytes == expected);
             // A new file was started, and the corrupt Raft group does not prevent freeing the old one.
-            let events: Rc<dyn LogEvents> = Rc::new(Quiet);
+            let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
             assert!(recovered.log.free_oldest(&events).await.expect("space"));
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
 
 /// An engine with state machines so large that their checkpoints have several parts.
-struct Large(usize);
+struct LargeMachine(usize);
 
-impl LogEvents for Large {
+impl LogEvents for LargeMachine {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, _: RaftGroupId) -> Option<Bytes> {
@@ -209,11 +209,11 @@ impl LogEvents for Large {
     fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
-        Quiet.roll_limits(raft_group)
+        NoopEngine.roll_limits(raft_group)
     }
 }
 
-fn birth() -> SnapshotPoint {
+fn initial_point() -> SnapshotPoint {
     SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) }
 }
 
@@ -226,10 +226,15 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
         run(&world, 1, move |backend| async move {
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
-            let log =
-                recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-            let events: Rc<dyn LogEvents> = Rc::new(Large(10 << 20));
-            for (done, events) in [(2, &Large(small) as &dyn LogEvents), (3, &*events)] {
+            let log = recovered.log.create_raft_group(
+                RAFT_GROUP,
+                TOPIC,
+                PartitionNumber(0),
+                REPLICA,
+                initial_point(),
+            );
+            let events: Rc<dyn LogEvents> = Rc::new(LargeMachine(10 << 20));
+            for (done, events) in [(2, &LargeMachine(small) as &dyn LogEvents), (3, &*events)] {
                 recovered.log.checkpoint(&log, events).await.expect("space");
                 while recovered.log.stats().checkpoints < done {
                     backend.sleep(Duration::from_millis(1)).await;
@@ -239,22 +244,23 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
             assert!(recovered.log.free_oldest(&events).await.expect("space"));
             // The next file's header records which files are live.
             let other = RaftGroupId(RAFT_GROUP.0 + 1);
-            let log = recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
+            let log =
+                recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, initial_point());
             recovered.log.checkpoint(&log, &*events).await.expect("space");
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
         for seed in [2, 3] {
             run(&world, seed, move |backend| async move {
                 let (recovered, writer) = opened(&backend).await;
                 assert_eq!(recovered.raft_groups.len(), 2, "after a checkpoint of {small} bytes");
-                let events: Rc<dyn LogEvents> = Rc::new(Quiet);
+                let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
                 // Recovery also knows in which file the checkpoint started.
                 assert!(recovered.log.free_oldest(&events).await.expect("space"));
                 let log = recovered.log.raft_group(RaftGroupId(RAFT_GROUP.0 + 1)).expect("it is there");
-                recovered.log.checkpoint(&log, &Large(10 << 20)).await.expect("space");
+                recovered.log.checkpoint(&log, &LargeMachine(10 << 20)).await.expect("space");
                 recovered.log.close();
-                writer.await.expect("sound");
+                writer.await.expect("the disk is healthy");
             });
         }
     }
@@ -276,15 +282,15 @@ fn a_raft_group_with_lost_state_is_detected_and_recreated_as_corrupt() {
         recovered.log.write(
             &RaftGroupLog::new(
                 RAFT_GROUP,
-                RaftGroupState::initial(TOPIC, PartitionNumber(0), REPLICA, birth()),
+                RaftGroupState::initial(TOPIC, PartitionNumber(0), REPLICA, initial_point()),
                 None,
             ),
             1,
             &write(3..10, 11),
         );
-        recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
+        recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -295,9 +301,16 @@ fn a_raft_group_with_lost_state_is_detected_and_recreated_as_corrupt() {
             None,
             "a higher replica id is new"
         );
-        recovered.log.create_lost_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth(), lost);
+        recovered.log.create_lost_raft_group(
+            RAFT_GROUP,
+            TOPIC,
+            PartitionNumber(0),
+            REPLICA,
+            initial_point(),
+            lost,
+        );
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 3, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -310,9 +323,9 @@ fn a_raft_group_with_lost_state_is_detected_and_recreated_as_corrupt() {
         assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(0), to: Offset(10) }));
         raft_group.log.accept_loss();
         assert_eq!(raft_group.log.high_watermark(), Offset(10));
-        recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&raft_group.log, &NoopEngine).await.expect("space");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 4, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -324,7 +337,7 @@ fn a_raft_group_with_lost_state_is_detected_and_recreated_as_corrupt() {
         assert!(raft_group.restored.is_some() && raft_group.log.corrupt_range().is_none());
         assert_eq!(raft_group.log.high_watermark(), Offset(10), "the log continues after the lost records");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -335,13 +348,14 @@ fn an_inconsistent_log_is_corrupt_until_its_loss_is_accepted() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         recovered.log.write(&log, 1, &write(0..2, 3));
         // Simulate that the disk lost the write of the new term.
         let write = Write { hard_state: None, entries: vec![later()], ..write(0..0, 3) };
         recovered.log.write(&log, 2, &write);
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -349,9 +363,9 @@ fn an_inconsistent_log_is_corrupt_until_its_loss_is_accepted() {
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
         assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(2), to: Offset(2) }));
         raft_group.log.accept_loss();
-        recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&raft_group.log, &NoopEngine).await.expect("space");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 3, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -359,7 +373,7 @@ fn an_inconsistent_log_is_corrupt_until_its_loss_is_accepted() {
         assert_eq!((restored.check(), restored.hard_state.term), (Ok(()), Term(2)));
         assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(3), "the intact records are kept");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -376,7 +390,8 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         let segments = log.segments().expect("a partition");
         let take = |number, entries: Vec<Entry>| {
             let commit = entries.last().expect("there are some").index.0;
@@ -384,7 +399,7 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
             entries.iter().for_each(|entry| recovered.log.apply(&log, entry));
         };
         take(1, entries(0..SMALL));
-        recovered.log.checkpoint(&log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&log, &NoopEngine).await.expect("space");
         take(2, entries(SMALL..130));
         // With the topic's own roll limits, the checkpoint's active segment is full.
         let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
@@ -395,7 +410,7 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
         segments.trim(&backend, Offset(SMALL)).await.expect("deletes");
         assert_eq!(segments.start_offset(), Offset(SMALL));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -408,7 +423,7 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
         let read = segments.read(&backend, &budget, small, end, 1).await.expect("it is not corrupt");
         assert_eq!(read.concat(), entries(SMALL..SMALL + 1)[0].data);
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -418,13 +433,14 @@ fn a_conflicting_history_of_the_same_offsets_is_corruption_and_the_first_wins() 
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         recovered.log.write(&log, 1, &write(0..5, 6));
         // Simulate a disk that lost the last two entries for one restart, and returned them at the next.
         let again = |offset: u64| Entry { index: Index(offset + 4), ..entry(offset) };
         recovered.log.write(&log, 2, &Write { entries: (3..8).map(again).collect(), ..write(0..0, 11) });
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -432,6 +448,6 @@ fn a_conflicting_history_of_the_same_offsets_is_corruption_and_the_first_wins() 
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
         assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(5), to: Offset(5) }));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }

@@ -105,7 +105,8 @@ impl<B: IoBackend> Segments<B> {
             return Ok(());
         }
         let trimmed_below = inner.trimmed_below;
-        let message = format!("offset {from} is out of range; the stored offsets are {trimmed_below} to {end}");
+        let message =
+            format!("offset {from} is out of range; the stored offsets are {trimmed_below} to {end}");
         Err(self.label().annotate(Error::new(Code::OffsetOutOfRange, message)))
     }
 

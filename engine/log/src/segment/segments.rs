@@ -2,7 +2,6 @@
 //! no I/O. An empty one takes a few hundred bytes and has no file. It is shared on one core through an `Rc`,
 //! and no borrow of its state is held across an await.
 
-use crate::{PartitionLabel, RollLimits};
 use crate::segment::cache::Cache;
 use crate::segment::files::dir_syncs::SyncEpoch;
 use crate::segment::files::{FileKind, OpenFiles, path};
@@ -14,6 +13,7 @@ use crate::segment::format::terms::Terms;
 use crate::segment::repair::rewrite::RewriteRange;
 use crate::segment::write::bypass_state::BypassState;
 use crate::semaphore::Semaphore;
+use crate::{PartitionLabel, RollLimits};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;

@@ -4,9 +4,9 @@
 use super::appends::indexes;
 use super::checkpointer::PART_BYTES_MAX;
 use super::{AppendPurpose, LogEvents, ShardLog};
-use crate::partition_label::partition_event;
 use crate::frames;
 use crate::journal::frame_bytes;
+use crate::partition_label::partition_event;
 use crate::raft_group_log::RaftGroupLog;
 use crate::recovery::append_bytes_max;
 use crate::superblock::Feature;

@@ -2,8 +2,8 @@
 //! the journal before its files are deleted.
 
 use super::ShardLog;
-use crate::partition_label::partition_event;
 use crate::frames;
+use crate::partition_label::partition_event;
 use crate::segment::{self, Segments};
 use flumen_io::IoBackend;
 use flumen_model::{PartitionNumber, RaftGroupId, Result, TopicId};

@@ -208,7 +208,10 @@ impl<B: IoBackend> ShardLog<B> {
         let opened = files.with_descriptor(backend, || backend.open(path, Access::WRITE)).await;
         let file = opened.map_err(|error| failed("create", error))?;
         // An earlier run may have used a different size.
-        files.with_descriptor(backend, || file.truncate(0)).await.map_err(|error| failed("truncate", error))?;
+        files
+            .with_descriptor(backend, || file.truncate(0))
+            .await
+            .map_err(|error| failed("truncate", error))?;
         let allocated = files.with_descriptor(backend, || file.allocate(0, bytes)).await;
         allocated.map_err(|error| failed("allocate space for", error))
     }

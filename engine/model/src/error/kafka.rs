@@ -70,9 +70,9 @@ const BY_API: &[(&[Code], &[i16], i16)] = &[
     (&[ReadFailed, DiskFull], &[FETCH, SHARE_FETCH], 6),
     // UNKNOWN_SERVER_ERROR is logged and retried. Any other code is fatal for the Java consumer.
     (&[InvalidRequest, Unsupported], &[FETCH, SHARE_FETCH], -1),
-    (&[LimitReached, UnknownSubscription], &[SHARE_FETCH], -1),
+    (&[LimitReached, Code::UnknownGroup], &[SHARE_FETCH], -1),
     // INVALID_RECORD_STATE: a share group that has never fetched has no acquired records.
-    (&[UnknownSubscription], &[SHARE_ACKNOWLEDGE], 121),
+    (&[Code::UnknownGroup], &[SHARE_ACKNOWLEDGE], 121),
     // UNSUPPORTED_COMPRESSION_TYPE: the batch has an unknown codec.
     (&[Unsupported], &[PRODUCE], 76),
     // UNSUPPORTED_VERSION is correct for an unknown special timestamp, and for a coordinator that does not
@@ -149,9 +149,9 @@ mod tests {
         InvalidGroup,
         GroupFull,
         LimitReached,
-        UnknownSubscription,
+        Code::UnknownGroup,
     ];
-    const GROUPS: &[Code] = &[UnknownSubscription, InvalidGroup, GroupNotEmpty, GroupSubscribed];
+    const GROUPS: &[Code] = &[Code::UnknownGroup, InvalidGroup, GroupNotEmpty, GroupSubscribed];
     const COMMITS: &[Code] = &[
         UnknownTopic,
         UnknownMember,
@@ -193,7 +193,7 @@ mod tests {
         (47, "OffsetDelete", GROUPS, &[14, 24, 42, 56, 68, 69, 86]),
         (61, "DescribeProducers", READ, &[1, 3, 6, 42, 56]),
         (68, "ConsumerGroupHeartbeat", CONSUMERS, &[16, 24, 25, 35, 42, 69, 81, 82, 110, 111, 112, 128]),
-        (69, "ConsumerGroupDescribe", &[UnknownSubscription, InvalidGroup], &[14, 24, 35, 42, 56, 69]),
+        (69, "ConsumerGroupDescribe", &[Code::UnknownGroup, InvalidGroup], &[14, 24, 35, 42, 56, 69]),
         (75, "DescribeTopicPartitions", &[UnknownTopic, InvalidName], &[3, 5, 17, 42, 56]),
         (
             76,
@@ -201,8 +201,13 @@ mod tests {
             &[UnknownMember, FencedMemberEpoch, LimitReached],
             &[16, 25, 35, 42, 81, 110],
         ),
-        (78, "ShareFetch", &[ReadFailed, UnknownTopic, LimitReached, UnknownSubscription], &[-1, 2, 3, 6]),
-        (79, "ShareAcknowledge", &[UnknownTopic, NotLent, UnknownSubscription], &[3, 6, 42, 56, 121]),
+        (78, "ShareFetch", &[ReadFailed, UnknownTopic, LimitReached, Code::UnknownGroup], &[-1, 2, 3, 6]),
+        (
+            79,
+            "ShareAcknowledge",
+            &[UnknownTopic, Code::NotAcquired, Code::UnknownGroup],
+            &[3, 6, 42, 56, 121],
+        ),
     ];
 
     #[test]

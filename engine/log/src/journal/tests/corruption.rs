@@ -78,7 +78,7 @@ impl Closed {
 
     /// Checks that every write is either recovered intact or reported as lost. Returns the indexes of the
     /// lost ones.
-    fn judge(&self, images: &[Bytes], what: &str) -> (Vec<usize>, Vec<JournalCorruption>) {
+    fn check_recovery(&self, images: &[Bytes], what: &str) -> (Vec<usize>, Vec<JournalCorruption>) {
         let (seen, report) = scanned(&self.spec, images);
         let mut shown = seen.writes.iter().peekable();
         let mut lost = Vec::new();
@@ -146,7 +146,7 @@ fn corruption_of_any_byte_is_reported_with_the_affected_raft_groups() {
             let mask = 1 << (byte % 8);
             let what = format!("byte {byte} of file {}", write.slot);
             let images = closed.with(write.slot, |image| image[byte] ^= mask);
-            let (lost, corruption) = closed.judge(&images, &what);
+            let (lost, corruption) = closed.check_recovery(&images, &what);
             if byte < directory {
                 // The flipped byte may be padding after a payload.
                 assert!(
@@ -220,7 +220,7 @@ fn corruption_after_the_last_write_of_a_file_loses_nothing() {
         for byte in places(last).2..closed.spec.file_bytes as usize {
             let images = closed.with(slot, |image| image[byte] ^= 1 << (byte % 8));
             let what = format!("byte {byte} of file {slot}, after its last write");
-            assert_eq!(closed.judge(&images, &what), (vec![], vec![]), "{what}");
+            assert_eq!(closed.check_recovery(&images, &what), (vec![], vec![]), "{what}");
         }
     }
 }
@@ -231,10 +231,10 @@ fn corruption_of_one_header_copy_loses_nothing() {
     for slot in 0..2 {
         for byte in 0..COPIES * BLOCK_BYTES {
             let images = closed.with(slot, |image| image[byte] ^= 0x40);
-            assert_eq!(closed.judge(&images, "header").0, [0; 0]);
+            assert_eq!(closed.check_recovery(&images, "header").0, [0; 0]);
         }
         let images = closed.with(slot, |image| image[..BLOCK_BYTES].fill(0));
-        assert_eq!(closed.judge(&images, "a whole header block").0, [0; 0]);
+        assert_eq!(closed.check_recovery(&images, "a whole header block").0, [0; 0]);
     }
 }
 
@@ -245,7 +245,7 @@ fn losing_both_header_copies_loses_the_whole_file() {
     assert!(newest >= 2);
     for slot in 0..=newest {
         let images = closed.with(slot, |image| image[..DATA_START as usize].fill(0xee));
-        let (lost, corruption) = closed.judge(&images, &format!("headers of file {slot}"));
+        let (lost, corruption) = closed.check_recovery(&images, &format!("headers of file {slot}"));
         let held: Vec<_> =
             (0..closed.writes.len()).filter(|&write| closed.writes[write].slot == slot).collect();
         assert_eq!(lost, held);
@@ -263,7 +263,8 @@ fn a_file_truncated_at_any_byte_is_corrupt_from_there_on() {
         let left = if slot == newest { HEADER_BYTES } else { 0 };
         for len in left..closed.spec.file_bytes as usize {
             let what = format!("file {slot} truncated at {len}");
-            let (lost, corruption) = closed.judge(&closed.with(slot, |image| image.truncate(len)), &what);
+            let (lost, corruption) =
+                closed.check_recovery(&closed.with(slot, |image| image.truncate(len)), &what);
             // The second half of a directory's header is zero, and so is the truncated part.
             let gone = |write: &Write| write.slot == slot && places(write).1 + 32 > len;
             let expected: Vec<_> =
@@ -300,14 +301,14 @@ fn corruption_of_several_writes_is_reported_for_each() {
             image[places(write).0 + 70] ^= 1;
             images[write.slot] = image.into();
         }
-        let (lost, _) = closed.judge(&images, &format!("writes {first} and {}", first + 2));
+        let (lost, _) = closed.check_recovery(&images, &format!("writes {first} and {}", first + 2));
         assert_eq!(lost, [first, first + 2]);
         let mut both = images.clone();
         let next = &closed.writes[first + 1];
         let mut image = both[next.slot].to_vec();
         image[places(next).0..places(next).2].fill(0);
         both[next.slot] = image.into();
-        assert_eq!(closed.judge(&both, "three in a row").0, [first, first + 1, first + 2]);
+        assert_eq!(closed.check_recovery(&both, "three in a row").0, [first, first + 1, first + 2]);
     }
 }
 
@@ -316,13 +317,13 @@ proptest! {
 
     #[test]
     fn random_corruption_never_silently_loses_acknowledged_data(
-        blows in vec((any::<Index>(), any::<Index>(), 1..=255u8, 1..700usize), 1..6)
+        corruptions in vec((any::<Index>(), any::<Index>(), 1..=255u8, 1..700usize), 1..6)
     ) {
         // One journal for all cases.
         thread_local!(static CLOSED: Closed = closed(24));
         CLOSED.with(|closed| {
             let mut images: Vec<_> = closed.images.iter().map(|image| image.to_vec()).collect();
-            for (write, byte, mask, len) in &blows {
+            for (write, byte, mask, len) in &corruptions {
                 let write = write.get(&closed.writes);
                 let (start, _, end) = places(write);
                 let at = start + byte.index(end - start);
@@ -330,7 +331,7 @@ proptest! {
                     *byte ^= mask;
                 }
             }
-            closed.judge(&images.into_iter().map(Bytes::from).collect::<Vec<_>>(), "blows");
+            closed.check_recovery(&images.into_iter().map(Bytes::from).collect::<Vec<_>>(), "corruptions");
         });
     }
 

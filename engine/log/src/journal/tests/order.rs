@@ -39,16 +39,16 @@ fn planned(heads: impl IntoIterator<Item = FileFront>) -> Plan {
 }
 
 /// For each file: its sequence number, its slot, whether it has a header, and whether its end is known.
-fn told(planned_files: &[PlannedFile]) -> Vec<(u64, Option<usize>, bool, bool)> {
-    let told = |of: &PlannedFile| (of.span.seq, of.slot, of.header.is_some(), of.sealed);
-    planned_files.iter().map(told).collect()
+fn summary(planned_files: &[PlannedFile]) -> Vec<(u64, Option<usize>, bool, bool)> {
+    let summary = |of: &PlannedFile| (of.span.seq, of.slot, of.header.is_some(), of.sealed);
+    planned_files.iter().map(summary).collect()
 }
 
 #[test]
 fn live_files_start_at_the_oldest_live_one_and_end_where_the_next_header_says() {
     let plan = planned([file(0, 6, 4), file(1, 3, 1), file(2, 2, 1), file(3, 4, 2), file(4, 5, 3)]);
     let expected = [(4, Some(3), true, true), (5, Some(4), true, true), (6, Some(0), true, false)];
-    assert_eq!(told(&plan.planned_files), expected);
+    assert_eq!(summary(&plan.planned_files), expected);
     assert_eq!((plan.free, plan.missing), (vec![1, 2], vec![]));
     let ends: Vec<_> = plan.planned_files.iter().map(|of| of.span.end).collect();
     assert_eq!(ends, [Lsn(first(5).0 - LEFT), Lsn(first(6).0 - LEFT), first(7)]);
@@ -56,7 +56,7 @@ fn live_files_start_at_the_oldest_live_one_and_end_where_the_next_header_says() 
 
 #[test]
 fn a_missing_sequence_number_is_a_lost_file_in_an_unclaimed_slot() {
-    // One file is missing and one has no header. They cannot be told apart, and neither slot may be
+    // One file is missing and one has no header. They cannot be summary apart, and neither slot may be
     // overwritten.
     let plan = planned([file(0, 6, 3), file(1, 2, 1), file(2, 3, 1), headerless(4, None)]);
     let expected = [
@@ -65,7 +65,7 @@ fn a_missing_sequence_number_is_a_lost_file_in_an_unclaimed_slot() {
         (5, Some(4), false, true),
         (6, Some(0), true, false),
     ];
-    assert_eq!(told(&plan.planned_files), expected);
+    assert_eq!(summary(&plan.planned_files), expected);
     assert_eq!((plan.free, plan.missing), (vec![1], vec![]));
     let lost: Vec<_> =
         plan.planned_files[1..3].iter().map(|of| (of.name, of.span.first, of.span.end)).collect();
@@ -76,7 +76,7 @@ fn a_missing_sequence_number_is_a_lost_file_in_an_unclaimed_slot() {
 fn lost_oldest_files_get_the_lsns_before_the_first_surviving_one() {
     let plan = planned([file(2, 5, 3), file(0, 1, 1), file(1, 2, 1)]);
     let expected = [(3, None, false, false), (4, None, false, true), (5, Some(2), true, false)];
-    assert_eq!(told(&plan.planned_files), expected);
+    assert_eq!(summary(&plan.planned_files), expected);
     assert_eq!((plan.planned_files[0].span.first, plan.planned_files[1].span.first), (first(3), first(4)));
 }
 
@@ -95,7 +95,7 @@ fn a_stale_copy_and_a_file_of_another_size_are_detected() {
     old.header.as_mut().expect("it has one").nonce = [99; 16];
     let plan = planned([file(0, 1, 1), old, file(2, 3, 1)]);
     let expected = [(1, Some(0), true, true), (2, Some(1), false, true), (3, Some(2), true, false)];
-    assert_eq!(told(&plan.planned_files), expected);
+    assert_eq!(summary(&plan.planned_files), expected);
     let mut other = file(1, 2, 1);
     other.header.as_mut().expect("it has one").file_bytes += BLOCK_BYTES as u64;
     let refused = plan::plan(vec![other], &small()).err().expect("its LSNs are incompatible");
@@ -107,7 +107,7 @@ fn a_headerless_file_is_the_newest_if_its_first_write_claims_the_next_lsn() {
     let claims = |claim: u64| planned([file(0, 1, 1), file(1, 2, 1), headerless(2, Some(claim))]);
     let follows = first(3).0 + DATA_START;
     let plan = claims(follows);
-    assert_eq!(told(&plan.planned_files)[2..], [(3, Some(2), false, true)]);
+    assert_eq!(summary(&plan.planned_files)[2..], [(3, Some(2), false, true)]);
     assert_eq!((plan.planned_files[2].span.first, plan.free), (first(3), vec![]));
     for noise in [follows + BLOCK_BYTES as u64, first(2).0 + DATA_START] {
         let plan = claims(noise);

@@ -44,45 +44,45 @@ impl LogEvents for RecordingReplay {
     }
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(raft_group)
+        NoopEngine.machine_snapshot(raft_group)
     }
 
     fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
-        Quiet.roll_limits(raft_group)
+        NoopEngine.roll_limits(raft_group)
     }
 }
 
 /// A running log with one partition and a minimal engine.
-struct Rig {
+struct Fixture {
     backend: MemBackend,
     shard: Rc<ShardLog<MemBackend>>,
     log: Rc<RaftGroupLog<MemBackend>>,
-    ear: Rc<RecordingReplay>,
+    recorder: Rc<RecordingReplay>,
     /// The entries that were durable but not known to be committed at startup.
     open: Vec<Entry>,
     number: Cell<u64>,
     failure: Rc<Cell<Option<flumen_model::Code>>>,
 }
 
-impl Rig {
+impl Fixture {
     /// Creates a directory with batches 0 and 1, of which only the first goes through the journal.
-    async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Rig {
+    async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Fixture {
         formatted(backend).await;
         Superblock::enable_feature(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
-        let rig = Rig::of(backend, spec(), Some(start)).await;
-        rig.produce(1, 0..2).await;
-        rig
+        let fixture = Fixture::of(backend, spec(), Some(start)).await;
+        fixture.produce(1, 0..2).await;
+        fixture
     }
 
-    async fn again(backend: &MemBackend) -> Rig {
-        Rig::of(backend, spec(), None).await
+    async fn again(backend: &MemBackend) -> Fixture {
+        Fixture::of(backend, spec(), None).await
     }
 
-    async fn of(backend: &MemBackend, spec: ShardLogSpec, start: Option<SnapshotPoint>) -> Rig {
+    async fn of(backend: &MemBackend, spec: ShardLogSpec, start: Option<SnapshotPoint>) -> Fixture {
         let Recovered { log: shard, raft_groups, .. } =
-            recover(backend, spec, &mut Quiet).await.expect("it opens");
+            recover(backend, spec, &mut NoopEngine).await.expect("it opens");
         let log = match start {
             Some(start) => shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
             None => raft_groups[0].log.clone(),
@@ -91,19 +91,19 @@ impl Rig {
             .first()
             .and_then(|raft_group| raft_group.restored.clone())
             .map(|restored| restored.entries);
-        let (ear, failure) = (Rc::new(RecordingReplay::default()), Rc::new(Cell::new(None)));
-        let (writer, events, failed) = (shard.clone(), ear.clone(), failure.clone());
+        let (recorder, failure) = (Rc::new(RecordingReplay::default()), Rc::new(Cell::new(None)));
+        let (writer, events, failed) = (shard.clone(), recorder.clone(), failure.clone());
         drop(
             backend.spawn(async move {
                 failed.set(writer.run_writer(events).await.err().map(|error| error.code))
             }),
         );
-        drop(backend.spawn(shard.clone().run_checkpointer(ear.clone())));
-        Rig {
+        drop(backend.spawn(shard.clone().run_checkpointer(recorder.clone())));
+        Fixture {
             backend: backend.clone(),
             shard,
             log,
-            ear,
+            recorder,
             open: open.unwrap_or_default(),
             number: Cell::new(0),
             failure,
@@ -124,7 +124,7 @@ impl Rig {
     }
 
     fn is_acked(&self, number: u64) -> bool {
-        self.ear.0.borrow().contains(&(RAFT_GROUP, number))
+        self.recorder.0.borrow().contains(&(RAFT_GROUP, number))
     }
 
     /// Makes batches durable without committing them.
@@ -136,7 +136,7 @@ impl Rig {
 
     async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
         entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
-        self.segments().flush(&self.backend, true, Quiet.roll_limits(RAFT_GROUP)).await.expect("space");
+        self.segments().flush(&self.backend, true, NoopEngine.roll_limits(RAFT_GROUP)).await.expect("space");
     }
 
     /// Makes each batch durable, commits it and flushes it.
@@ -148,7 +148,7 @@ impl Rig {
     }
 
     async fn checkpoint(&self) {
-        self.shard.checkpoint(&self.log, &*self.ear).await.expect("space");
+        self.shard.checkpoint(&self.log, &*self.recorder).await.expect("space");
         self.shard.written().await;
     }
 
@@ -191,7 +191,7 @@ fn comes_back(world: &MemWorld, from: u64, bytes: &[u8]) {
     for seed in [11, 12] {
         let bytes = bytes.to_vec();
         incarnation(world, seed, move |backend| async move {
-            assert!(Rig::again(&backend).await.stored(from).await == bytes, "incarnation {seed}");
+            assert!(Fixture::again(&backend).await.stored(from).await == bytes, "incarnation {seed}");
         });
     }
 }
@@ -202,18 +202,18 @@ fn bypassed_batches_are_written_once_and_produce_identical_segments() {
         let world = MemWorld::new();
         run(&world, 1, move |backend| async move {
             formatted(&backend).await;
-            let rig = Rig::of(&backend, spec(), Some(birth())).await;
+            let fixture = Fixture::of(&backend, spec(), Some(initial_point())).await;
             if is_on {
-                rig.shard.enable_feature(Feature::JournalBypass).await.expect("space");
+                fixture.shard.enable_feature(Feature::JournalBypass).await.expect("space");
             }
-            rig.produce(1, 0..2 * PER_SEGMENT + 1).await;
-            let written = rig.shard.journal().stats().bytes + rig.shard.stats().segment_flush_bytes;
+            fixture.produce(1, 0..2 * PER_SEGMENT + 1).await;
+            let written = fixture.shard.journal().stats().bytes + fixture.shard.stats().segment_flush_bytes;
             let bytes = (2 * PER_SEGMENT + 1) * VALUE_BYTES as u64;
             match is_on {
-                true => assert!(written < bytes * 3 / 2 && rig.bypassed() > bytes * 3 / 4, "{written}"),
+                true => assert!(written < bytes * 3 / 2 && fixture.bypassed() > bytes * 3 / 4, "{written}"),
                 false => {
                     assert!(
-                        written > bytes && rig.bypassed() == 0,
+                        written > bytes && fixture.bypassed() == 0,
                         "a directory without the feature has no references"
                     )
                 }
@@ -230,17 +230,19 @@ fn bypass_writes_are_pipelined_and_interleave_with_small_batches() {
     let entry = |offset| if offset % 3 == 0 { entry(offset) } else { large(1, offset) };
     let world = MemWorld::new();
     incarnation(&world, 1, move |backend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
+        let fixture = Fixture::warm(&backend, initial_point()).await;
         let numbers =
-            [2..3, 3..4, 4..9, 9..10, 10..12].map(|offsets| rig.send(1, offsets.map(entry).collect()));
-        rig.shard.written().await;
+            [2..3, 3..4, 4..9, 9..10, 10..12].map(|offsets| fixture.send(1, offsets.map(entry).collect()));
+        fixture.shard.written().await;
         assert_eq!(
-            *rig.ear.0.borrow().iter().map(|(_, number)| *number).skip(2).collect::<Vec<_>>(),
+            *fixture.recorder.0.borrow().iter().map(|(_, number)| *number).skip(2).collect::<Vec<_>>(),
             numbers
         );
-        assert!(rig.bypassed() > 6 * 24_000, "all seven: {}", rig.bypassed());
-        rig.commit((2..12).map(entry)).await;
-        assert!(rig.read(2..12).await == (2..12).flat_map(|offset| entry(offset).data).collect::<Vec<_>>());
+        assert!(fixture.bypassed() > 6 * 24_000, "all seven: {}", fixture.bypassed());
+        fixture.commit((2..12).map(entry)).await;
+        assert!(
+            fixture.read(2..12).await == (2..12).flat_map(|offset| entry(offset).data).collect::<Vec<_>>()
+        );
     });
     comes_back(&world, 2, &(2..12).flat_map(|offset| entry(offset).data).collect::<Vec<_>>());
 }
@@ -248,12 +250,13 @@ fn bypass_writes_are_pipelined_and_interleave_with_small_batches() {
 #[test]
 fn a_small_partition_is_acked_during_the_bypass_write_of_another() {
     run(&MemWorld::new(), 1, |backend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
-        let small = rig.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
-        let number = rig.send(1, vec![large(1, 2)]);
-        rig.shard.write(&small, 1, &write(0..1, 1));
-        rig.shard.written().await;
-        assert_eq!(rig.ear.0.borrow()[2..], [(OTHER, 1), (RAFT_GROUP, number)]);
+        let fixture = Fixture::warm(&backend, initial_point()).await;
+        let small =
+            fixture.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
+        let number = fixture.send(1, vec![large(1, 2)]);
+        fixture.shard.write(&small, 1, &write(0..1, 1));
+        fixture.shard.written().await;
+        assert_eq!(fixture.recorder.0.borrow()[2..], [(OTHER, 1), (RAFT_GROUP, number)]);
     });
 }
 
@@ -261,11 +264,11 @@ fn a_small_partition_is_acked_during_the_bypass_write_of_another() {
 fn held_appends_are_written_before_the_log_closes() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
-        let number = rig.send(1, vec![large(1, 2)]);
-        rig.shard.close();
+        let fixture = Fixture::warm(&backend, initial_point()).await;
+        let number = fixture.send(1, vec![large(1, 2)]);
+        fixture.shard.close();
         backend.sleep(Duration::from_secs(1)).await;
-        assert!(rig.is_acked(number));
+        assert!(fixture.is_acked(number));
     });
     comes_back(&world, 0, &bytes_of(1, 0..3));
 }
@@ -275,28 +278,28 @@ fn the_referenced_bytes_stay_below_the_journal_size() {
     run(&MemWorld::new(), 1, |backend| async move {
         let spec = super::histories::small_files;
         formatted_as(&backend, &spec()).await;
-        let rig = Rig::of(&backend, spec(), Some(birth())).await;
-        rig.shard.enable_feature(Feature::JournalBypass).await.expect("space");
-        for offset in 0..rig.shard.journal_bytes() / VALUE_BYTES as u64 {
-            rig.produce(1, offset..offset + 1).await;
-            assert!(rig.segments().referenced_bytes() < rig.shard.journal_bytes() / 3, "at {offset}");
+        let fixture = Fixture::of(&backend, spec(), Some(initial_point())).await;
+        fixture.shard.enable_feature(Feature::JournalBypass).await.expect("space");
+        for offset in 0..fixture.shard.journal_bytes() / VALUE_BYTES as u64 {
+            fixture.produce(1, offset..offset + 1).await;
+            assert!(fixture.segments().referenced_bytes() < fixture.shard.journal_bytes() / 3, "at {offset}");
         }
-        assert!(rig.bypassed() > rig.shard.journal_bytes() / 2);
+        assert!(fixture.bypassed() > fixture.shard.journal_bytes() / 2);
     });
 }
 
 #[test]
 fn the_cache_stays_within_its_size_while_the_flusher_is_always_busy() {
     run(&MemWorld::new(), 1, |backend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
-        let shard = rig.shard.clone();
-        drop(backend.spawn(async move { shard.run_segment_flusher(Rc::new(Quiet)).await }));
+        let fixture = Fixture::warm(&backend, initial_point()).await;
+        let shard = fixture.shard.clone();
+        drop(backend.spawn(async move { shard.run_segment_flusher(Rc::new(NoopEngine)).await }));
         for offset in 2..400 {
-            while rig.segments().unflushed_bytes() > 700_000 {
+            while fixture.segments().unflushed_bytes() > 700_000 {
                 backend.sleep(Duration::from_micros(1)).await;
             }
-            rig.shard.apply(&rig.log, &large(1, offset));
-            assert!(rig.segments().cached_bytes() < 4 << 20, "at {offset}");
+            fixture.shard.apply(&fixture.log, &large(1, offset));
+            assert!(fixture.segments().cached_bytes() < 4 << 20, "at {offset}");
         }
     });
 }

@@ -15,7 +15,7 @@ fn replaced(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
 /// Frees the oldest file in the background, as the checkpointer does.
 fn freeing(backend: &MemBackend, log: &Rc<ShardLog<MemBackend>>) {
     let log = log.clone();
-    let events: Rc<dyn LogEvents> = Rc::new(Quiet);
+    let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
     drop(backend.spawn(async move { log.free_oldest(&events).await.expect("space") }));
 }
 
@@ -33,7 +33,7 @@ fn a_file_is_freed_once_its_replaced_entries_are_superseded_even_after_a_restart
             let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
             let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-            let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+            let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
             shard.write(&log, 1, &write(0..20, 4));
             next_file(&backend, shard, &filler).await;
             // The log is now shorter, and fully committed.
@@ -45,7 +45,7 @@ fn a_file_is_freed_once_its_replaced_entries_are_superseded_even_after_a_restart
                 assert_eq!(freed(&backend, shard).await, 1);
             }
             shard.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
@@ -55,7 +55,7 @@ fn a_file_is_freed_once_its_replaced_entries_are_superseded_even_after_a_restart
             freeing(&backend, &recovered.log);
             assert_eq!(freed(&backend, &recovered.log).await, 1);
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -67,7 +67,7 @@ fn a_file_with_uncommitted_entries_is_freed_once_they_are_applied() {
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         shard.write(&log, 1, &write(0..5, 1));
         next_file(&backend, shard, &filler).await;
         freeing(&backend, shard);
@@ -77,7 +77,7 @@ fn a_file_with_uncommitted_entries_is_freed_once_they_are_applied() {
         shard.apply(&log, &entry(4));
         assert_eq!(freed(&backend, shard).await, 1);
         shard.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -89,7 +89,7 @@ fn freeing_a_file_with_part_of_a_replaced_suffix_is_not_corruption() {
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         // Uncommitted entries in two files are all replaced in a third.
         shard.write(&log, 1, &write(0..10, 4));
         next_file(&backend, shard, &filler).await;
@@ -102,7 +102,7 @@ fn freeing_a_file_with_part_of_a_replaced_suffix_is_not_corruption() {
         // The next file's header records that the first is free.
         next_file(&backend, shard, &filler).await;
         shard.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -112,7 +112,7 @@ fn freeing_a_file_with_part_of_a_replaced_suffix_is_not_corruption() {
             (Index(4), replaced(2, 3..5, 4).entries)
         );
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -123,7 +123,7 @@ impl LogEvents for NoQuorum {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(raft_group)
+        NoopEngine.machine_snapshot(raft_group)
     }
 
     fn unapplied_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
@@ -133,7 +133,7 @@ impl LogEvents for NoQuorum {
     fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
-        Quiet.roll_limits(raft_group)
+        NoopEngine.roll_limits(raft_group)
     }
 }
 
@@ -145,7 +145,7 @@ fn uncommitted_entries_without_a_quorum_pin_no_file_and_survive_recycling() {
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         shard.write(&log, 1, &write(0..20, 4));
         (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
         let lonely = Rc::new(NoQuorum(RefCell::new(write(3..20, 4).entries)));
@@ -163,7 +163,7 @@ fn uncommitted_entries_without_a_quorum_pin_no_file_and_survive_recycling() {
         }
         assert!(shard.stats().files_freed > 5);
         shard.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -173,7 +173,7 @@ fn uncommitted_entries_without_a_quorum_pin_no_file_and_survive_recycling() {
         assert_eq!((raft_group.log.high_watermark(), restored.applied), (Offset(3), Index(4)));
         assert_eq!((restored.entries.clone(), restored.hard_state.term), (open, Term(2)));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -184,14 +184,14 @@ impl LogEvents for Flushing {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(raft_group)
+        NoopEngine.machine_snapshot(raft_group)
     }
 
     fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         self.0.set(self.0.get() + 1);
-        Quiet.roll_limits(raft_group)
+        NoopEngine.roll_limits(raft_group)
     }
 }
 
@@ -202,12 +202,12 @@ fn checkpoint_concurrency_rises_when_the_journal_fills_and_descriptors_allow() {
             formatted(&backend).await;
             let spec =
                 ShardLogSpec { limits: Limits { open_segments_max, ..Limits::simulation() }, ..spec() };
-            let shard = recover(&backend, spec, &mut Quiet).await.expect("sound").log;
+            let shard = recover(&backend, spec, &mut NoopEngine).await.expect("the disk is healthy").log;
             let writing = shard.clone();
-            let writer = backend.spawn(async move { writing.run_writer(Rc::new(Quiet)).await });
+            let writer = backend.spawn(async move { writing.run_writer(Rc::new(NoopEngine)).await });
             let create = |number: u32| {
                 let raft_group = RaftGroupId(RAFT_GROUP.0 + u64::from(number));
-                shard.create_raft_group(raft_group, TOPIC, PartitionNumber(number), REPLICA, birth())
+                shard.create_raft_group(raft_group, TOPIC, PartitionNumber(number), REPLICA, initial_point())
             };
             let large = entry_of(0, &[7; 40_000]);
             for log in (0..50).map(create) {
@@ -227,7 +227,7 @@ fn checkpoint_concurrency_rises_when_the_journal_fills_and_descriptors_allow() {
             assert!(freed.await.expect("space"));
             assert_eq!(spreading.0.get(), 50);
             shard.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }

@@ -14,9 +14,9 @@ const RAFT_GROUPS: u64 = 3;
 const SEEDS: u64 = 60;
 
 /// A small deterministic RNG.
-struct Chance(u64);
+struct TestRng(u64);
 
-impl Chance {
+impl TestRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
@@ -67,7 +67,7 @@ type Models = BTreeMap<RaftGroupId, Model>;
 
 /// The events that a running history reports: the models that a step will lead to, and the number of durable
 /// steps.
-enum Told {
+enum HistoryEvent {
     Begun(Models),
     Durable(u64),
 }
@@ -75,24 +75,24 @@ enum Told {
 /// The log callbacks, which report the durable steps.
 struct RecordingReplay {
     durable: Cell<u64>,
-    tell: Sender<Told>,
+    sender: Sender<HistoryEvent>,
 }
 
 impl LogEvents for RecordingReplay {
     fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         let newest = readys.iter().map(|(_, number)| *number).max().unwrap_or_default();
         self.durable.set(self.durable.get().max(newest));
-        self.tell.send(Told::Durable(self.durable.get())).expect("the test waits");
+        self.sender.send(HistoryEvent::Durable(self.durable.get())).expect("the test waits");
     }
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(raft_group)
+        NoopEngine.machine_snapshot(raft_group)
     }
 
     fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
-        Quiet.roll_limits(raft_group)
+        NoopEngine.roll_limits(raft_group)
     }
 }
 
@@ -100,7 +100,7 @@ impl LogEvents for RecordingReplay {
 struct History {
     backend: MemBackend,
     log: Rc<ShardLog<MemBackend>>,
-    ear: Rc<RecordingReplay>,
+    recorder: Rc<RecordingReplay>,
     models: Models,
     /// The committed entries, each with the step that makes it durable here. They are applied only after
     /// that.
@@ -113,13 +113,13 @@ impl History {
     /// Reports that a step is about to be queued that leads to the current models.
     fn begin(&mut self) -> u64 {
         self.steps += 1;
-        self.ear.tell.send(Told::Begun(self.models.clone())).expect("the test waits");
+        self.recorder.sender.send(HistoryEvent::Begun(self.models.clone())).expect("the test waits");
         self.steps
     }
 
     async fn apply(&mut self, all: bool) {
         while let Some((number, raft_group, entry)) = self.committed.pop_front() {
-            while self.ear.durable.get() < number {
+            while self.recorder.durable.get() < number {
                 if !all {
                     return self.committed.push_front((number, raft_group, entry));
                 }
@@ -132,7 +132,7 @@ impl History {
     fn create(&mut self, raft_group: RaftGroupId) {
         self.replicas += 1;
         let model = Model::of_replica(self.replicas);
-        let start = SnapshotPoint { conf: model.conf(), ..birth() };
+        let start = SnapshotPoint { conf: model.conf(), ..initial_point() };
         self.models.insert(raft_group, model);
         self.begin();
         let number = PartitionNumber(raft_group.0 as u32);
@@ -140,7 +140,7 @@ impl History {
     }
 
     /// Writes a `Ready` with new entries, which may replace others, and a commit index.
-    fn write(&mut self, raft_group: RaftGroupId, rng: &mut Chance) {
+    fn write(&mut self, raft_group: RaftGroupId, rng: &mut TestRng) {
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let (before, mut first) = (model.committed(), model.log.len());
         let replaces = rng.below(3) == 0;
@@ -169,7 +169,7 @@ impl History {
         self.committed.extend(newly.into_iter().map(|entry| (number, raft_group, entry)));
     }
 
-    async fn install(&mut self, raft_group: RaftGroupId, rng: &mut Chance) {
+    async fn install(&mut self, raft_group: RaftGroupId, rng: &mut TestRng) {
         self.apply(true).await;
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let ahead = 1 + rng.below(20);
@@ -190,7 +190,7 @@ impl History {
         let image = SnapshotState { next_offset: Offset(offset), machine, ..SnapshotState::default() };
         let number = self.begin();
         let log = self.log.raft_group(raft_group).expect("it is there");
-        self.log.install(&log, number, &write, image, &*self.ear).await.expect("space");
+        self.log.install(&log, number, &write, image, &*self.recorder).await.expect("space");
     }
 
     /// Removes a replica. Its files are deleted only once the removal is durable.
@@ -206,7 +206,7 @@ impl History {
         self.backend.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
     }
 
-    async fn step(&mut self, rng: &mut Chance) {
+    async fn step(&mut self, rng: &mut TestRng) {
         self.apply(false).await;
         let raft_group = RaftGroupId(RAFT_GROUP.0 + rng.below(RAFT_GROUPS));
         let there = self.log.raft_group(raft_group);
@@ -216,7 +216,7 @@ impl History {
             (1 | 2, Some(_)) => self.install(raft_group, rng).await,
             (3..=6, Some(log)) => {
                 self.apply(rng.below(2) == 0).await;
-                self.log.checkpoint(&log, &*self.ear).await.expect("space");
+                self.log.checkpoint(&log, &*self.recorder).await.expect("space");
             }
             _ => self.write(raft_group, rng),
         }
@@ -230,10 +230,10 @@ pub(super) fn small_files() -> ShardLogSpec {
     ShardLogSpec { journal_file_bytes: 3 << 20, journal_files: 5, ..spec() }
 }
 
-async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
-    let log = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
-    let ear = Rc::new(RecordingReplay { durable: Cell::new(0), tell });
-    let events: Rc<dyn LogEvents> = ear.clone();
+async fn live(backend: MemBackend, seed: u64, sender: Sender<HistoryEvent>) {
+    let log = recover(&backend, small_files(), &mut NoopEngine).await.expect("the directory is intact").log;
+    let recorder = Rc::new(RecordingReplay { durable: Cell::new(0), sender });
+    let events: Rc<dyn LogEvents> = recorder.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
     let freeing = backend.spawn(log.clone().run_checkpointer(events));
@@ -241,19 +241,19 @@ async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
     let mut history = History {
         backend,
         log,
-        ear,
+        recorder,
         models: Models::new(),
         committed: VecDeque::new(),
         steps: 0,
         replicas: 10,
     };
-    let mut rng = Chance(seed);
+    let mut rng = TestRng(seed);
     for _ in 0..rng.below(300) {
         history.step(&mut rng).await;
     }
     history.log.close();
-    writer.await.expect("sound");
-    freeing.await.expect("sound");
+    writer.await.expect("the disk is healthy");
+    freeing.await.expect("the disk is healthy");
 }
 
 /// Converts a recovered Raft group to a model. The start of the log is taken from the expected model.
@@ -293,16 +293,16 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
     for seed in 0..SEEDS {
         let world = MemWorld::new();
         run(&world, seed, |backend| async move { formatted_as(&backend, &small_files()).await });
-        let (tell, told) = mpsc::channel();
-        let end = Duration::from_micros(Chance(!seed).below(600_000));
-        let main = move |backend| live(backend, seed, tell);
+        let (sender, received) = mpsc::channel();
+        let end = Duration::from_micros(TestRng(!seed).below(600_000));
+        let main = move |backend| live(backend, seed, sender);
         MemMachine::new(world.clone(), seed).stop_after(end).run(vec![main]).expect("the run ends");
         world.crash(seed);
         let (mut models, mut durable) = (vec![Models::new()], 0);
-        for told in told.try_iter() {
-            match told {
-                Told::Begun(next) => models.push(next),
-                Told::Durable(number) => durable = number as usize,
+        for received in received.try_iter() {
+            match received {
+                HistoryEvent::Begun(next) => models.push(next),
+                HistoryEvent::Durable(number) => durable = number as usize,
             }
         }
         cut += usize::from(durable + 1 < models.len());
@@ -311,8 +311,8 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
             // The second recovery reads the journal as the first one left it.
             for _ in 0..2 {
                 let recovered =
-                    recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact");
-                let mut told = Vec::new();
+                    recover(&backend, small_files(), &mut NoopEngine).await.expect("the directory is intact");
+                let mut received = Vec::new();
                 for (step, models) in models.iter().enumerate().skip(durable) {
                     let mut here = Models::new();
                     for raft_group in &recovered.raft_groups {
@@ -321,7 +321,7 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
                         }
                     }
                     if here == *models && here.len() == recovered.raft_groups.len() {
-                        told.push(step);
+                        received.push(step);
                     }
                 }
                 let raft_groups = recovered
@@ -334,7 +334,7 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
                 let last =
                     last.map(|(id, model)| (id, model.replica, model.hard_state, model.begin, model.last()));
                 assert!(
-                    !told.is_empty(),
+                    !received.is_empty(),
                     "seed {seed}: no step from {durable} to {} led to {:?}; the last led to {:?}",
                     models.len() - 1,
                     found.collect::<Vec<_>>(),

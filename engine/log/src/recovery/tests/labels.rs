@@ -1,20 +1,18 @@
 //! Tests that logs and errors identify a partition by topic and partition number, and that recovery, which
 //! cannot know topic names, says "Raft group" and gives a path.
 
-use super::outcome::{BATCH, strike};
+use super::outcome::{BATCH, corrupt_frames};
 use super::*;
 use crate::PartitionLabel;
 use std::fmt::{Debug, Write as _};
-use std::sync::{Arc, Mutex};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 const PARTITION: PartitionNumber = PartitionNumber(3);
 
-/// Collects warnings and errors as lines of `key=value` pairs.
-#[derive(Clone, Default)]
-struct LogLines(Arc<Mutex<Vec<String>>>);
+/// Sends each warning and error as a line of `key=value` pairs.
+struct LogLines(mpsc::Sender<String>);
 
 impl Subscriber for LogLines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -26,7 +24,7 @@ impl Subscriber for LogLines {
         event.record(&mut |field: &Field, value: &dyn Debug| {
             write!(line, "{field}={value:?} ").expect("writing to a string succeeds");
         });
-        self.0.lock().expect("no thread panicked").push(line);
+        self.0.send(line).expect("the test waits");
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -40,11 +38,11 @@ impl Subscriber for LogLines {
 
 /// Asserts that `action` logs exactly one warning or error, and that it contains all of `parts`.
 fn assert_logs(parts: &[&str], action: impl FnOnce()) {
-    let lines = LogLines::default();
+    let (sender, lines) = mpsc::channel();
     // With only one dispatcher, a concurrent test without any could disable a call site for all threads.
-    let _second = Dispatch::new(LogLines::default());
-    tracing::subscriber::with_default(lines.clone(), action);
-    let lines = lines.0.lock().expect("no thread panicked");
+    let _second = Dispatch::new(LogLines(sender.clone()));
+    tracing::subscriber::with_default(LogLines(sender), action);
+    let lines: Vec<String> = lines.try_iter().collect();
     assert!(lines.len() == 1 && parts.iter().all(|part| lines[0].contains(part)), "{parts:?} in {lines:?}");
 }
 
@@ -54,18 +52,18 @@ fn recovery_logs_the_topic_id_the_partition_and_the_path() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, initial_point());
         recovered.log.written().await;
         recovered.log.write(&log, 1, &write(0..3, 4));
         recovered.log.written().await;
         recovered.log.close();
         writer.await.expect("the disk is healthy");
     });
-    strike(&world, &[(BATCH, RAFT_GROUP, 1)]);
+    corrupt_frames(&world, &[(BATCH, RAFT_GROUP, 1)]);
     let fields = format!("topic={TOPIC} partition=3 group=16 file=/data/0/journal/J0000 ");
     assert_logs(&["Raft group", &fields], || {
         run(&world, 2, |backend| async move {
-            inspect(&backend, spec(), &mut Quiet).await.expect("corruption is not an error");
+            inspect(&backend, spec(), &mut NoopEngine).await.expect("corruption is not an error");
         });
     });
 }
@@ -75,13 +73,13 @@ fn a_recovery_error_names_the_raft_group_and_the_shard_directory() {
     run(&MemWorld::new(), 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, initial_point());
         let mut frame = crate::frames::of_reset(log.raft_group(), 0);
         (frame.kind, frame.payload) = (journal::FrameKind::Checkpoint, Bytes::from_static(&[99]));
         recovered.log.journal().append([frame]);
         recovered.log.close();
         writer.await.expect("the disk is healthy");
-        let error = inspect(&backend, spec(), &mut Quiet).await.err().expect("version 99 is unknown");
+        let error = inspect(&backend, spec(), &mut NoopEngine).await.err().expect("version 99 is unknown");
         assert!(error.message.starts_with("failed to recover /data/0: "), "{error}");
         assert!(error.message.contains("Raft group 16"), "{error}");
     });
@@ -93,7 +91,7 @@ fn segment_logs_and_errors_use_the_topic_name_once_it_is_set() {
         run(&MemWorld::new(), 1, |backend| async move {
             formatted(&backend).await;
             let (recovered, _writer) = opened(&backend).await;
-            let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, birth());
+            let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, initial_point());
             let segments = log.segments().expect("a partition");
             let read = async |from| segments.read(&backend, recovered.log.budget(), from, Offset(2), 1).await;
 
@@ -107,7 +105,8 @@ fn segment_logs_and_errors_use_the_topic_name_once_it_is_set() {
             let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
             segments.flush(&backend, true, roll).await.expect("space");
             segments.evict(usize::MAX);
-            let file = |extension| spec().partition_dir(TOPIC, PARTITION).join(format!("{:020}.{extension}", 0));
+            let file =
+                |extension| spec().partition_dir(TOPIC, PARTITION).join(format!("{:020}.{extension}", 0));
             backend.world().corrupt(file("idx"), 4096, 1).expect("there");
             read(Offset(0)).await.expect("the index is rebuilt");
             backend.world().corrupt(file("log"), 70, 1).expect("there");

@@ -20,16 +20,17 @@ fn comes_back(
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         (1..).zip(&writes).for_each(|(number, write)| recovered.log.write(&log, number, write));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         assess_corruption(&recovered.raft_groups[0]);
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -61,17 +62,18 @@ fn a_checkpoint_and_later_entries_recover_as_one_log() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         recovered.log.write(&log, 1, &write(0..5, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
-        recovered.log.checkpoint(&log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&log, &NoopEngine).await.expect("space");
         recovered.log.write(&log, 2, &write(5..7, 8));
         let data = Bytes::copy_from_slice(&3_u64.to_le_bytes());
         let trim = Entry { index: Index(9), term: Term(1), kind: EntryKind::Command, data };
         let tail = Entry { index: Index(10), ..entry(7) };
         recovered.log.write(&log, 3, &Write { entries: vec![trim, tail], ..write(0..0, 9) });
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -85,7 +87,7 @@ fn a_checkpoint_and_later_entries_recover_as_one_log() {
         let expected: Vec<u8> = (3..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
         assert!(read.concat() == expected, "each once, in order");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -106,7 +108,7 @@ enum Then {
 
 /// Corrupts the frames with these kinds, Raft groups and terms in the first journal file. Each is searched
 /// for after the previous one.
-pub(super) fn strike(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
+pub(super) fn corrupt_frames(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
     let path = spec().journal_spec().dir.join("J0000");
     let file = world.read_file(&path).expect("there");
     let mut at = 0;
@@ -126,13 +128,15 @@ pub(super) fn strike(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
 
 /// Two Raft groups write alternately, and then some frames are corrupted. Returns where each is corrupt, and
 /// whether an unknown Raft group may have been lost.
-fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2], bool) {
+fn after_corruption(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2], bool) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let one = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let one =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
+        let other =
+            recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         let written = |hard_state, entries| Write { point: None, hard_state, entries, must_sync: true };
         let mut writes = vec![
             (&one, written(vote(1, 7, 4), entries(1, 0..3))),
@@ -150,48 +154,48 @@ fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2]
             backend.sleep(Duration::from_millis(5)).await;
         }
         if then == Then::Checkpoint {
-            recovered.log.checkpoint(&one, &Quiet).await.expect("space");
+            recovered.log.checkpoint(&one, &NoopEngine).await.expect("space");
         }
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
-    strike(&world, hit);
-    let (told, said) = mpsc::channel();
+    corrupt_frames(&world, hit);
+    let (received, said) = mpsc::channel();
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         let corrupt = [0, 1]
             .map(|at: usize| recovered.raft_groups[at].log.corrupt_range().map(|corrupt| corrupt.from.0));
         let unknown =
             recovered.orphans.lost(RaftGroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
-        told.send((corrupt, unknown)).expect("the test waits");
+        received.send((corrupt, unknown)).expect("the test waits");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
-    said.recv().expect("it was told")
+    said.recv().expect("the run sent a result")
 }
 
 #[test]
 fn journal_corruption_stops_exactly_the_raft_groups_that_it_may_affect() {
     let vote = [(VOTE, RAFT_GROUP, 2)];
-    assert_eq!(after_a_blow(Then::Nothing, &[]), ([None, None], false));
-    assert_eq!(after_a_blow(Then::Nothing, &vote), ([Some(3), None], false), "a vote is lost");
-    assert_eq!(after_a_blow(Then::Vote, &vote), ([None, None], false), "a newer vote supersedes it");
+    assert_eq!(after_corruption(Then::Nothing, &[]), ([None, None], false));
+    assert_eq!(after_corruption(Then::Nothing, &vote), ([Some(3), None], false), "a vote is lost");
+    assert_eq!(after_corruption(Then::Vote, &vote), ([None, None], false), "a newer vote supersedes it");
     assert_eq!(
-        after_a_blow(Then::Nothing, &[(BATCH, OTHER, 2)]),
+        after_corruption(Then::Nothing, &[(BATCH, OTHER, 2)]),
         ([None, Some(3)], false),
         "entries are lost"
     );
     let nameless = [(BATCH, OTHER, 2), (DIRECTORY, RaftGroupId(0), 0)];
     for then in [Then::Nothing, Then::Vote] {
         assert_eq!(
-            after_a_blow(then, &nameless),
+            after_corruption(then, &nameless),
             ([Some(3), Some(3)], true),
             "the affected Raft groups are unknown"
         );
     }
     for then in [Then::Entries, Then::Checkpoint] {
         assert_eq!(
-            after_a_blow(then, &nameless),
+            after_corruption(then, &nameless),
             ([None, Some(3)], true),
             "later frames prove the earlier ones complete"
         );
@@ -207,8 +211,10 @@ fn recovery_stays_within_the_cache_size_and_recovers_every_record_once() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let one = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let one =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
+        let other =
+            recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         for (number, from) in (1..).zip((0..RECORDS).step_by(AT_ONCE as usize)) {
             let entries: Vec<Entry> = (from..from + AT_ONCE).map(large).collect();
             for log in [&one, &other] {
@@ -218,7 +224,7 @@ fn recovery_stays_within_the_cache_size_and_recovers_every_record_once() {
             }
         }
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -248,7 +254,7 @@ fn recovery_stays_within_the_cache_size_and_recovers_every_record_once() {
             assert!(read == expected);
         }
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -258,27 +264,29 @@ fn a_file_with_recovered_records_is_freed_only_after_a_new_checkpoint() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         recovered.log.write(&log, 1, &write(0..5, 6));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let events: Rc<dyn LogEvents> = Rc::new(Quiet);
+        let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
         assert!(recovered.log.free_oldest(&events).await.expect("space"));
         // The next file's header records that the first is free.
-        let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
-        recovered.log.checkpoint(&other, &Large(10 << 20)).await.expect("space");
+        let other =
+            recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
+        recovered.log.checkpoint(&other, &LargeMachine(10 << 20)).await.expect("space");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 3, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         assert_eq!(recovered.raft_groups.len(), 2);
         assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(5));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -288,12 +296,13 @@ fn only_the_gap_of_a_log_with_missing_entries_is_lost() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         recovered.log.write(&log, 1, &write(0..3, 4));
         // Simulate that the disk lost a write.
         recovered.log.write(&log, 2, &write(5..7, 8));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -301,9 +310,9 @@ fn only_the_gap_of_a_log_with_missing_entries_is_lost() {
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
         assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(3), to: Offset(5) }));
         raft_group.log.accept_loss();
-        recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&raft_group.log, &NoopEngine).await.expect("space");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 3, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -316,7 +325,7 @@ fn only_the_gap_of_a_log_with_missing_entries_is_lost() {
         let expected: Vec<u8> = (0..3).chain(5..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
         assert!(read.concat() == expected);
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -328,7 +337,7 @@ pub(super) async fn next_file(
 ) {
     let before = log.journal().current_seq();
     while log.journal().current_seq() == before {
-        log.checkpoint(filler, &Large(1 << 20)).await.expect("space");
+        log.checkpoint(filler, &LargeMachine(1 << 20)).await.expect("space");
         backend.sleep(Duration::from_millis(20)).await;
     }
 }
@@ -341,21 +350,21 @@ fn a_raft_group_needs_the_same_journal_files_after_a_restart_and_survives_freein
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         let take = |number, offsets: std::ops::Range<u64>| {
             shard.write(&log, number, &write(offsets.clone(), offsets.end + 1));
             offsets.for_each(|offset| shard.apply(&log, &entry(offset)));
         };
         take(1, 0..3);
         next_file(&backend, shard, &filler).await;
-        shard.checkpoint(&log, &Quiet).await.expect("space");
+        shard.checkpoint(&log, &NoopEngine).await.expect("space");
         next_file(&backend, shard, &filler).await;
         take(2, 3..5);
         next_file(&backend, shard, &filler).await;
         assert_eq!(needed(&log), [false, true, true, true]);
         shard.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     for seed in [2, 3] {
         run(&world, seed, move |backend| async move {
@@ -365,7 +374,7 @@ fn a_raft_group_needs_the_same_journal_files_after_a_restart_and_survives_freein
             if seed == 2 {
                 assert_eq!(needed(log), [false, true, true, true]);
             }
-            let events: Rc<dyn LogEvents> = Rc::new(Quiet);
+            let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
             while recovered.log.journal().live_files() > 1 {
                 assert!(recovered.log.free_oldest(&events).await.expect("space"));
             }
@@ -373,7 +382,7 @@ fn a_raft_group_needs_the_same_journal_files_after_a_restart_and_survives_freein
             let filler = recovered.raft_groups[1].log.clone();
             next_file(&backend, &recovered.log, &filler).await;
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -384,8 +393,9 @@ fn an_interrupted_checkpoint_is_ignored_and_does_not_affect_the_next() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, _writer) = opened(&backend).await;
-        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        recovered.log.checkpoint(&log, &Large(10 << 20)).await.expect("space");
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
+        recovered.log.checkpoint(&log, &LargeMachine(10 << 20)).await.expect("space");
         while recovered.log.journal().stats().frames < 4 {
             backend.sleep(Duration::from_micros(50)).await;
         }
@@ -400,9 +410,9 @@ fn an_interrupted_checkpoint_is_ignored_and_does_not_affect_the_next() {
                 recovered.orphans.lost(RaftGroupId(RAFT_GROUP.0 - 1), REPLICA, false).is_some(),
                 "Raft groups created earlier are reported as lost"
             );
-            recovered.log.checkpoint(&log, &Large(after)).await.expect("space");
+            recovered.log.checkpoint(&log, &LargeMachine(after)).await.expect("space");
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -415,7 +425,7 @@ fn inspect_applies_all_durable_entries_only_for_a_sole_voter() {
         run(&world, 1, move |backend| async move {
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
-            let start = SnapshotPoint { conf: Conf::of_voters(voters), ..birth() };
+            let start = SnapshotPoint { conf: Conf::of_voters(voters), ..initial_point() };
             let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
             recovered.log.write(&log, 1, &write(0..5, 4));
             let data = Bytes::copy_from_slice(&2_u64.to_le_bytes());
@@ -423,10 +433,10 @@ fn inspect_applies_all_durable_entries_only_for_a_sole_voter() {
             let tail = Entry { index: Index(8), ..entry(5) };
             recovered.log.write(&log, 2, &Write { entries: vec![trim, tail], ..write(0..0, 4) });
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
         run(&world, 2, move |backend| async move {
-            let found = inspect(&backend, spec(), &mut Quiet).await.expect("the directory is intact");
+            let found = inspect(&backend, spec(), &mut NoopEngine).await.expect("the directory is intact");
             let log = &found.raft_groups[0];
             assert_eq!((log.high_watermark(), log.log_start()), (Offset(end), Offset(log_start)));
         });

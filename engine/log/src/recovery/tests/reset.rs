@@ -36,18 +36,18 @@ fn a_snapshot_install_discards_all_earlier_uncommitted_entries() {
             let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             shard.write(&log, 1, &write(0..10, 11));
             (0..10).for_each(|offset| shard.apply(&log, &entry(offset)));
-            shard.checkpoint(&log, &Quiet).await.expect("space");
+            shard.checkpoint(&log, &NoopEngine).await.expect("space");
             shard.write(&log, 2, &write(10..lost_to, 11));
             let (ready, image) = snapshot(40);
-            shard.install(&log, 3, &ready, image, &Quiet).await.expect("space");
+            shard.install(&log, 3, &ready, image, &NoopEngine).await.expect("space");
             assert_eq!((log.high_watermark(), log.log_start()), (Offset(39), Offset(4)));
             let next = Entry { term: Term(3), ..entry(39) };
             if goes_on {
                 shard.write(&log, 4, &Write { entries: vec![next], must_sync: true, ..Write::default() });
             }
-            shard.checkpoint(&log, &Quiet).await.expect("space");
+            shard.checkpoint(&log, &NoopEngine).await.expect("space");
             shard.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
@@ -68,7 +68,7 @@ fn a_snapshot_install_discards_all_earlier_uncommitted_entries() {
                 (image.log_start, image.next_offset, image.epochs)
             );
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -86,7 +86,7 @@ fn a_new_replica_inherits_nothing_from_the_previous_one() {
             let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             shard.write(&log, 1, &write(0..20, 5));
             (0..4).for_each(|offset| shard.apply(&log, &entry(offset)));
-            shard.checkpoint(&log, &Quiet).await.expect("space");
+            shard.checkpoint(&log, &NoopEngine).await.expect("space");
             shard.remove_raft_group(RAFT_GROUP);
             if comes_back {
                 // A joining replica starts empty.
@@ -100,7 +100,7 @@ fn a_new_replica_inherits_nothing_from_the_previous_one() {
                 assert_eq!(log.high_watermark(), Offset(0));
             }
             shard.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
@@ -115,7 +115,7 @@ fn a_new_replica_inherits_nothing_from_the_previous_one() {
                 );
             }
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -134,9 +134,9 @@ fn an_empty_replica_recovers_from_its_first_snapshot() {
             SnapshotPoint::default(),
         );
         let (ready, image) = snapshot(40);
-        recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
+        recovered.log.install(&log, 1, &ready, image, &NoopEngine).await.expect("space");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     for seed in [2, 3] {
         run(&world, seed, |backend| async move {
@@ -146,7 +146,7 @@ fn an_empty_replica_recovers_from_its_first_snapshot() {
             assert_eq!((restored.check(), restored.last), (Ok(()), (Index(40), Term(3))));
             assert_eq!(raft_group.log.state().holes, [(Offset(4), Offset(39))], "from the log start on");
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -170,14 +170,14 @@ fn a_point_frame_of_an_earlier_build_discards_the_uncommitted_entries_before_it(
         };
         recovered.log.journal().append([vec![point], frames::of_write(RAFT_GROUP, &ready)].concat());
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         let restored = recovered.raft_groups[0].restored.clone().expect("nothing is corrupt");
         assert_eq!((restored.last, restored.entries.len()), ((Index(40), Term(3)), 0));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -191,14 +191,15 @@ fn the_cluster_feature_is_enabled_before_the_first_snapshot_install() {
             recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let (ready, image) = snapshot(40);
         backend.world().fail_next(DiskOp::Sync, "super");
-        let error = recovered.log.install(&log, 1, &ready, image.clone(), &Quiet).await;
+        let error = recovered.log.install(&log, 1, &ready, image.clone(), &NoopEngine).await;
         assert_eq!(error.expect_err("the feature cannot be stored").code, Code::LogFailed);
         assert_eq!(log.state().start, one_of_three(), "nothing was written");
-        recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
-        let (superblock, _) = Superblock::read(&backend, DATA.as_ref()).await.expect("sound").expect("there");
+        recovered.log.install(&log, 1, &ready, image, &NoopEngine).await.expect("space");
+        let (superblock, _) =
+            Superblock::read(&backend, DATA.as_ref()).await.expect("the disk is healthy").expect("there");
         assert_eq!(superblock.features, Feature::Cluster as u64);
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -206,7 +207,7 @@ fn the_cluster_feature_is_enabled_before_the_first_snapshot_install() {
 fn a_reference_in_an_unknown_format_is_rejected_with_a_remedy() {
     run(&MemWorld::new(), 1, |_| async move {
         let frame = Frame { kind: FrameKind::Reference, ..frames::of_reset(RAFT_GROUP, 0) };
-        let mut survey = CheckpointScan::new(&Quiet);
+        let mut survey = CheckpointScan::new(&NoopEngine);
         survey.on_write(Lsn(8192), &[ScannedFrame { lsn: Lsn(8192), frame }]);
         let error = survey.after_write().await.expect_err("this build cannot read them");
         assert!(error.code == Code::Unsupported && error.message.contains("run a newer version"), "{error}");
@@ -221,40 +222,41 @@ fn an_interrupted_install_leaves_either_the_old_log_or_the_new_one() {
         run(&world, 1, |backend| async move {
             formatted_as(&backend, &small_files()).await;
             let log =
-                recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
+                recover(&backend, small_files(), &mut NoopEngine).await.expect("the directory is intact").log;
             let running = log.clone();
-            let writer = backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await });
+            let writer = backend.spawn(async move { running.run_writer(Rc::new(NoopEngine)).await });
             let raft_group =
                 log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             log.write(&raft_group, 1, &write(0..20, 11));
             log.enable_feature(Feature::Cluster).await.expect("space");
             log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
         let install = |backend: MemBackend| async move {
             let log =
-                recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
+                recover(&backend, small_files(), &mut NoopEngine).await.expect("the directory is intact").log;
             let running = log.clone();
-            drop(backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await }));
+            drop(backend.spawn(async move { running.run_writer(Rc::new(NoopEngine)).await }));
             let (ready, image) = snapshot(40);
             // Three parts of the checkpoint are written before the reset.
             let image = SnapshotState { machine: vec![7; 1_800_000].into(), ..image };
             let raft_group = log.raft_group(RAFT_GROUP).expect("it is there");
-            log.install(&raft_group, 1, &ready, image, &Quiet).await.expect("space");
+            log.install(&raft_group, 1, &ready, image, &NoopEngine).await.expect("space");
             backend.sleep(Duration::from_millis(20)).await;
         };
         let machine = MemMachine::new(world.clone(), cut).stop_after(Duration::from_micros(cut * 250));
         machine.run(vec![install]).expect("the run ends");
         world.crash(cut);
-        let (tell, told) = mpsc::channel();
+        let (sender, received) = mpsc::channel();
         run(&world, 2, move |backend| async move {
             let recovered =
-                recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact");
+                recover(&backend, small_files(), &mut NoopEngine).await.expect("the directory is intact");
             let restored = recovered.raft_groups[0].restored.clone().expect("nothing is corrupt");
-            tell.send((restored, recovered.raft_groups[0].log.state().machine.len()))
+            sender
+                .send((restored, recovered.raft_groups[0].log.state().machine.len()))
                 .expect("the test waits");
         });
-        let (restored, machine_bytes) = told.recv().expect("it was told");
+        let (restored, machine_bytes) = received.recv().expect("the run sent a result");
         match restored.applied {
             Index(11) => assert_eq!((restored.entries.len(), machine_bytes), (10, 0), "cut {cut}"),
             index => assert_eq!(

@@ -1,7 +1,7 @@
 //! Recovery tests with other voters: a durable entry is not necessarily committed, and an entry that a later
 //! leader replaced never reappears.
 
-use super::outcome::{BATCH, DIRECTORY, OTHER, next_file, strike};
+use super::outcome::{BATCH, DIRECTORY, OTHER, corrupt_frames, next_file};
 use super::*;
 
 const VOTERS: [ReplicaId; 3] = [REPLICA, ReplicaId(8), ReplicaId(9)];
@@ -24,9 +24,9 @@ fn comes_back(
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
+        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..initial_point() };
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
-        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         let mut entries: Vec<Entry> = Vec::new();
         for (number, write) in (1..).zip(&writes) {
             shard.write(&log, number as u64, write);
@@ -41,21 +41,21 @@ fn comes_back(
                 if entries.last().is_some_and(|last| last.kind == EntryKind::Conf) {
                     log.set_conf(Conf::of_voters([REPLICA]));
                 }
-                shard.checkpoint(&log, &Quiet).await.expect("space");
+                shard.checkpoint(&log, &NoopEngine).await.expect("space");
             }
             if over_files {
                 next_file(&backend, shard, &filler).await;
             }
         }
         shard.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     for seed in [2, 3] {
         run(&world, seed, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
             assess_corruption(&recovered.raft_groups[0]);
             recovered.log.close();
-            writer.await.expect("sound");
+            writer.await.expect("the disk is healthy");
         });
     }
 }
@@ -120,8 +120,8 @@ fn entries_committed_after_a_configuration_change_are_recovered_without_raft() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let checkpointer = backend.spawn(recovered.log.clone().run_checkpointer(Rc::new(Quiet)));
-        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
+        let checkpointer = backend.spawn(recovered.log.clone().run_checkpointer(Rc::new(NoopEngine)));
+        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..initial_point() };
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         let change = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..entry(3) };
         let behind = Entry { index: Index(6), ..entry(3) };
@@ -133,14 +133,14 @@ fn entries_committed_after_a_configuration_change_are_recovered_without_raft() {
             backend.sleep(Duration::from_millis(5)).await;
         }
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
         checkpointer.await.expect("space");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(4));
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -150,14 +150,14 @@ fn a_corrupt_replica_with_peers_discards_uncommitted_entries_and_pins_no_file() 
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
+        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..initial_point() };
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         recovered.log.write(&log, 1, &ready(1, 0..10, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
         log.note_corruption(Offset(2));
-        recovered.log.checkpoint(&log, &Quiet).await.expect("space");
+        recovered.log.checkpoint(&log, &NoopEngine).await.expect("space");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
@@ -167,14 +167,14 @@ fn a_corrupt_replica_with_peers_discards_uncommitted_entries_and_pins_no_file() 
             (raft_group.log.high_watermark(), raft_group.log.state().start.index),
             (Offset(5), Index(6))
         );
-        let events: Rc<dyn LogEvents> = Rc::new(Quiet);
+        let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
         let (log, ended) = (recovered.log.clone(), Rc::new(std::cell::Cell::new(false)));
-        let told = ended.clone();
-        drop(backend.spawn(async move { told.set(log.free_oldest(&events).await.expect("space")) }));
+        let received = ended.clone();
+        drop(backend.spawn(async move { received.set(log.free_oldest(&events).await.expect("space")) }));
         backend.sleep(Duration::from_millis(50)).await;
         assert!(ended.get(), "the oldest file is free");
         recovered.log.close();
-        writer.await.expect("sound");
+        writer.await.expect("the disk is healthy");
     });
 }
 
@@ -200,7 +200,7 @@ fn later_entries_do_not_supersede_corruption_of_a_new_leaders_entries() {
             run(&world, 1, move |backend| async move {
                 formatted(&backend).await;
                 let (recovered, writer) = opened(&backend).await;
-                let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
+                let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..initial_point() };
                 let log =
                     recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
                 // Without the second write the first and the third look like one log.
@@ -211,17 +211,17 @@ fn later_entries_do_not_supersede_corruption_of_a_new_leaders_entries() {
                 if then_checkpoint {
                     let entries = [ready(1, 0..3, 0), ready(2, 3..6, 0)].map(|write| write.entries).concat();
                     entries.iter().for_each(|entry| recovered.log.apply(&log, entry));
-                    recovered.log.checkpoint(&log, &Quiet).await.expect("space");
+                    recovered.log.checkpoint(&log, &NoopEngine).await.expect("space");
                 }
                 recovered.log.close();
-                writer.await.expect("sound");
+                writer.await.expect("the disk is healthy");
             });
-            strike(&world, &hit);
+            corrupt_frames(&world, &hit);
             run(&world, 2, move |backend| async move {
                 let (recovered, writer) = opened(&backend).await;
                 assert_eq!(recovered.raft_groups[0].restored.is_some(), then_checkpoint);
                 recovered.log.close();
-                writer.await.expect("sound");
+                writer.await.expect("the disk is healthy");
             });
         }
     }

@@ -124,8 +124,8 @@ impl<B: IoBackend> Segments<B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{PartitionLabel, RollLimits};
     use crate::segment::{BatchRef, OpenFiles, SegmentCorruption, SegmentsSpec, VerifyVisitor};
+    use crate::{PartitionLabel, RollLimits};
     use bytes::Bytes;
     use flumen_io::Machine;
     use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
@@ -136,7 +136,8 @@ mod tests {
     const COUNT: u64 = 30;
 
     fn spec() -> SegmentsSpec<MemBackend> {
-        let label = Rc::new(PartitionLabel::new(RaftGroupId(17), TopicId::from_random(5), PartitionNumber(0)));
+        let label =
+            Rc::new(PartitionLabel::new(RaftGroupId(17), TopicId::from_random(5), PartitionNumber(0)));
         SegmentsSpec { dir: "/data/t/topic/0".into(), label, seed: 7, open_files: Rc::new(OpenFiles::new(3)) }
     }
 

@@ -160,7 +160,9 @@ impl<B: IoBackend> Segments<B> {
         let mut bytes = Vec::new();
         if start < position {
             let shared = read_retry::read_at(&file, start, BLOCK_BYTES).await;
-            let shared = shared.map_err(|error| Error::new(Code::ReadFailed, format!("failed to read {}: {error}", path.display())))?;
+            let shared = shared.map_err(|error| {
+                Error::new(Code::ReadFailed, format!("failed to read {}: {error}", path.display()))
+            })?;
             bytes.extend_from_slice(&shared[..shared.len().min((position - start) as usize)]);
             bytes.resize((position - start) as usize, 0);
         }

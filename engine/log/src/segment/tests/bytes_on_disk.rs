@@ -160,8 +160,8 @@ fn index_blocks_are_written_as_they_fill_and_never_rewritten() {
         old.into_iter().for_each(|batch| segments.push(batch));
         segments.flush(&backend, true, roll(1 << 30)).await.expect("space");
         let state = segments.state();
-        segments.sync(&backend).await.expect("sound");
-        let active = state.active.as_ref().expect("spread");
+        segments.sync(&backend).await.expect("the disk is healthy");
+        let active = state.active.as_ref().expect("flushed");
         assert_eq!((active.index_blocks, active.entries.len()), (1, 91 - 64));
         state.encode()
     });

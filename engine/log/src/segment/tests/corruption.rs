@@ -2,7 +2,7 @@
 //! and leaves other data readable.
 
 use super::support::{
-    DIR, Found, batch, batches, budget, check_read, empty, outside, read_all, roll, run, spec,
+    DIR, VerifyResults, batch, batches, budget, check_read, empty, outside, read_all, roll, run, spec,
 };
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
@@ -28,7 +28,7 @@ fn restore(state: &Bytes) -> Segments<MemBackend> {
 }
 
 /// Reads every batch, which must be correct or fail. Returns the errors and the results of a verification.
-async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, Found) {
+async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, VerifyResults) {
     let segments = restore(state);
     let mut errors = Vec::new();
     for batch in all {
@@ -38,12 +38,12 @@ async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<
             Err(error) => errors.push(error),
         }
     }
-    let mut found = Found::default();
+    let mut found = VerifyResults::default();
     segments.verify(backend, &budget(), &mut found).await;
     (errors, found)
 }
 
-fn look(world: &MemWorld, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, Found) {
+fn look(world: &MemWorld, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, VerifyResults) {
     let (state, all) = (state.clone(), all.to_vec());
     run(world, 2, move |backend| async move { look_on(&backend, &state, &all).await })
 }
@@ -63,7 +63,7 @@ fn corruption_of_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
         for (path, size) in outside().files() {
             for position in 0..size {
                 outside().corrupt(&path, position, 1 << (position % 8)).expect("there");
-                let mut found = Found::default();
+                let mut found = VerifyResults::default();
                 restore(&state).verify(&backend, &budget(), &mut found).await;
                 let corruption = &found.corruptions[0];
                 let near = corruption.position <= position && position < corruption.position + 65_536;
@@ -144,7 +144,7 @@ fn a_read_ends_before_corruption_and_the_next_one_fails() {
         let bytes: usize = got.iter().map(Bytes::len).sum();
         let next = (bytes / all[0].bytes.len()) as u64;
         assert_eq!(next, 32, "all whole batches of the two good chunks");
-        let error = segments.read(&backend, &budget(), Offset(next), end, 1).await.expect_err("damaged");
+        let error = segments.read(&backend, &budget(), Offset(next), end, 1).await.expect_err("corrupt");
         assert_eq!(error.code, Code::Corrupt);
     });
 }
@@ -243,7 +243,7 @@ fn a_missing_active_file_does_not_affect_later_batches() {
             read_all(&backend, &segments, &new, 30, 100_000).await;
             let lost = segments.read(&backend, &budget(), Offset(0), Offset(90), 1).await.expect_err(what);
             assert_eq!(lost.code, Code::Corrupt);
-            let mut found = Found::default();
+            let mut found = VerifyResults::default();
             segments.verify(&backend, &budget(), &mut found).await;
             assert!(
                 found.corruptions.iter().all(|corruption| corruption.file == file(0, "log")),
@@ -257,17 +257,17 @@ fn a_missing_active_file_does_not_affect_later_batches() {
 
 #[test]
 fn a_missing_or_corrupt_index_of_the_active_segment_only_seals_it() {
-    for rot_at in [None, Some(10), Some(4096 + 64 * 5 + 3)] {
+    for corrupt_at in [None, Some(10), Some(4096 + 64 * 5 + 3)] {
         let world = MemWorld::new();
         let all: Vec<BatchRef> = (0..100).map(|i| batch(i + 1, i, 1, 60_000, i as i64)).collect();
         let state = stored(&world, &all, 1 << 30);
-        match rot_at {
+        match corrupt_at {
             None => remove(&world, &file(0, "idx")),
             Some(position) => world.corrupt(file(0, "idx"), position, 4).expect("there"),
         }
         run(&world, 3, move |backend| async move {
             let segments = restore(&state);
-            let mut found = Found::default();
+            let mut found = VerifyResults::default();
             segments.verify(&backend, &budget(), &mut found).await;
             assert!(
                 found.corruptions.iter().all(|corruption| corruption.in_index)
@@ -282,7 +282,7 @@ fn a_missing_or_corrupt_index_of_the_active_segment_only_seals_it() {
             segments.evict(usize::MAX);
             let all = [all, vec![next]].concat();
             read_all(&backend, &segments, &all, 0, 300_000).await;
-            let mut found = Found::default();
+            let mut found = VerifyResults::default();
             segments.verify(&backend, &budget(), &mut found).await;
             assert_eq!((found.corruptions, found.lost), (vec![], vec![]));
         });
@@ -347,7 +347,7 @@ fn a_full_disk_loses_nothing_and_flushing_resumes_when_there_is_space() {
     world.set_space_limit(None);
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
-        segments.flush(&backend, true, roll(256 * 1024)).await.expect("room");
+        segments.flush(&backend, true, roll(256 * 1024)).await.expect("space");
         segments.evict(usize::MAX);
         read_all(&backend, &segments, &all, 0, 100_000).await;
     });
@@ -365,7 +365,7 @@ fn a_segment_started_on_a_full_disk_is_not_an_orphan() {
         assert_eq!(error.code, Code::DiskFull);
         segments.remove_orphans(&backend).await.expect("the disk is healthy");
         backend.world().set_space_limit(None);
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("room");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
         segments.sync(&backend).await.expect("the disk is healthy");
         segments.state().encode()
     });

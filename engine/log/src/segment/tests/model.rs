@@ -3,7 +3,7 @@
 //! that no block is written twice in one incarnation.
 
 use super::recorder::Recorder;
-use super::support::{Chance, DIR, Found, batches, budget, check_read, read_all, roll, spec};
+use super::support::{DIR, TestRng, VerifyResults, batches, budget, check_read, read_all, roll, spec};
 use crate::segment::files::{FileKind, path};
 use crate::segment::format::index_file::block_position;
 use crate::segment::{BatchRef, Segments, SegmentsState};
@@ -27,7 +27,7 @@ struct Journal {
 struct Incarnation {
     all: Vec<BatchRef>,
     journal: Journal,
-    rng: Chance,
+    rng: TestRng,
     segment_bytes: u64,
     steps: u64,
     tell: Sender<Journal>,
@@ -124,7 +124,7 @@ impl Incarnation {
     async fn check(&self, backend: &Recorder, segments: &Segments<Recorder>) {
         segments.evict(usize::MAX);
         read_all(backend, segments, &self.all[..self.journal.pushed], self.journal.log_start, 100_000).await;
-        let mut found = Found::default();
+        let mut found = VerifyResults::default();
         segments.verify(backend, &budget(), &mut found).await;
         assert_eq!(found.corruptions, [], "nothing is corrupt");
     }
@@ -146,20 +146,20 @@ fn protect(backend: &Recorder, state: &SegmentsState) {
 
 fn survives(seed: u64) {
     let world = MemWorld::new();
-    let mut rng = Chance(seed);
+    let mut rng = TestRng(seed);
     let all = batches(seed, 1500, 1500, seed.is_multiple_of(3));
     let segment_bytes = [30_000, 150_000, 512 * 1024, 64 << 20][rng.below(4) as usize];
     let mut journal = Journal::default();
     for incarnation in 0..6 {
         let (tell, told) = mpsc::channel();
-        let life_chance = Chance(rng.next());
+        let incarnation_rng = TestRng(rng.next());
         let is_last = incarnation == 5;
         // All incarnations but the last are killed.
         let steps = if is_last { 40 } else { u64::MAX };
         let one = Incarnation {
             all: all.clone(),
             journal: journal.clone(),
-            rng: life_chance,
+            rng: incarnation_rng,
             segment_bytes,
             steps,
             tell,

@@ -1,7 +1,9 @@
 //! Tests of repair: exactly the corrupt records are discarded or rewritten, and all others are served
 //! unchanged.
 
-use super::support::{Chance, DIR, Found, batch, batches, budget, check_read, outside, roll, run, spec};
+use super::support::{
+    DIR, TestRng, VerifyResults, batch, batches, budget, check_read, outside, roll, run, spec,
+};
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemWorld};
@@ -68,7 +70,7 @@ fn outside_of(all: &[BatchRef], lost: &[(Offset, Offset)]) -> Vec<u8> {
 /// ranges.
 async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> Vec<(Offset, Offset)> {
     let segments = restore(state);
-    let mut before = Found::default();
+    let mut before = VerifyResults::default();
     segments.verify(backend, &budget(), &mut before).await;
     let repaired = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
     assert_eq!(repaired.is_empty(), before.corruptions.is_empty(), "{:?}", before.corruptions);
@@ -78,7 +80,7 @@ async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) 
 
     let segments = restore(&segments.state().encode());
     assert!(all_bytes(backend, &segments, 1).await == expected, "and after a restart");
-    let mut after = Found::default();
+    let mut after = VerifyResults::default();
     segments.verify(backend, &budget(), &mut after).await;
     assert_eq!((after.corruptions, after.lost), (vec![], vec![]), "accepted losses are not corruption");
     let again = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
@@ -181,7 +183,10 @@ fn a_whole_segment_can_be_lost_and_a_trim_drops_the_range() {
             segments.repair(&backend, &budget(), Offset(0)).await.expect("space");
             assert_eq!(segments.skip_lost(Offset(42)), Offset(163), "no batch is between");
             segments.trim(&backend, Offset(170)).await.expect("deletes");
-            assert_eq!(segments.state(), SegmentsState::decode(segments.state().encode()).expect("sound"));
+            assert_eq!(
+                segments.state(),
+                SegmentsState::decode(segments.state().encode()).expect("the disk is healthy")
+            );
             assert_eq!(segments.skip_lost(Offset(150)), Offset(150), "the range is dropped");
         });
     }
@@ -225,7 +230,7 @@ fn verification_after_a_failed_read_finds_the_first_unservable_offset() {
             "no read has failed yet"
         );
         let error =
-            segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
+            segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("corrupt");
         assert_eq!(error.code, Code::Corrupt);
         let corrupt_segment = segments
             .find_corruption(&backend, &budget(), Offset(0))
@@ -237,7 +242,7 @@ fn verification_after_a_failed_read_finds_the_first_unservable_offset() {
             None,
             "no read has failed since"
         );
-        segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
+        segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("corrupt");
         let corrupt_segment = segments
             .find_corruption(&backend, &budget(), Offset(70))
             .await
@@ -328,7 +333,7 @@ proptest! {
 #[test]
 fn corrupt_records_are_rewritten_in_place() {
     for seed in 0..24 {
-        let (world, mut rng) = (MemWorld::new(), Chance(seed));
+        let (world, mut rng) = (MemWorld::new(), TestRng(seed));
         let all = batches(seed, 300, 3000, seed % 2 == 0);
         let state = stored(&world, &all, 400_000);
         let sound = world.read_file(file(0, "log")).expect("there");

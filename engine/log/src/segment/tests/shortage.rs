@@ -1,7 +1,7 @@
 //! Tests of file descriptor shortages: writers wait, readers get a retriable error, and nothing is mistaken
 //! for corruption.
 
-use super::support::{DIR, Found, batches, budget, empty, read_all, roll, run, spec, spec_at};
+use super::support::{DIR, VerifyResults, batches, budget, empty, read_all, roll, run, spec, spec_at};
 use crate::segment::files::ReadFault;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, delete_all};
 use flumen_io::IoBackend;
@@ -130,7 +130,7 @@ fn verification_reports_no_corruption_during_a_descriptor_shortage() {
         let mut faults = Faults::default();
         faults.disk.exhausted_open = Rate::per_million(700_000).on(&[DIR]);
         backend.world().set_faults(faults);
-        let mut found = Found::default();
+        let mut found = VerifyResults::default();
         segments.verify(&backend, &budget(), &mut found).await;
         assert_eq!(found.corruptions, []);
         assert!(found.read_bytes > 300_000, "everything was read");
@@ -157,13 +157,13 @@ fn a_failed_directory_fsync_fails_every_partition_of_the_shard() {
 }
 
 thread_local! {
-    static SAID: Cell<usize> = const { Cell::new(0) };
+    static LOG_LINES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Counts the log events about a shortage.
-struct Ear;
+struct LogCounter;
 
-impl Subscriber for Ear {
+impl Subscriber for LogCounter {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().ends_with("shortage")
     }
@@ -173,7 +173,7 @@ impl Subscriber for Ear {
     }
 
     fn event(&self, _: &Event<'_>) {
-        SAID.set(SAID.get() + 1);
+        LOG_LINES.set(LOG_LINES.get() + 1);
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
@@ -196,11 +196,11 @@ fn a_shortage_is_logged_once_at_its_start_and_once_at_its_end() {
         }));
         flush_all(&backend, &segments).await;
         files.recover(backend.now());
-        assert_eq!(SAID.get(), 1, "hundreds of attempts log one line");
+        assert_eq!(LOG_LINES.get(), 1, "hundreds of attempts log one line");
         backend.sleep(MINUTE).await;
         files.recover(backend.now());
         files.recover(backend.now());
-        assert_eq!(SAID.get(), 2);
+        assert_eq!(LOG_LINES.get(), 2);
     };
-    tracing::subscriber::with_default(Ear, || run(&MemWorld::new(), 1, incarnation));
+    tracing::subscriber::with_default(LogCounter, || run(&MemWorld::new(), 1, incarnation));
 }

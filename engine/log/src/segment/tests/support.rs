@@ -1,10 +1,10 @@
 //! Shared helpers of the segment tests: batches, simulated runs and small limits. All data is derived from a
 //! seed.
 
-use crate::{PartitionLabel, RollLimits};
 use crate::segment::{
     BatchRef, OpenFiles, ReadBudget, SegmentCorruption, Segments, SegmentsSpec, VerifyVisitor,
 };
+use crate::{PartitionLabel, RollLimits};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
@@ -26,9 +26,9 @@ pub(super) fn roll(segment_bytes: u64) -> RollLimits {
 
 /// A SplitMix64 RNG, the tests' only source of randomness.
 #[derive(Clone)]
-pub(super) struct Chance(pub(super) u64);
+pub(super) struct TestRng(pub(super) u64);
 
-impl Chance {
+impl TestRng {
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -51,7 +51,7 @@ pub(super) fn batch(
     timestamp: i64,
 ) -> BatchRef {
     let mut builder = BatchBuilder::new(4 << 20, Compression::None).expect("no codec is needed");
-    let mut rng = Chance(index ^ 0xabcd);
+    let mut rng = TestRng(index ^ 0xabcd);
     for _ in 0..records {
         let mut value: Vec<u8> =
             (0..value_bytes.div_ceil(8)).flat_map(|_| rng.next().to_le_bytes()).collect();
@@ -73,7 +73,7 @@ pub(super) fn batch(
 
 /// Batches of varied sizes. Their offsets are consecutive, with occasional gaps if `gaps` is set.
 pub(super) fn batches(seed: u64, count: u64, value_bytes_max: u64, gaps: bool) -> Vec<BatchRef> {
-    let mut rng = Chance(seed);
+    let mut rng = TestRng(seed);
     let mut offset = 0;
     let mut all = Vec::new();
     for i in 0..count {
@@ -127,7 +127,12 @@ pub(super) fn label() -> Rc<PartitionLabel> {
 
 pub(super) fn spec_at<B: IoBackend>(dir: &str) -> SegmentsSpec<B> {
     // A small limit, so that files are closed and reopened all the time.
-    SegmentsSpec { dir: PathBuf::from(dir), label: label(), seed: SEED, open_files: Rc::new(OpenFiles::new(3)) }
+    SegmentsSpec {
+        dir: PathBuf::from(dir),
+        label: label(),
+        seed: SEED,
+        open_files: Rc::new(OpenFiles::new(3)),
+    }
 }
 
 pub(super) fn spec<B: IoBackend>() -> SegmentsSpec<B> {
@@ -144,14 +149,14 @@ pub(super) fn budget() -> ReadBudget {
 
 /// A visitor that collects the results of a verification.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct VerifyResults {
     pub(super) corruptions: Vec<SegmentCorruption>,
     pub(super) lost: Vec<(u64, u64)>,
     pub(super) gaps: Vec<(u64, u64)>,
     pub(super) read_bytes: usize,
 }
 
-impl VerifyVisitor for Found {
+impl VerifyVisitor for VerifyResults {
     fn on_corruption(&mut self, corruption: SegmentCorruption) {
         self.corruptions.push(corruption);
     }

@@ -1,7 +1,7 @@
 //! Tests of timestamp lookups, trimming, the trash, orphan removal and concurrent use.
 
 use super::support::{
-    Chance, DIR, Found, batch, batches, budget, check_read, empty, read_all, roll, run, spec,
+    DIR, TestRng, VerifyResults, batch, batches, budget, check_read, empty, read_all, roll, run, spec,
 };
 use crate::segment::{BatchRef, OpenFiles, ReadBudget, Segments, SegmentsState, delete_all, empty_trash};
 use flumen_io::IoBackend;
@@ -36,7 +36,7 @@ fn time_lookup_agrees_with_brute_force() {
                 );
             }
             new.iter().for_each(|batch| segments.push(batch.clone()));
-            let mut rng = Chance(seed);
+            let mut rng = TestRng(seed);
             for _ in 0..300 {
                 let timestamp = 999_800 + rng.below(7_600) as i64;
                 let from = rng.below(3) * rng.below(segments.end_offset().0 + 1) / 2;
@@ -98,7 +98,7 @@ async fn assert_whole_from_40(backend: &MemBackend, segments: &Segments<MemBacke
     segments.remove_orphans(backend).await.expect("deletes");
     segments.evict(usize::MAX);
     read_all(backend, segments, batches, 40, 50_000).await;
-    let mut found = Found::default();
+    let mut found = VerifyResults::default();
     segments.verify(backend, &budget(), &mut found).await;
     assert_eq!(found.corruptions, []);
 }
@@ -112,7 +112,7 @@ fn a_crash_after_trimming_everything_is_harmless() {
         old.into_iter().for_each(|batch| segments.push(batch));
         segments.flush(&backend, true, roll(150_000)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("sound");
+        segments.sync(&backend).await.expect("the disk is healthy");
         segments.trim(&backend, Offset(40)).await.expect("deletes");
         backend.sync_dir(Path::new(DIR)).await.expect("there");
         state
@@ -139,7 +139,7 @@ fn batches_after_a_full_trim_do_not_depend_on_the_deleted_segment() {
             old.into_iter().for_each(|batch| segments.push(batch));
             segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
             let state = segments.state().encode();
-            segments.sync(&backend).await.expect("sound");
+            segments.sync(&backend).await.expect("the disk is healthy");
             segments.log_start_moved(Offset(40));
             segments.trim(&backend, Offset(40)).await.expect("deletes");
             backend.sync_dir(Path::new(DIR)).await.expect("there");
@@ -158,7 +158,7 @@ fn batches_after_a_full_trim_do_not_depend_on_the_deleted_segment() {
             segments.flush(&backend, true, roll(64 << 20)).await.expect("a new segment");
             if known_before {
                 let state = segments.state().encode();
-                segments.sync(&backend).await.expect("sound");
+                segments.sync(&backend).await.expect("the disk is healthy");
                 segments = Segments::restore(spec(), &SegmentsState::decode(state).expect("intact"));
                 segments.log_start_moved(Offset(40));
             }
@@ -196,7 +196,7 @@ fn orphans_are_deleted_and_listed_files_are_kept() {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
         segments.flush(&backend, true, roll(100_000)).await.expect("space");
-        segments.sync(&backend).await.expect("sound");
+        segments.sync(&backend).await.expect("the disk is healthy");
         let listed = backend.list_dir(Path::new(DIR)).await.expect("there");
         for name in ["00000000000000099999.log", "00000000000000000000.idx.new", "junk"] {
             backend.open(&Path::new(DIR).join(name), flumen_io::Access::WRITE).await.expect("new");
@@ -220,7 +220,7 @@ fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
                 let segments = Segments::empty(super::support::spec_at(&format!("/data/t/topic/{number}")));
                 batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
                 segments.flush(&backend, true, roll(100_000)).await.expect("space");
-                segments.sync(&backend).await.expect("sound");
+                segments.sync(&backend).await.expect("the disk is healthy");
             }
             backend.sync_dir(Path::new("/")).await.expect("there");
         });
@@ -274,7 +274,7 @@ fn a_directory_that_a_killed_process_left_without_a_sync_is_made_durable() {
             pushed.into_iter().for_each(|batch| segments.push(batch));
             segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
             let state = segments.state().encode();
-            segments.sync(&backend).await.expect("sound");
+            segments.sync(&backend).await.expect("the disk is healthy");
             state
         });
         world.crash(seed);
@@ -302,7 +302,7 @@ fn a_partition_does_not_rely_on_another_to_fsync_their_shared_directory() {
             pushed.into_iter().for_each(|batch| second.push(batch));
             second.flush(&backend, true, roll(1 << 20)).await.expect("space");
             let state = second.state().encode();
-            second.sync(&backend).await.expect("sound");
+            second.sync(&backend).await.expect("the disk is healthy");
             state
         });
         world.crash(seed);
@@ -352,7 +352,7 @@ fn readers_flusher_and_trimmer_run_concurrently() {
                 let (backend, segments, all, log_start) =
                     (backend.clone(), segments.clone(), all.clone(), log_start.clone());
                 tasks.push(Box::pin(backend.clone().spawn(async move {
-                    let mut rng = Chance(seed ^ reader);
+                    let mut rng = TestRng(seed ^ reader);
                     for _ in 0..150 {
                         let end = segments.end_offset();
                         let from = log_start.get() + rng.below(end.0 - log_start.get() + 1);

@@ -2,8 +2,8 @@
 //! segments. It works in steps of complete batches, and the state is consistent after each step. A written
 //! block is never rewritten, and nothing is durable before [`Segments::sync`].
 
-use crate::partition_label::partition_event;
 use crate::RollLimits;
+use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, write_failed};
 use crate::segment::format::active::{ActiveSegment, IndexWrite};
 use crate::segment::segments::{BatchRef, Inner, Segments};
@@ -222,7 +222,12 @@ impl<B: IoBackend> Segments<B> {
     /// Reads of its corrupt part fail, and `flumen check` reports it.
     async fn seal_corrupt_active(&self, backend: &B, what: &str, done: &mut FlushStats) -> Result<()> {
         let active = self.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
-        partition_event!(error, self.label(), what, "the active segment is corrupt; new records go to a new segment");
+        partition_event!(
+            error,
+            self.label(),
+            what,
+            "the active segment is corrupt; new records go to a new segment"
+        );
         self.seal(backend, active, done).await
     }
 
@@ -261,7 +266,12 @@ impl<B: IoBackend> Segments<B> {
             }
             // A reader will rebuild the missing index from the batches.
             OpenOutcome::Broken(what) => {
-                partition_event!(error, self.label(), what, "a segment index is missing; it will be rebuilt from the batches")
+                partition_event!(
+                    error,
+                    self.label(),
+                    what,
+                    "a segment index is missing; it will be rebuilt from the batches"
+                )
             }
         }
         if let Some(block) = seal.block {

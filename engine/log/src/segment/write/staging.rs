@@ -21,7 +21,12 @@ impl<B: IoBackend> Segments<B> {
         // Wait until any running orphan removal has finished.
         let _write_lock = self.write_lock.acquire(1).await;
         let SegmentsSpec { dir, label, seed, open_files } = &self.spec;
-        let spec = SegmentsSpec { dir: dir.clone(), label: label.clone(), seed: *seed, open_files: open_files.clone() };
+        let spec = SegmentsSpec {
+            dir: dir.clone(),
+            label: label.clone(),
+            seed: *seed,
+            open_files: open_files.clone(),
+        };
         let staged = Rc::new(Segments::empty(spec));
         staged.inner_mut().retired = self.inner().retired;
         *self.staged.borrow_mut() = Some(staged.clone());

@@ -10,11 +10,11 @@ use flumen_model::Code;
 fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     let (world, (ack, acked)) = (MemWorld::new(), mpsc::channel());
     let main = move |backend: MemBackend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
-        rig.produce(1, 2..3).await;
+        let fixture = Fixture::warm(&backend, initial_point()).await;
+        fixture.produce(1, 2..3).await;
         backend.sleep(Duration::from_secs(1)).await;
         ack.send(false).expect("the test waits");
-        rig.append(1, 3..4).await;
+        fixture.append(1, 3..4).await;
         ack.send(true).expect("the test waits");
     };
     // Trial runs determine how many changes precede that one.
@@ -31,17 +31,17 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     let middle = batches.len() - 20_000..batches.len() - 10_000;
     let is_on_disk =
         world.read_file(file_of(0)).expect("there").get(middle.clone()) == Some(&batches[middle]);
-    let (tell, told) = mpsc::channel();
+    let (sender, received) = mpsc::channel();
     run(&world, 2, move |backend| async move {
-        let rig = Rig::again(&backend).await;
-        let (stored, end) = (rig.stored(0).await, rig.log.high_watermark().0);
+        let fixture = Fixture::again(&backend).await;
+        let (stored, end) = (fixture.stored(0).await, fixture.log.high_watermark().0);
         assert!(stored == bytes_of(1, 0..end));
         // The blocks after the end can be written again.
-        rig.produce(2, end..end + 3).await;
-        assert!(rig.read(end..end + 3).await == bytes_of(2, end..end + 3));
-        tell.send(end).expect("the test waits");
+        fixture.produce(2, end..end + 3).await;
+        assert!(fixture.read(end..end + 3).await == bytes_of(2, end..end + 3));
+        sender.send(end).expect("the test waits");
     });
-    (is_on_disk, is_acked, told.recv().expect("it was told"))
+    (is_on_disk, is_acked, received.recv().expect("the run sent a result"))
 }
 
 #[test]
@@ -64,11 +64,11 @@ fn a_reference_is_never_durable_before_its_files_directory_entry() {
     for seed in 0..8 {
         let world = MemWorld::new();
         incarnation(&world, seed, |backend| async move {
-            let rig = Rig::warm(&backend, birth()).await;
-            rig.produce(1, 2..PER_SEGMENT + 1).await;
-            let before = rig.bypassed();
-            rig.produce(1, PER_SEGMENT + 1..PER_SEGMENT + 2).await;
-            assert!(rig.bypassed() > before && is_there(&backend.world(), PER_SEGMENT));
+            let fixture = Fixture::warm(&backend, initial_point()).await;
+            fixture.produce(1, 2..PER_SEGMENT + 1).await;
+            let before = fixture.bypassed();
+            fixture.produce(1, PER_SEGMENT + 1..PER_SEGMENT + 2).await;
+            assert!(fixture.bypassed() > before && is_there(&backend.world(), PER_SEGMENT));
         });
         comes_back(&world, 0, &bytes_of(1, 0..PER_SEGMENT + 2));
     }
@@ -78,15 +78,15 @@ fn a_reference_is_never_durable_before_its_files_directory_entry() {
 fn recovery_reads_back_referenced_uncommitted_batches() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, one_of_three()).await;
-        rig.append(1, 2..6).await;
-        rig.checkpoint().await;
-        assert!(rig.bypassed() > 4 * 24_000);
+        let fixture = Fixture::warm(&backend, one_of_three()).await;
+        fixture.append(1, 2..6).await;
+        fixture.checkpoint().await;
+        assert!(fixture.bypassed() > 4 * 24_000);
     });
     incarnation(&world, 2, |backend| async move {
-        let rig = Rig::again(&backend).await;
-        assert!(rig.open == (2..6).map(|offset| large(1, offset)).collect::<Vec<_>>());
-        assert_eq!(rig.log.high_watermark(), Offset(2));
+        let fixture = Fixture::again(&backend).await;
+        assert!(fixture.open == (2..6).map(|offset| large(1, offset)).collect::<Vec<_>>());
+        assert_eq!(fixture.log.high_watermark(), Offset(2));
     });
     comes_back(&world, 0, &bytes_of(1, 0..6));
 }
@@ -97,18 +97,18 @@ fn a_replaced_tail_stays_intact_until_the_new_entries_are_durable() {
     for micros in (0..400).step_by(20) {
         let world = MemWorld::new();
         incarnation(&world, micros, move |backend| async move {
-            let rig = Rig::warm(&backend, one_of_three()).await;
-            rig.append(1, 2..6).await;
+            let fixture = Fixture::warm(&backend, one_of_three()).await;
+            fixture.append(1, 2..6).await;
             backend.sleep(Duration::from_secs(1)).await;
-            rig.send(2, vec![large(2, 3)]);
-            rig.send(2, vec![large(2, 4)]);
+            fixture.send(2, vec![large(2, 3)]);
+            fixture.send(2, vec![large(2, 4)]);
             backend.sleep(Duration::from_micros(micros)).await;
         });
-        let (tell, told) = mpsc::channel();
+        let (sender, received) = mpsc::channel();
         run(&world, 2, move |backend| async move {
-            tell.send(Rig::again(&backend).await.stored(2).await).expect("the test waits");
+            sender.send(Fixture::again(&backend).await.stored(2).await).expect("the test waits");
         });
-        let stored = told.recv().expect("it was told");
+        let stored = received.recv().expect("the run sent a result");
         let is_new = (4..=5).any(|end| stored == [bytes_of(1, 2..3), bytes_of(2, 3..end)].concat());
         assert!(is_new || stored == bytes_of(1, 2..6), "after {micros} µs");
         (old, new) = (old + usize::from(!is_new), new + usize::from(is_new));
@@ -120,14 +120,14 @@ fn a_replaced_tail_stays_intact_until_the_new_entries_are_durable() {
 fn a_truncation_closes_the_segment_and_its_later_deletion_is_not_corruption() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, one_of_three()).await;
-        rig.append(1, 2..8).await;
+        let fixture = Fixture::warm(&backend, one_of_three()).await;
+        fixture.append(1, 2..8).await;
         let before = backend.world().read_range(file_of(0), 70_000..200_000).expect("there");
-        rig.produce(2, 2..4).await;
+        fixture.produce(2, 2..4).await;
         assert!(is_there(&backend.world(), 2), "the next batch starts a new file");
         assert!(backend.world().read_range(file_of(0), 70_000..200_000).expect("there") == before);
-        rig.log.move_log_start(Offset(2));
-        rig.shard.trim(&rig.log, Offset(2)).await.expect("deletes");
+        fixture.log.move_log_start(Offset(2));
+        fixture.shard.trim(&fixture.log, Offset(2)).await.expect("deletes");
         assert!(!is_there(&backend.world(), 0));
         backend.sync_dir(file_of(0).parent().expect("it has one")).await.expect("flushed");
     });
@@ -138,22 +138,22 @@ fn a_truncation_closes_the_segment_and_its_later_deletion_is_not_corruption() {
 fn a_snapshot_install_ends_references_and_keeps_committed_records() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, one_of_three()).await;
-        rig.produce(1, 2..4).await;
-        rig.send(1, (4..8).map(|offset| large(1, offset)).collect());
+        let fixture = Fixture::warm(&backend, one_of_three()).await;
+        fixture.produce(1, 2..4).await;
+        fixture.send(1, (4..8).map(|offset| large(1, offset)).collect());
         let point = SnapshotPoint { index: Index(41), term: Term(3), ..one_of_three() };
         let image = SnapshotState { next_offset: Offset(40), ..SnapshotState::default() };
         let write = Write { point: Some(point), must_sync: true, ..Write::default() };
-        rig.shard.install(&rig.log, 99, &write, image, &Quiet).await.expect("space");
-        rig.shard.written().await;
-        assert_eq!(rig.segments().referenced_bytes(), 0);
-        rig.produce(3, 40..44).await;
+        fixture.shard.install(&fixture.log, 99, &write, image, &NoopEngine).await.expect("space");
+        fixture.shard.written().await;
+        assert_eq!(fixture.segments().referenced_bytes(), 0);
+        fixture.produce(3, 40..44).await;
     });
     comes_back(&world, 40, &bytes_of(3, 40..44));
     run(&world, 3, |backend| async move {
-        let rig = Rig::again(&backend).await;
-        assert_eq!(rig.log.missing(), [(Offset(4), Offset(40))]);
-        assert!(rig.read(0..4).await == bytes_of(1, 0..4));
+        let fixture = Fixture::again(&backend).await;
+        assert_eq!(fixture.log.missing(), [(Offset(4), Offset(40))]);
+        assert!(fixture.read(0..4).await == bytes_of(1, 0..4));
     });
 }
 
@@ -161,16 +161,16 @@ fn a_snapshot_install_ends_references_and_keeps_committed_records() {
 fn a_bypass_write_falls_back_to_the_journal_on_a_full_disk() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
-        let before = rig.bypassed();
+        let fixture = Fixture::warm(&backend, initial_point()).await;
+        let before = fixture.bypassed();
         // Simulate a filesystem on which preallocation does not guarantee space.
         backend.world().cut(file_of(0), 14 * 4096).expect("there");
         backend.world().set_free_space(Some(0));
-        rig.append(1, 2..4).await;
-        assert_eq!((rig.bypassed(), rig.failure.get()), (before, None));
+        fixture.append(1, 2..4).await;
+        assert_eq!((fixture.bypassed(), fixture.failure.get()), (before, None));
         backend.world().set_free_space(None);
-        rig.commit((2..4).map(|offset| large(1, offset))).await;
-        assert!(rig.read(0..4).await == bytes_of(1, 0..4));
+        fixture.commit((2..4).map(|offset| large(1, offset))).await;
+        assert!(fixture.read(0..4).await == bytes_of(1, 0..4));
     });
     comes_back(&world, 0, &bytes_of(1, 0..4));
 }
@@ -179,15 +179,16 @@ fn a_bypass_write_falls_back_to_the_journal_on_a_full_disk() {
 fn a_failed_bypass_write_stops_all_acks() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, birth()).await;
-        let small = rig.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let fixture = Fixture::warm(&backend, initial_point()).await;
+        let small =
+            fixture.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, initial_point());
         backend.sleep(Duration::from_secs(1)).await;
         backend.world().fail_next(DiskOp::Write, ".log");
-        rig.send(1, vec![large(1, 2)]);
+        fixture.send(1, vec![large(1, 2)]);
         backend.sleep(Duration::from_secs(1)).await;
-        rig.shard.write(&small, 1, &write(0..1, 1));
+        fixture.shard.write(&small, 1, &write(0..1, 1));
         backend.sleep(Duration::from_secs(1)).await;
-        assert_eq!((rig.failure.get(), rig.ear.0.borrow().len()), (Some(Code::LogFailed), 2));
+        assert_eq!((fixture.failure.get(), fixture.recorder.0.borrow().len()), (Some(Code::LogFailed), 2));
     });
     comes_back(&world, 0, &bytes_of(1, 0..2));
 }

@@ -11,21 +11,21 @@ fn spares(world: &MemWorld) -> usize {
 fn a_trimmed_file_is_kept_while_it_is_referenced() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        let rig = Rig::warm(&backend, one_of_three()).await;
-        rig.produce(1, 2..4).await;
-        rig.append(1, 4..6).await;
-        rig.log.move_log_start(Offset(4));
-        rig.checkpoint().await;
-        rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
-        rig.segments().remove_orphans(&backend).await.expect("deletes");
+        let fixture = Fixture::warm(&backend, one_of_three()).await;
+        fixture.produce(1, 2..4).await;
+        fixture.append(1, 4..6).await;
+        fixture.log.move_log_start(Offset(4));
+        fixture.checkpoint().await;
+        fixture.segments().trim(&backend, Offset(4)).await.expect("deletes");
+        fixture.segments().remove_orphans(&backend).await.expect("deletes");
         assert!(is_there(&backend.world(), 0), "batches 4 and 5 exist only in this file");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
     incarnation(&world, 2, |backend| async move {
-        let rig = Rig::again(&backend).await;
-        rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
-        rig.stored(4).await;
-        rig.shard.trim(&rig.log, Offset(4)).await.expect("deletes");
+        let fixture = Fixture::again(&backend).await;
+        fixture.segments().trim(&backend, Offset(4)).await.expect("deletes");
+        fixture.stored(4).await;
+        fixture.shard.trim(&fixture.log, Offset(4)).await.expect("deletes");
         assert!(!is_there(&backend.world(), 0), "the trim triggered a checkpoint");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
@@ -35,24 +35,31 @@ fn a_trimmed_file_is_kept_while_it_is_referenced() {
 fn different_roll_limits_after_a_restart_preserve_referenced_batches() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
-        Rig::warm(&backend, birth()).await.produce(1, 2..2 * PER_SEGMENT).await;
+        Fixture::warm(&backend, initial_point()).await.produce(1, 2..2 * PER_SEGMENT).await;
     });
     for (seed, segment_bytes) in [(2, 100_000), (3, 10 << 20), (4, 700_000)] {
         incarnation(&world, seed, move |backend| async move {
             let limits = Limits { segment_bytes, ..Limits::simulation() };
-            let rig = Rig::of(&backend, ShardLogSpec { limits, ..spec() }, None).await;
-            assert!(rig.stored(0).await == bytes_of(1, 0..2 * PER_SEGMENT), "segments of {segment_bytes}");
-            rig.segments().remove_orphans(&backend).await.expect("deletes");
-            rig.segments().sync(&backend).await.expect("flushed");
+            let fixture = Fixture::of(&backend, ShardLogSpec { limits, ..spec() }, None).await;
+            assert!(
+                fixture.stored(0).await == bytes_of(1, 0..2 * PER_SEGMENT),
+                "segments of {segment_bytes}"
+            );
+            fixture.segments().remove_orphans(&backend).await.expect("deletes");
+            fixture.segments().sync(&backend).await.expect("flushed");
         });
     }
     comes_back(&world, 0, &bytes_of(1, 0..2 * PER_SEGMENT));
 }
 
 /// A world with batches 0 to 7, in which the middle of the batch at `offset` is corrupt.
-fn rotten(start: SnapshotPoint, offset: u64) -> MemWorld {
+fn corrupt_world(start: SnapshotPoint, offset: u64) -> MemWorld {
     let world = MemWorld::new();
-    incarnation(&world, 1, |backend| async move { Rig::warm(&backend, start).await.produce(1, 2..8).await });
+    incarnation(
+        &world,
+        1,
+        |backend| async move { Fixture::warm(&backend, start).await.produce(1, 2..8).await },
+    );
     world.corrupt(file_of(0), bytes_of(1, 0..offset).len() as u64 + 15_000, 1).expect("there");
     world
 }
@@ -60,32 +67,32 @@ fn rotten(start: SnapshotPoint, offset: u64) -> MemWorld {
 #[test]
 fn corruption_of_a_referenced_batch_affects_only_that_batch() {
     for offset in [4, 7] {
-        let world = rotten(birth(), offset);
+        let world = corrupt_world(initial_point(), offset);
         for seed in [2, 3] {
             incarnation(&world, seed, move |backend| async move {
-                let found = inspect(&backend, spec(), &mut Quiet).await.expect("it opens").unread;
+                let found = inspect(&backend, spec(), &mut NoopEngine).await.expect("it opens").unread;
                 assert_eq!(
                     (&found[&RAFT_GROUP].file, found[&RAFT_GROUP].from),
                     (&file_of(0), Offset(offset))
                 );
-                let rig = Rig::again(&backend).await;
+                let fixture = Fixture::again(&backend).await;
                 assert_eq!(
-                    rig.log.corrupt_range(),
+                    fixture.log.corrupt_range(),
                     Some(CorruptRange { from: Offset(offset), to: Offset(offset + 1) })
                 );
-                rig.commit([]).await;
-                rig.segments().sync(&backend).await.expect("flushed");
+                fixture.commit([]).await;
+                fixture.segments().sync(&backend).await.expect("flushed");
                 if seed == 3 {
-                    rig.log.accept_loss();
-                    rig.checkpoint().await;
+                    fixture.log.accept_loss();
+                    fixture.checkpoint().await;
                 }
             });
         }
         run(&world, 4, move |backend| async move {
-            let rig = Rig::again(&backend).await;
-            assert!(rig.stored(offset + 1).await == bytes_of(1, offset + 1..8));
-            assert!(rig.read(0..offset).await == bytes_of(1, 0..offset));
-            assert_eq!(rig.log.high_watermark(), Offset(8), "no offset is assigned twice");
+            let fixture = Fixture::again(&backend).await;
+            assert!(fixture.stored(offset + 1).await == bytes_of(1, offset + 1..8));
+            assert!(fixture.read(0..offset).await == bytes_of(1, 0..offset));
+            assert_eq!(fixture.log.high_watermark(), Offset(8), "no offset is assigned twice");
         });
     }
 }
@@ -93,8 +100,8 @@ fn corruption_of_a_referenced_batch_affects_only_that_batch() {
 #[test]
 fn a_replica_with_a_corrupt_referenced_batch_neither_leads_nor_votes() {
     for offset in [4, 7] {
-        run(&rotten(one_of_three(), offset), 2, |backend| async move {
-            let recovered = recover(&backend, spec(), &mut Quiet).await.expect("it opens");
+        run(&corrupt_world(one_of_three(), offset), 2, |backend| async move {
+            let recovered = recover(&backend, spec(), &mut NoopEngine).await.expect("it opens");
             assert!(recovered.raft_groups[0].restored.is_none());
         });
     }
@@ -104,26 +111,26 @@ fn a_replica_with_a_corrupt_referenced_batch_neither_leads_nor_votes() {
 fn a_missing_referenced_file_does_not_prevent_startup() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
-        Rig::warm(&backend, birth()).await.produce(1, 2..8).await;
+        Fixture::warm(&backend, initial_point()).await.produce(1, 2..8).await;
         backend.remove_file(&file_of(0)).await.expect("there");
     });
     run(&world, 2, |backend| async move {
         assert_eq!(
-            Rig::again(&backend).await.log.corrupt_range(),
+            Fixture::again(&backend).await.log.corrupt_range(),
             Some(CorruptRange { from: Offset(1), to: Offset(8) })
         );
     });
 }
 
 /// A log whose first two segments have expired and were recycled.
-async fn with_spares(backend: &MemBackend) -> Rig {
-    let rig = Rig::warm(backend, birth()).await;
-    rig.shard.check_disk_space().await.expect("it is seen");
-    rig.produce(1, 2..2 * PER_SEGMENT + 2).await;
-    rig.log.move_log_start(Offset(2 * PER_SEGMENT));
-    rig.shard.trim(&rig.log, Offset(2 * PER_SEGMENT)).await.expect("deletes");
+async fn with_spares(backend: &MemBackend) -> Fixture {
+    let fixture = Fixture::warm(backend, initial_point()).await;
+    fixture.shard.check_disk_space().await.expect("it is seen");
+    fixture.produce(1, 2..2 * PER_SEGMENT + 2).await;
+    fixture.log.move_log_start(Offset(2 * PER_SEGMENT));
+    fixture.shard.trim(&fixture.log, Offset(2 * PER_SEGMENT)).await.expect("deletes");
     assert_eq!(spares(&backend.world()), 2);
-    rig
+    fixture
 }
 
 #[test]
@@ -131,8 +138,8 @@ fn a_recycled_file_never_exposes_its_old_records() {
     for seed in 0..4 {
         let world = MemWorld::new();
         incarnation(&world, seed, |backend| async move {
-            let rig = with_spares(&backend).await;
-            rig.produce(1, 2 * PER_SEGMENT + 2..3 * PER_SEGMENT + 3).await;
+            let fixture = with_spares(&backend).await;
+            fixture.produce(1, 2 * PER_SEGMENT + 2..3 * PER_SEGMENT + 3).await;
             let file = backend.world().read_file(file_of(3 * PER_SEGMENT)).expect("there");
             assert!(
                 spares(&backend.world()) == 1
@@ -140,9 +147,9 @@ fn a_recycled_file_never_exposes_its_old_records() {
             );
         });
         incarnation(&world, 5, |backend| async move {
-            let rig = Rig::again(&backend).await;
-            rig.shard.check_disk_space().await.expect("it is seen");
-            rig.segments().trim(&backend, rig.log.log_start()).await.expect("deletes");
+            let fixture = Fixture::again(&backend).await;
+            fixture.shard.check_disk_space().await.expect("it is seen");
+            fixture.segments().trim(&backend, fixture.log.log_start()).await.expect("deletes");
             backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(spares(&backend.world()), 0, "no recycled file is kept after a restart");
         });
@@ -154,10 +161,10 @@ fn a_recycled_file_never_exposes_its_old_records() {
 fn recycled_files_expire_and_are_deleted_at_once_when_space_is_low() {
     for (seconds, free) in [(21, None), (1, Some(2_500_000))] {
         run(&MemWorld::new(), 1, move |backend| async move {
-            let rig = with_spares(&backend).await;
+            let fixture = with_spares(&backend).await;
             backend.world().set_free_space(free);
             backend.sleep(Duration::from_secs(seconds)).await;
-            rig.shard.check_disk_space().await.expect("it is seen");
+            fixture.shard.check_disk_space().await.expect("it is seen");
             backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(spares(&backend.world()), 0, "after {seconds} s");
         });
