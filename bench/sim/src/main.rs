@@ -4,7 +4,7 @@
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use clap::Parser;
-use flumen_log::recovery_paths::ALL as WAYS;
+use flumen_log::recovery_paths::ALL as RECOVERY_PATHS;
 use flumen_sim::cluster::campaign::Campaign as ClusterCampaign;
 use flumen_sim::cluster::plan::{OUTAGE_MAX, scenarios as cluster_scenarios};
 use flumen_sim::oracle::Invariant;
@@ -248,9 +248,16 @@ impl Campaign {
             let had = had.as_secs_f64();
             println!("CPU time: {had:.1} s, {:.0} events/s", events as f64 / had);
         }
-        let never: Vec<_> =
-            WAYS.iter().filter(|way| self.stats.of(&format!("way: {way}")) == 0).copied().collect();
-        println!("recovery paths: {} of {} taken; never: {never:?}", WAYS.len() - never.len(), WAYS.len());
+        let never: Vec<_> = RECOVERY_PATHS
+            .iter()
+            .filter(|path| self.stats.of(&format!("recovery path: {path}")) == 0)
+            .copied()
+            .collect();
+        println!(
+            "recovery paths: {} of {} taken; never: {never:?}",
+            RECOVERY_PATHS.len() - never.len(),
+            RECOVERY_PATHS.len()
+        );
         let idle = self.idle_faults();
         idle.iter().for_each(|line| println!("{line}"));
         if !self.failed.is_empty() {

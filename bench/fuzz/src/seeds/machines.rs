@@ -212,9 +212,9 @@ fn checkpoints() -> Vec<Seed> {
     };
     joint.check().expect("a legal configuration");
     let start = SnapshotPoint { index: Index(7), term: Term(2), conf: voters.clone() };
-    let born = RaftGroupState::initial(topic(), PartitionNumber(1), ReplicaId(17), start);
+    let initial = RaftGroupState::initial(topic(), PartitionNumber(1), ReplicaId(17), start);
     let producers = producers();
-    let mut used = RaftGroupState { next_offset: Offset(90), machine: producers.clone(), ..born.clone() };
+    let mut used = RaftGroupState { next_offset: Offset(90), machine: producers.clone(), ..initial.clone() };
     used.note_epoch(Term(1), Offset(0));
     used.note_epoch(Term(2), Offset(50));
     used.corrupt_range = Some(CorruptRange { from: Offset(60), to: Offset(70) });
@@ -223,7 +223,7 @@ fn checkpoints() -> Vec<Seed> {
     vec![
         seed("raft_conf", "voters", voters.encode()),
         seed("raft_conf", "joint", joint.encode()),
-        seed("group_state", "born", born.encode()),
+        seed("group_state", "born", initial.encode()),
         seed("group_state", "used", used.encode()),
         seed("group_state", "holed", holed.encode()),
         seed("producers", "three", &producers),
@@ -232,7 +232,7 @@ fn checkpoints() -> Vec<Seed> {
 
 fn queues() -> Vec<Seed> {
     let run = |first, end| Offset(first)..Offset(end);
-    let fates = vec![
+    let states = vec![
         (run(4, 6), RecordState::Acknowledged),
         (run(6, 7), RecordState::Released { deliveries: 2, due: UnixMillis(5) }),
         (run(8, 9), RecordState::Dead { deliveries: 5, reason: DeadLetterReason::DeliveryLimit }),
@@ -246,7 +246,7 @@ fn queues() -> Vec<Seed> {
                 name: name.clone(),
                 acquired_to: Offset(9),
                 log_start: Offset(0),
-                states: fates,
+                states,
             }),
         ),
         ("close", shares::Command::Close { name }),

@@ -10,8 +10,8 @@ use std::sync::mpsc;
 
 pub(super) fn journal(data: &[u8]) {
     let report = journal::fuzz_scan_file(data);
-    for damage in &report.corruption {
-        assert!(damage.from < damage.to, "a corrupt range is not empty: {damage:?}");
+    for corruption in &report.corruption {
+        assert!(corruption.from < corruption.to, "a corrupt range is not empty: {corruption:?}");
     }
 }
 

@@ -297,7 +297,7 @@ impl ClusterContext {
     }
 
     /// Indexes the disk writes since the last call.
-    pub(super) fn look_at_disks(&self) {
+    pub(super) fn index_disk_writes(&self) {
         let mut disks = self.observed.disks.borrow_mut();
         for sim_node in &self.sim_nodes {
             disks.look(sim_node.number, sim_node.machine.world());
@@ -355,7 +355,7 @@ impl ClusterContext {
 
     /// An ack guarantees that the batch is durable on a majority of replicas.
     fn check_durability(&self, acked: &Ack) {
-        self.look_at_disks();
+        self.index_disk_writes();
         let has = |sim_node: &&Rc<SimNode>| {
             // The ack may have been in flight when the disk was lost.
             sim_node.has_lost_disk_since(acked.since)

@@ -62,14 +62,15 @@ impl Committer {
 
     pub(super) async fn run(mut self) {
         while !self.context.is_over() {
-            let is_good = if self.wants_to_look() { self.look().await } else { self.commit().await };
+            let is_good =
+                if self.should_fetch() { self.fetch_committed().await } else { self.commit().await };
             if !is_good || self.rng.one_in(1, 12) {
                 self.find_coordinator().await;
             }
             let wait = self.rng.skewed(5, if self.context.plan.has_aggressive_clients { 40 } else { 300 });
             self.context.backend.sleep(Duration::from_millis(wait)).await;
         }
-        while !self.context.observed.has_violation() && !self.look().await {
+        while !self.context.observed.has_violation() && !self.fetch_committed().await {
             self.find_coordinator().await;
         }
         self.progress.is_settled.set(true);
@@ -77,7 +78,7 @@ impl Committer {
 
     /// A single aggressive committer commits only after the coordinator has changed, and otherwise only
     /// fetches: the old coordinator may still believe that it is in charge.
-    fn wants_to_look(&mut self) -> bool {
+    fn should_fetch(&mut self) -> bool {
         match self.context.plan.has_aggressive_clients && self.context.plan.committers == 1 {
             true => self.context.coordinator() == self.committed_for && !self.rng.one_in(1, 100),
             false => self.rng.one_in(1, 3),
@@ -118,7 +119,7 @@ impl Committer {
     }
 
     /// Fetches the committed offset and checks it.
-    async fn look(&mut self) -> bool {
+    async fn fetch_committed(&mut self) -> bool {
         let plan = &self.context.plan;
         if !plan.is_one_by_one && self.rng.one_in(1, if plan.has_aggressive_clients { 2 } else { 4 }) {
             // A former coordinator must know that it no longer coordinates the group.

@@ -90,10 +90,10 @@ impl Member {
                 match self.rng.below(calm) {
                     0 if !is_steady => self.die(),
                     1 if !is_steady => self.leave().await,
-                    2 if !is_steady => self.fall_silent().await,
+                    2 if !is_steady => self.stop_heartbeating().await,
                     3..=5 => self.commit_as_former_member().await,
                     6..=40 => self.commit().await,
-                    41..=70 => self.look().await,
+                    41..=70 => self.fetch_committed().await,
                     _ => {}
                 }
             }
@@ -333,7 +333,7 @@ impl Member {
         }
     }
 
-    async fn fall_silent(&mut self) {
+    async fn stop_heartbeating(&mut self) {
         self.context.count("members that fell silent", 1);
         let wait = self.rng.skewed(100, 2_000);
         self.context.backend.sleep(SESSION + Duration::from_millis(wait)).await;
@@ -405,7 +405,7 @@ impl Member {
     }
 
     /// Fetches the committed offset of one partition, sometimes from a node that may be a former coordinator.
-    async fn look(&mut self) {
+    async fn fetch_committed(&mut self) {
         if !self.context.plan.is_one_by_one && self.rng.one_in(1, 4) {
             self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
             self.rpc.connect_to(sim_node::kafka(self.at));

@@ -191,7 +191,7 @@ impl ClusterPlan {
         let (partitions, producers) = (1 + rng.below(3) as u32, 1 + rng.below(2) as u32);
         let large = [0, 0, 5, 20][rng.below(4) as usize];
         let count = if scenario.kinds.is_empty() { 0 } else { rng.between(1, FAULTS_MAX) };
-        let faults = (0..count).map(|_| trouble(&mut rng, scenario.kinds, outage_max)).collect();
+        let faults = (0..count).map(|_| draw_fault(&mut rng, scenario.kinds, outage_max)).collect();
         let mut plan = ClusterPlan {
             seed,
             scenario: scenario.name,
@@ -256,7 +256,7 @@ impl ClusterPlan {
     }
 }
 
-pub(super) fn trouble(rng: &mut Chance, kinds: &[FaultKind], outage_max: Duration) -> ClusterFault {
+pub(super) fn draw_fault(rng: &mut Chance, kinds: &[FaultKind], outage_max: Duration) -> ClusterFault {
     let kind = *rng.pick(kinds).expect("a scenario with faults lists their kinds");
     let target = match rng.below(8) {
         0..4 => Target::Leader,
@@ -299,7 +299,7 @@ mod tests {
             let scenario = ClusterScenario::drawn(seed);
             let plan = ClusterPlan::of(seed, scenario, OUTAGE_MAX);
             assert_eq!(plan, ClusterPlan::of(seed, scenario, OUTAGE_MAX));
-            assert!(plan.faults.iter().all(|trouble| scenario.kinds.contains(&trouble.kind)));
+            assert!(plan.faults.iter().all(|draw_fault| scenario.kinds.contains(&draw_fault.kind)));
         }
     }
 }

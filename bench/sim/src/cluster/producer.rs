@@ -31,7 +31,7 @@ const STICKY_FOR: Duration = Duration::from_secs(16);
 const SMALL_BYTES: u64 = 400;
 const LARGE_BYTES: u64 = 100_000;
 /// `DUPLICATE_SEQUENCE_NUMBER`: the batch is a duplicate whose offset the node no longer knows.
-const REPEATED: i16 = 46;
+const DUPLICATE_SEQUENCE: i16 = 46;
 /// The error codes that guarantee that the batch was not written.
 const NOT_WRITTEN: [i16; 5] = [3, 6, 19, 45, 56];
 
@@ -151,7 +151,7 @@ impl Producer {
                 return Attempt::WrongNode;
             };
             match part.error_code {
-                codes::NONE | REPEATED => {
+                codes::NONE | DUPLICATE_SEQUENCE => {
                     let base = (part.error_code == codes::NONE).then_some(part.base_offset as u64);
                     self.settle(sequence, base);
                 }

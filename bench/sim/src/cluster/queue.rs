@@ -146,7 +146,7 @@ impl Queue {
         let context = &self.context;
         context.until(RECOVERY_TIMEOUT, || self.busy.get() == 0).await;
         let mut last = Worker::new(self, context.plan.workers);
-        let hand_on = async |partition_client: &mut PartitionClient| {
+        let redelivers = async |partition_client: &mut PartitionClient| {
             self.produce(partition_client, 1, 1).await?;
             last.redelivers_after_disconnect().await.then_some(())
         };
@@ -157,7 +157,7 @@ impl Queue {
                 Invariant::RecoversAfterFaults,
                 "does not promptly release the records of a disconnected worker",
             ),
-            hand_on,
+            redelivers,
         )
         .await;
         let empty = async |partition_client: &mut PartitionClient| {
@@ -203,8 +203,8 @@ async fn dead_letters(
     context: &Rc<ClusterContext>,
     partition_client: &mut PartitionClient,
 ) -> Option<BTreeSet<u64>> {
-    let is_there = verify::topics(context, partition_client.node()).await.ok()?.contains_key(DEAD_LETTERS);
-    let end = if is_there { offset_of(partition_client, LATEST).await? } else { 0 };
+    let exists = verify::topics(context, partition_client.node()).await.ok()?.contains_key(DEAD_LETTERS);
+    let end = if exists { offset_of(partition_client, LATEST).await? } else { 0 };
     let (mut named, mut next, mut scratch) = (BTreeSet::new(), 0, Vec::new());
     while next < end {
         let wanted =

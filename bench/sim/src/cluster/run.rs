@@ -38,7 +38,7 @@ const WARM_UP: Duration = Duration::from_millis(300);
 /// The maximum wait for an operator request or a member assignment to synchronize a fault with.
 const SYNC_POINT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Availability is checked this long before the fault ends.
-const LOOKS_BEFORE: Duration = Duration::from_millis(100);
+const CHECK_BEFORE_END: Duration = Duration::from_millis(100);
 /// The number of machine-level events appended to the event log in verbose mode.
 const MACHINE_LINES: usize = 60;
 
@@ -69,9 +69,9 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     let machine = |number| cluster.machine(&format!("node {}", number + 1), sim_node::ip(number));
     let machines: Vec<ClusterMachine> = (0..plan.nodes).map(machine).collect();
     if !plan.is_new {
-        give_disks(&machines, plan.cores);
+        install_formatted_disks(&machines, plan.cores);
     }
-    let (lived, logged) = counted(verbose, || {
+    let (result, logged) = counted(verbose, || {
         catch_unwind(AssertUnwindSafe(|| {
             live(plan, &cluster, &machines, &observed);
             if !observed.has_violation() {
@@ -79,7 +79,7 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
             }
         }))
     });
-    if lived.is_err() {
+    if result.is_err() {
         observed.oracle.borrow_mut().report(Invariant::NoPanic, take_panic());
     }
     let (trace, events) = cluster.last_run().map_or((0, 0), |report| (report.trace, report.events));
@@ -103,7 +103,7 @@ thread_local! {
 }
 
 /// Gives each machine a disk with a formatted directory.
-fn give_disks(machines: &[ClusterMachine], cores: usize) {
+fn install_formatted_disks(machines: &[ClusterMachine], cores: usize) {
     let nodes = machines.len();
     let format = |number| {
         let world = MemWorld::new();
@@ -170,8 +170,8 @@ async fn run_script(context: &Rc<ClusterContext>) {
     for sim_node in &context.sim_nodes {
         drop(backend.spawn(sim_node.clone().keep_running(context.clone())));
     }
-    drop(backend.spawn(look_at_disks(context.clone())));
-    if !forms(context).await {
+    drop(backend.spawn(index_disk_writes(context.clone())));
+    if !bootstrap(context).await {
         return;
     }
     let queue = Queue::begin(context).await;
@@ -226,23 +226,23 @@ async fn run_script(context: &Rc<ClusterContext>) {
     for sim_node in context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used()) {
         sim_node.machine.start(|_| vec![|_| async {}]);
     }
-    verify::all_are_served(context, &clients).await;
+    verify::all_clients_served(context, &clients).await;
     context.end();
-    verify::all_is_settled(context, &clients).await;
+    verify::all_requests_resolved(context, &clients).await;
     if let Some(queue) = queue {
         queue.finish().await;
     }
-    verify::all_have_everything(context).await;
-    verify::all_is_there(context).await;
+    verify::all_replicas_caught_up(context).await;
+    verify::all_records_readable(context).await;
 }
 
 /// Injects one fault and checks that the other nodes serve all clients before it ends.
 async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], fault: ClusterFault) {
-    verify::all_are_served(context, steady).await;
+    verify::all_clients_served(context, steady).await;
     let (description, duration) = (format!("{:?} of {:?}", fault.kind, fault.target), fault.duration);
     let under_way = context.backend.spawn(fault.inject(context.clone()));
     let served_since = context.backend.now().plus(FAILOVER_TIMEOUT).0;
-    if !context.wait(duration - LOOKS_BEFORE).await {
+    if !context.wait(duration - CHECK_BEFORE_END).await {
         return;
     }
     let waiting = steady.iter().filter(|client| client.acked_at.get() < served_since);
@@ -258,15 +258,15 @@ async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], f
 }
 
 /// Polls often, because a machine remembers only its last writes.
-async fn look_at_disks(context: Rc<ClusterContext>) {
+async fn index_disk_writes(context: Rc<ClusterContext>) {
     loop {
-        context.look_at_disks();
+        context.index_disk_writes();
         context.backend.sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Waits until the cluster is up, and creates the main topic.
-async fn forms(context: &Rc<ClusterContext>) -> bool {
+async fn bootstrap(context: &Rc<ClusterContext>) -> bool {
     let until = context.backend.now().plus(BOOTSTRAP_TIMEOUT);
     let mut partition_client = PartitionClient::new(context, "operator", context.key(0));
     let mut refusal = "no node is ready".to_string();
@@ -303,11 +303,11 @@ async fn create(context: &ClusterContext, partition_client: &mut PartitionClient
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
     let response: Option<CreateTopicsResponse> = partition_client.request(Api::CreateTopics, &request).await;
     let response = response.and_then(|mut response| response.topics.pop()).ok_or("no response")?;
-    let is_there = [codes::NONE, Code::TopicExists.kafka()].contains(&response.error_code);
+    let exists = [codes::NONE, Code::TopicExists.kafka()].contains(&response.error_code);
     let why = || {
         format!("node {}: {} {:?}", partition_client.node() + 1, response.error_code, response.error_message)
     };
-    if is_there { Ok(()) } else { Err(why()) }
+    if exists { Ok(()) } else { Err(why()) }
 }
 
 /// Compares the replicas on disk after all nodes have stopped.

@@ -90,8 +90,8 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
 async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
     handles.iter().for_each(|handle| handle.request_reports());
     backend.sleep(POLL_INTERVAL).await;
-    let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.status);
-    standings.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
+    let statuses = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.status);
+    statuses.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
 }
 
 async fn until_led(backend: &MemBackend, handles: &[Arc<Handle>], partitions: usize) -> Duration {

@@ -87,8 +87,8 @@ impl Observer for NodeObserver {
 struct Addresses;
 
 impl Names for Addresses {
-    fn resolve(&self, backend: &str, port: u16) -> Option<SocketAddr> {
-        backend.parse().ok().map(|ip| SocketAddr::new(ip, port))
+    fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr> {
+        host.parse().ok().map(|ip| SocketAddr::new(ip, port))
     }
 }
 
@@ -349,11 +349,11 @@ impl SimNode {
 
     /// The status report of each core that responds in time.
     pub(super) async fn reports(&self) -> Vec<CoreReport> {
-        const BEATS: usize = 20;
+        const POLLS: usize = 20;
         let handle = self.running.borrow().handle.clone();
         handle.request_reports();
         let mut reports: Vec<Option<CoreReport>> = vec![None; self.config.shards.into()];
-        for _ in 0..BEATS {
+        for _ in 0..POLLS {
             self.backend.sleep(Duration::from_millis(10)).await;
             for (core, report) in reports.iter_mut().enumerate() {
                 *report = report.take().or_else(|| handle.take_report(core));

@@ -187,7 +187,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
             (plan.partitions, plan.producers, plan.cores) = (1, 2, 1);
             let node = Target::Node(rng.below(NODES as u64) as usize);
             let first = plan.faults[0].clone();
-            let away = Duration::from_millis(rng.between(1_500, 3_000));
+            let outage = Duration::from_millis(rng.between(1_500, 3_000));
             let next = |kind, target, after, duration| ClusterFault {
                 kind,
                 target,
@@ -198,15 +198,15 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
             let again = Duration::from_millis(rng.between(50, 600));
             let mut trigger = first.trigger.clone();
             (trigger.path, trigger.changes) = ("/journal/".to_string(), trigger.changes.min(40));
-            plan.faults = vec![next(FaultKind::Power, node, first.after, away)];
+            plan.faults = vec![next(FaultKind::Power, node, first.after, outage)];
             if rng.one_in(1, 3) {
                 plan.has_slow_disks = true;
-                let dies = next(FaultKind::PowerAtChange, node, away + Duration::from_millis(60), again);
+                let dies = next(FaultKind::PowerAtChange, node, outage + Duration::from_millis(60), again);
                 return plan.faults.push(ClusterFault { trigger, ..dies });
             }
             // Once it has caught up, make it the leader soon.
             let soon = Duration::from_millis(rng.between(600, 1_600));
-            plan.faults.push(next(FaultKind::Stop, Target::Leader, away + soon, again));
+            plan.faults.push(next(FaultKind::Stop, Target::Leader, outage + soon, again));
             for _ in 0..2 {
                 plan.faults.push(next(FaultKind::Stop, Target::Leader, again + soon / 4, again));
             }

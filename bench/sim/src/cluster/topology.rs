@@ -4,7 +4,7 @@
 
 use super::context::ClusterContext;
 use super::fault::{ClusterFault, FaultKind, Target};
-use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, trouble};
+use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
 use super::targeted::targeted;
 use super::{REPLICAS, TOPIC, sim_node};
 use crate::chance::Chance;
@@ -94,7 +94,7 @@ fn reshape(rng: &mut Chance, plan: &mut ClusterPlan, initial_nodes: usize, chang
         (plan.cores.min(2), 1, 1, plan.large.min(5));
     plan.workers = if rng.one_in(1, 6) { 2 } else { 0 };
     let spread = |_| {
-        let drawn = trouble(rng, &KINDS, OUTAGE_MAX);
+        let drawn = draw_fault(rng, &KINDS, OUTAGE_MAX);
         let target = if matches!(drawn.target, Target::Node(_)) {
             Target::Node(rng.below(plan.nodes as u64) as usize)
         } else {

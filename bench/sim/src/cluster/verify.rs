@@ -23,7 +23,7 @@ use std::time::Duration;
 const FREE_FILES_MIN: usize = JOURNAL_FILES / 2;
 
 /// Checks that every producer and consumer group client gets a new ack.
-pub(super) async fn all_are_served(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
+pub(super) async fn all_clients_served(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
     let healed_at = context.backend.now().0;
     let is_served = || clients.iter().all(|client| client.acked_at.get() > healed_at);
     if !context.until(RECOVERY_TIMEOUT, is_served).await {
@@ -42,7 +42,7 @@ pub(super) async fn all_are_served(context: &Rc<ClusterContext>, clients: &[Rc<P
 }
 
 /// Checks that every producer gets a result for everything that it sent.
-pub(super) async fn all_is_settled(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
+pub(super) async fn all_requests_resolved(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
     if !context.until(RECOVERY_TIMEOUT, || clients.iter().all(|client| client.is_settled.get())).await {
         let waiting = clients.iter().filter(|client| !client.is_settled.get());
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
@@ -63,13 +63,13 @@ struct Outstanding {
     /// Missing records, partitions and topics.
     behind: Vec<String>,
     /// Journals with too few free files.
-    crowded: Vec<String>,
+    full_journals: Vec<String>,
     /// Replicas and files that should have been deleted.
     left: Vec<String>,
 }
 
 /// Checks that all replicas have caught up, that no leftovers remain, and that journals have free files.
-pub(super) async fn all_have_everything(context: &Rc<ClusterContext>) {
+pub(super) async fn all_replicas_caught_up(context: &Rc<ClusterContext>) {
     let until = context.backend.now().plus(RECOVERY_TIMEOUT);
     let has_new_disk = context.sim_nodes.iter().any(|sim_node| sim_node.has_new_disk());
     // The cluster first has to accept the new disk under the old node id, which it deliberately delays by ten
@@ -79,7 +79,7 @@ pub(super) async fn all_have_everything(context: &Rc<ClusterContext>) {
         let outstanding = look(context).await;
         let found = [
             (Invariant::CatchesUp, outstanding.behind),
-            (Invariant::JournalsReclaimed, outstanding.crowded),
+            (Invariant::JournalsReclaimed, outstanding.full_journals),
             (Invariant::RecoversAfterFaults, outstanding.left),
         ];
         if found.iter().all(|(_, what)| what.is_empty()) || context.observed.has_violation() {
@@ -107,7 +107,7 @@ async fn look(context: &Rc<ClusterContext>) -> Outstanding {
         if sim_node.has_bit_rot() {
             continue;
         }
-        look_at(context, sim_node, &mut outstanding).await;
+        check_node(context, sim_node, &mut outstanding).await;
     }
     let keys: Vec<PartitionKey> =
         context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
@@ -119,7 +119,7 @@ async fn look(context: &Rc<ClusterContext>) -> Outstanding {
     outstanding
 }
 
-async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: &mut Outstanding) {
+async fn check_node(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: &mut Outstanding) {
     let node = sim_node.number + 1;
     let topics = match topics(context, sim_node.number).await {
         Ok(topics) => topics,
@@ -156,7 +156,7 @@ async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: 
         }
     }
     for shard in &shards {
-        look_at_memory(context, shard);
+        check_memory(context, shard);
         if shard.records_missing > 0 {
             outstanding
                 .behind
@@ -166,7 +166,7 @@ async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: 
             let (free, live) = (shard.journal_files_free, shard.journal_files_live);
             let shard = shard.shard;
             outstanding
-                .crowded
+                .full_journals
                 .push(format!("shard {shard} of node {node} has {free} free journal files, {live} live"));
         }
     }
@@ -210,7 +210,7 @@ pub(super) async fn topics(
     }
 }
 
-fn look_at_memory(context: &ClusterContext, shard: &ShardReport) {
+fn check_memory(context: &ClusterContext, shard: &ShardReport) {
     let limits = sim_node::limits();
     let cached_bytes = shard.log.cached_bytes as u64;
     // Data that is in the journal but not yet in segments stays in memory, however slow the disk is.
@@ -221,7 +221,7 @@ fn look_at_memory(context: &ClusterContext, shard: &ShardReport) {
 }
 
 /// Reads every partition from start to end.
-pub(super) async fn all_is_there(context: &Rc<ClusterContext>) {
+pub(super) async fn all_records_readable(context: &Rc<ClusterContext>) {
     let keys: Vec<PartitionKey> =
         context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     for key in keys {

@@ -161,7 +161,7 @@ impl Scratch {
     pub fn check(&self) -> Result<(), String> {
         let output = self.cargo("check", Simulator::Sim)?;
         let output = String::from_utf8_lossy(&output.stderr);
-        if output.contains("warning:") { Err(complaints(&output)) } else { Ok(()) }
+        if output.contains("warning:") { Err(diagnostics(&output)) } else { Ok(()) }
     }
 
     /// Builds a simulator from the copy and keeps the binary under `name`.
@@ -197,7 +197,7 @@ impl Scratch {
         let output = command.output().map_err(|error| format!("failed to start cargo: {error}"))?;
         match output.status.success() {
             true => Ok(output),
-            false => Err(complaints(&String::from_utf8_lossy(&output.stderr))),
+            false => Err(diagnostics(&String::from_utf8_lossy(&output.stderr))),
         }
     }
 }
@@ -237,7 +237,7 @@ fn write_if_other(path: &Path, wanted: &[u8]) -> Result<(), String> {
 }
 
 /// The first lines of the compiler's diagnostics.
-fn complaints(stderr: &str) -> String {
+fn diagnostics(stderr: &str) -> String {
     let is_one = |line: &&str| line.starts_with("error") || line.starts_with("warning");
     stderr.lines().skip_while(|line| !is_one(line)).take(12).collect::<Vec<_>>().join("\n")
 }

@@ -78,8 +78,8 @@ pub fn sites(scratch: &Scratch, only: &[String]) -> Result<Vec<Site>, String> {
             compiles: true,
         }));
     }
-    let is_asked_for = |site: &Site| only.iter().any(|only| site.name().starts_with(only));
-    sites.retain(|site| only.is_empty() || is_asked_for(site));
+    let is_selected = |site: &Site| only.iter().any(|only| site.name().starts_with(only));
+    sites.retain(|site| only.is_empty() || is_selected(site));
     Ok(sites)
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// With a mutant, a test may use one CPU second plus this multiple of its normal time.
 const TIMES_SLOWER: u64 = 2;
 /// The wall-clock limit of a test in seconds, which catches tests that block forever.
-const WAITS_SECS: u64 = 60;
+const WALL_SECONDS_MAX: u64 = 60;
 /// The memory limit of a test in KiB: a mutant may allocate without bound.
 pub(super) const MEMORY_KIB: u64 = 6 * 1024 * 1024;
 
@@ -126,7 +126,7 @@ impl Test {
         let seconds = 1 + self.took.as_secs() * TIMES_SLOWER;
         let limited = format!("ulimit -c 0 && ulimit -t {seconds} && ulimit -v {MEMORY_KIB} && exec \"$@\"");
         let mut command = Command::new("timeout");
-        command.args([&WAITS_SECS.to_string(), "sh", "-c", &limited, "test"]);
+        command.args([&WALL_SECONDS_MAX.to_string(), "sh", "-c", &limited, "test"]);
         command.arg(&self.program.path).args(["--exact", &self.name, "--quiet"]);
         command.current_dir(&self.program.folder).env(variable, value);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -51,7 +51,7 @@ pub enum Change {
 const PAIRS: [(&str, &str); 3] = [("min", "max"), ("any", "all"), ("first", "last")];
 
 /// Calls that only count events: no invariant depends on them.
-const ONLY_COUNTS: &str = "recovery_paths::record(";
+const COUNTER_CALL: &str = "recovery_paths::record(";
 
 /// All mutants of a file, outer ones before those nested in them.
 ///
@@ -137,7 +137,7 @@ impl Finder<'_> {
             Expr::While(again) => self.ends_in_effect(&again.body),
             Expr::Loop(again) => self.ends_in_effect(&again.body),
             Expr::Call(_) | Expr::MethodCall(_) | Expr::Await(_) | Expr::Try(_) | Expr::Assign(_)
-                if !self.source(expr).starts_with(ONLY_COUNTS) =>
+                if !self.source(expr).starts_with(COUNTER_CALL) =>
             {
                 self.add(whole, Change::LeftOut);
             }

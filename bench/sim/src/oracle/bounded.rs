@@ -8,7 +8,7 @@ use std::time::Duration;
 /// referenced data once; file headers and the newest segment blocks come on top.
 const READ_PERCENT_MAX: u64 = 350;
 /// The limit on simulated time from start to readiness, without disk or clock faults.
-const RECOVERS_WITHIN: Duration = Duration::from_secs(5);
+const RECOVERY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The cost of a node's recovery.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ pub(super) fn recovery(recovery: &Recovery, findings: &mut Findings) {
         let what = format!("a recovery read {bytes_read} bytes; its journals have {journal_bytes}");
         findings.report(Invariant::BoundedResources, what);
     }
-    if unhindered && took > RECOVERS_WITHIN {
+    if unhindered && took > RECOVERY_TIME_MAX {
         findings.report(
             Invariant::BoundedResources,
             format!("a recovery took {took:?} without any fault to slow it"),

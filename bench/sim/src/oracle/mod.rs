@@ -188,7 +188,7 @@ impl Oracle {
         id: Option<RecordId>,
         now: u64,
     ) {
-        let key = self.home_of_delivery(reader, (name, number), offset, id, now);
+        let key = self.partition_of_delivery(reader, (name, number), offset, id, now);
         if let Some(key) = key {
             self.seen(key, offset, id, now);
             let part = self.topics.part_mut(key);
@@ -200,7 +200,7 @@ impl Oracle {
     }
 
     /// The topic incarnation that a delivered record belongs to; `None` while that is ambiguous.
-    fn home_of_delivery(
+    fn partition_of_delivery(
         &mut self,
         reader: ReaderId,
         (name, number): (&str, u32),

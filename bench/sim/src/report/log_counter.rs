@@ -2,7 +2,7 @@
 //! retention, deletion and the free space monitor acted.
 
 use super::Stats;
-use flumen_log::recovery_paths::TARGET as WAYS_TARGET;
+use flumen_log::recovery_paths::TARGET as RECOVERY_PATHS_TARGET;
 use std::cell::{Cell, RefCell};
 use std::fmt::{Debug, Write};
 use tracing::field::{Field, Visit};
@@ -10,23 +10,24 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 thread_local! {
-    static WAYS: RefCell<Stats> = RefCell::new(Stats::default());
+    static COUNTS: RefCell<Stats> = RefCell::new(Stats::default());
     static VERBOSE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs a closure and counts what is logged meanwhile. In verbose mode the lines are printed too.
 pub(crate) fn counted<T>(verbose: bool, run: impl FnOnce() -> T) -> (T, Stats) {
     VERBOSE.set(verbose);
-    WAYS.with(|ways| *ways.borrow_mut() = Stats::default());
+    COUNTS.with(|counts| *counts.borrow_mut() = Stats::default());
     let result = tracing::subscriber::with_default(Counter, run);
-    (result, WAYS.with(|ways| ways.take()))
+    (result, COUNTS.with(|counts| counts.take()))
 }
 
 struct Counter;
 
 impl Subscriber for Counter {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && (*metadata.level() <= Level::INFO || metadata.target() == WAYS_TARGET)
+        metadata.is_event()
+            && (*metadata.level() <= Level::INFO || metadata.target() == RECOVERY_PATHS_TARGET)
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -44,14 +45,14 @@ impl Subscriber for Counter {
         if VERBOSE.get() {
             println!("         node  {}{}", line.message, line.fields);
         }
-        WAYS.with(|ways| {
-            let mut ways = ways.borrow_mut();
-            if event.metadata().target() == WAYS_TARGET {
-                return ways.count(&format!("way: {}", line.message), 1);
+        COUNTS.with(|counts| {
+            let mut counts = counts.borrow_mut();
+            if event.metadata().target() == RECOVERY_PATHS_TARGET {
+                return counts.count(&format!("recovery path: {}", line.message), 1);
             }
-            ways.count(&format!("log: {}", line.message), 1);
+            counts.count(&format!("log: {}", line.message), 1);
             for found in line.found {
-                ways.count(&format!("log: {}, {found}", line.message), 1);
+                counts.count(&format!("log: {}, {found}", line.message), 1);
             }
         });
     }

@@ -36,7 +36,7 @@ pub const FIRES: [(Fault, &[&str]); 10] = [
 ];
 
 /// The maximum number of occurrences per seed of each lying-disk fault.
-const LIES_MAX: u64 = 3;
+const LYING_DISK_FAULTS_MAX: u64 = 3;
 
 /// The fault settings of one incarnation.
 pub fn of(plan: &Plan, rng: &mut Chance) -> Faults {
@@ -91,12 +91,12 @@ fn disk(plan: &Plan, severity: u32, slow_on: Option<&str>) -> DiskFaults {
             Frequency::default()
         },
         squeeze_free_max: 1 << 20,
-        lost_write: when(lies, Rate::per_million(300 * severity).at_most(LIES_MAX)),
-        misdirected_write: when(lies, Rate::per_million(300 * severity).at_most(LIES_MAX)),
-        bad_sectors: when(lies, Rate::per_million(500 * severity).at_most(LIES_MAX)),
-        vanished_name: when(lies, Rate::per_million(15_000 * severity).at_most(LIES_MAX)),
+        lost_write: when(lies, Rate::per_million(300 * severity).at_most(LYING_DISK_FAULTS_MAX)),
+        misdirected_write: when(lies, Rate::per_million(300 * severity).at_most(LYING_DISK_FAULTS_MAX)),
+        bad_sectors: when(lies, Rate::per_million(500 * severity).at_most(LYING_DISK_FAULTS_MAX)),
+        vanished_name: when(lies, Rate::per_million(15_000 * severity).at_most(LYING_DISK_FAULTS_MAX)),
         bit_rot: if lies {
-            Frequency::every(Duration::from_secs(5) / severity).at_most(LIES_MAX)
+            Frequency::every(Duration::from_secs(5) / severity).at_most(LYING_DISK_FAULTS_MAX)
         } else {
             Frequency::default()
         },

@@ -165,8 +165,8 @@ fn check(
     let report = world.last_run().expect("the machine has just run");
     let stopped = report.outcome == Outcome::Stopped;
     let killed = stopped && report.elapsed < INCARNATION_MAX;
-    let aimed = killed && matches!(incarnation.kill, Some(Kill::Change(_)));
-    shared.count("kills shortly after a disk change", u64::from(aimed));
+    let triggered = killed && matches!(incarnation.kill, Some(Kill::Change(_)));
+    shared.count("kills shortly after a disk change", u64::from(triggered));
     let failed = seen.failed.get().cloned();
     let served = seen.ready.get().is_some();
     if let Some(error) = &failed {
@@ -234,7 +234,7 @@ impl Coordinator {
             let what = format!("{left} producers still wait for results after the last fault");
             self.shared.report(Invariant::RecoversAfterFaults, what);
         }
-        verify::takes_records(backend, &self.shared).await;
+        verify::accepts_records(backend, &self.shared).await;
         // Records acked from memory are committed by then.
         backend.sleep(MEMORY_FLUSHED_WITHIN).await;
         self.verify(backend, false).await;
@@ -252,7 +252,7 @@ impl Coordinator {
                 return false;
             }
             if backend.now() >= until {
-                if self.must_answer() {
+                if self.must_respond() {
                     let what = format!("the node is not ready after {READY_TIMEOUT:?}");
                     self.shared.report(Invariant::NodeServes, what);
                 }
@@ -276,7 +276,7 @@ impl Coordinator {
         sim.oracle.recovered(&Recovery { bytes_read, journal_bytes, took, unhindered });
     }
 
-    fn must_answer(&self) -> bool {
+    fn must_respond(&self) -> bool {
         let sim = self.shared.lock();
         let disturbs = [Fault::DiskErrors, Fault::FullDisk, Fault::SlowDisk, Fault::Network, Fault::Clock];
         self.faults_ended.get() || !disturbs.iter().any(|fault| sim.plan.has(*fault))
@@ -292,7 +292,7 @@ impl Coordinator {
             // reported as corrupt.
             let plan = self.shared.lock().plan.clone();
             let is_excused = plan.has(Fault::LyingDisk) || is_corrupt && plan.has_corruption();
-            if self.must_answer() && !is_excused && self.seen.failed.get().is_none() {
+            if self.must_respond() && !is_excused && self.seen.failed.get().is_none() {
                 self.shared.report(Invariant::NodeServes, format!("verification got no response: {why}"));
             }
         }
@@ -310,7 +310,7 @@ fn journal_bytes(backend: &MemBackend) -> u64 {
 }
 
 /// Waits until half of the incarnation's steps are taken.
-async fn half_time(backend: &MemBackend, shared: &Shared) {
+async fn wait_until_halfway(backend: &MemBackend, shared: &Shared) {
     let half = shared.steps_left() / 2;
     while shared.steps_left() > half && !shared.is_over() {
         backend.sleep(Duration::from_millis(20)).await;
@@ -319,7 +319,7 @@ async fn half_time(backend: &MemBackend, shared: &Shared) {
 
 /// Stops the node halfway. The clients continue until it is gone.
 async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>) {
-    half_time(&backend, &shared).await;
+    wait_until_halfway(&backend, &shared).await;
     shared.log(backend.now().0, || "stopping the node".to_string());
     shared.count("nodes stopped under load", 1);
     handle.stop();
@@ -329,7 +329,7 @@ async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>
 
 /// Ends all faults halfway through an incarnation.
 async fn end_faults(backend: MemBackend, shared: Shared, faults_ended: Rc<Cell<bool>>) {
-    half_time(&backend, &shared).await;
+    wait_until_halfway(&backend, &shared).await;
     shared.log(backend.now().0, || "all faults end".to_string());
     shared.count("incarnations whose faults ended halfway", 1);
     backend.world().set_faults(Faults::default());

@@ -30,7 +30,7 @@ const MEMORY_FLUSHED_WITHIN: Duration = Duration::from_secs(2);
 /// The maximum number of bytes corrupted between two incarnations.
 const CORRUPT_BYTES_MAX: u64 = 4;
 /// The maximum number of consecutive recent writes that are corrupted.
-const SCRATCHED_WRITES_MAX: u64 = 16;
+const CORRUPT_WRITES_MAX: u64 = 16;
 
 /// The result of a seed.
 #[derive(Debug)]
@@ -82,11 +82,11 @@ pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
         (event_log.is_enabled(), event_log.is_verbose())
     };
     seed_run.world.set_event_log(is_enabled);
-    let (lived, ways) = counted(verbose, || catch_unwind(AssertUnwindSafe(|| seed_run.live())));
-    if lived.is_err() {
+    let (result, logged) = counted(verbose, || catch_unwind(AssertUnwindSafe(|| seed_run.live())));
+    if result.is_err() {
         shared.report(Invariant::NoPanic, take_panic());
     }
-    shared.lock().stats.add(&ways);
+    shared.lock().stats.add(&logged);
     seed_run.verdict()
 }
 
@@ -186,14 +186,14 @@ impl SeedRun {
         let bound = reliable.then_some(MEMORY_FLUSHED_WITHIN.as_nanos() as u64);
         self.shared.lock().oracle.process_gone(crashed, end.at, bound);
         self.shared.lock().oracle.groups.process_gone(end.at.max(end.gone_at));
-        let injects_bit_rot = !crashed && self.plan.has(Fault::BitRot);
+        let has_bit_rot = !crashed && self.plan.has(Fault::BitRot);
         // A node that refuses to start because of corruption would refuse again at the next start.
         self.refused = end.failed && !end.served && self.plan.has_corruption();
         self.shared.count("nodes that refused a corrupt directory", u64::from(self.refused));
         if self.rng.one_in(1, 2) {
             self.check();
         }
-        if injects_bit_rot {
+        if has_bit_rot {
             self.inject_bit_rot();
         }
     }
@@ -245,8 +245,8 @@ impl SeedRun {
         let places: Vec<_> =
             written.iter().filter(|(other, _)| other == path).map(|(_, place)| place).collect();
         let newest = self.rng.between(1, places.len() as u64) as usize;
-        let scratched = self.rng.skewed(1, SCRATCHED_WRITES_MAX) as usize;
-        for place in places.into_iter().skip(newest).take(scratched) {
+        let corrupted = self.rng.skewed(1, CORRUPT_WRITES_MAX) as usize;
+        for place in places.into_iter().skip(newest).take(corrupted) {
             let position = self.rng.between(place.start, place.end - 1);
             self.flip_bit(path, position);
         }

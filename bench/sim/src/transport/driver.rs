@@ -117,7 +117,7 @@ impl<E: Engine> Driver<E> {
     /// Calls `act` on the engine, then performs the resulting I/O.
     pub fn act<T>(self: &Rc<Self>, act: impl FnOnce(&mut E, flumen_client::core::moment::Moment) -> T) -> T {
         let result = act(&mut self.held.lock().engine, moment(&self.backend));
-        self.go_on();
+        self.drive();
         result
     }
 
@@ -134,7 +134,7 @@ impl<E: Engine> Driver<E> {
         self.keeper.notify_one();
     }
 
-    fn go_on(self: &Rc<Self>) {
+    fn drive(self: &Rc<Self>) {
         if self.over.get() {
             return;
         }
@@ -173,7 +173,7 @@ impl<E: Engine> Driver<E> {
     async fn keep(self: Rc<Self>) {
         while !self.over.get() {
             self.armed.set(Some(Duration::ZERO));
-            self.go_on();
+            self.drive();
             let now = moment(&self.backend);
             let deadline = self.held.lock().engine.deadline(now).map(|at| at.0);
             self.armed.set(deadline);
@@ -202,7 +202,7 @@ impl<E: Engine> Driver<E> {
         }
         self.wires.borrow_mut().insert(socket, wire.clone());
         drop(self.backend.spawn(self.clone().write(socket, wire.clone())));
-        self.go_on();
+        self.drive();
         self.read(socket, &wire).await;
     }
 
@@ -217,7 +217,7 @@ impl<E: Engine> Driver<E> {
                 return;
             }
             match read {
-                Ok(Read::Bytes(_)) if self.take(socket, &buf) => self.go_on(),
+                Ok(Read::Bytes(_)) if self.take(socket, &buf) => self.drive(),
                 Ok(Read::Bytes(_)) => return,
                 Ok(Read::End) => return self.lost(socket, gone()),
                 Err(error) => return self.lost(socket, Error::new(Code::Closed, error.to_string())),
@@ -252,7 +252,7 @@ impl<E: Engine> Driver<E> {
             slices = back;
             match written {
                 // A congested engine waits for this.
-                Ok(()) => self.go_on(),
+                Ok(()) => self.drive(),
                 Err(_) if wire.over.get() => return,
                 Err(error) => return self.lost(socket, Error::new(Code::Closed, error.to_string())),
             }
@@ -283,6 +283,6 @@ impl<E: Engine> Driver<E> {
             kept.sockets.remove(&socket);
             kept.engine.session().lost(socket, error, moment(&self.backend));
         }
-        self.go_on();
+        self.drive();
     }
 }

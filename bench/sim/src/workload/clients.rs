@@ -100,45 +100,45 @@ impl Clients {
         let heals = heals && !shared.lock().plan.has_corruption();
         let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
         for producer in &self.producers {
-            let mut at_work = producer.start(backend, shared, incarnation);
+            let mut client_task = producer.start(backend, shared, incarnation);
             let left = left.clone();
             tasks.push(Box::pin(async move {
-                at_work.run().await;
+                client_task.run().await;
                 if leave == Leave::Settled {
-                    left.set(left.get() + at_work.finish(STOP_TIMEOUT).await);
+                    left.set(left.get() + client_task.finish(STOP_TIMEOUT).await);
                 }
-                at_work.stop();
+                client_task.stop();
             }));
         }
         for subscriber in &self.subscribers {
-            let mut at_work = subscriber.start(backend, shared, incarnation);
+            let mut client_task = subscriber.start(backend, shared, incarnation);
             tasks.push(Box::pin(async move {
-                at_work.run().await;
+                client_task.run().await;
                 if leave == Leave::Settled {
-                    at_work.finish(STOP_TIMEOUT).await;
+                    client_task.finish(STOP_TIMEOUT).await;
                 }
                 if heals {
-                    at_work.catch_up(RECOVERY_TIMEOUT).await;
+                    client_task.catch_up(RECOVERY_TIMEOUT).await;
                 }
-                at_work.stop();
+                client_task.stop();
             }));
         }
         for producer in &self.kafka_producers {
-            let mut at_work = producer.start(backend, shared, incarnation);
+            let mut client_task = producer.start(backend, shared, incarnation);
             let left = left.clone();
             tasks.push(Box::pin(async move {
-                at_work.run().await;
+                client_task.run().await;
                 if leave == Leave::Settled {
-                    left.set(left.get() + at_work.finish(STOP_TIMEOUT).await);
+                    left.set(left.get() + client_task.finish(STOP_TIMEOUT).await);
                 }
             }));
         }
         for member in &self.members {
-            let mut at_work = member.start(backend, shared, incarnation);
+            let mut client_task = member.start(backend, shared, incarnation);
             tasks.push(Box::pin(async move {
-                at_work.run().await;
+                client_task.run().await;
                 if heals {
-                    at_work.catch_up(RECOVERY_TIMEOUT).await;
+                    client_task.catch_up(RECOVERY_TIMEOUT).await;
                 }
             }));
         }
@@ -151,8 +151,8 @@ impl Clients {
             tasks.push(Box::pin(async move { fetcher.run().await }));
         }
         if let Some(raw_producer) = &self.raw_producer {
-            let mut at_work = raw_producer.start(backend, shared, incarnation);
-            tasks.push(Box::pin(async move { at_work.run().await }));
+            let mut client_task = raw_producer.start(backend, shared, incarnation);
+            tasks.push(Box::pin(async move { client_task.run().await }));
         }
         let tasks: Vec<_> = tasks.into_iter().map(|task| backend.spawn(task)).collect();
         for task in tasks {

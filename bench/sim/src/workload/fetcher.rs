@@ -14,7 +14,7 @@ use flumen_wire::*;
 use std::time::Duration;
 
 /// The subscription for arbitrary commits.
-const BY_HAND: &str = "by-hand";
+const MANUAL_COMMITS: &str = "by-hand";
 
 /// The fetcher's task during one node incarnation.
 pub(crate) struct Fetcher {
@@ -40,7 +40,7 @@ impl Fetcher {
             if let Some(place) = random_partition(&self.shared, &mut self.rng) {
                 match self.rng.below(7) {
                     0 => self.seek_by_time(&place).await,
-                    1 => self.commit_by_hand(&place).await,
+                    1 => self.commit_manually(&place).await,
                     _ => self.fetch_somewhere(&place).await,
                 }
             }
@@ -90,13 +90,13 @@ impl Fetcher {
 
     /// Commits a random offset, below or above the current one, to a subscription that no client consumes
     /// from.
-    async fn commit_by_hand(&mut self, place: &PartitionRef) {
+    async fn commit_manually(&mut self, place: &PartitionRef) {
         let to = {
             let mut sim = self.shared.lock();
             let to = self.rng.below(sim.oracle.topics.part(place.key).end + 1);
             // A manual commit may name any offset, so count it as delivered.
-            sim.oracle.subscriptions.delivered(BY_HAND, place.key, to);
-            sim.oracle.subscriptions.requested(BY_HAND, place.key, to);
+            sim.oracle.subscriptions.delivered(MANUAL_COMMITS, place.key, to);
+            sim.oracle.subscriptions.requested(MANUAL_COMMITS, place.key, to);
             to
         };
         let position = Position {
@@ -105,10 +105,11 @@ impl Fetcher {
             leader_epoch: 0,
             metadata: String::new(),
         };
-        let request = CommitPositionsRequest { subscription: BY_HAND.into(), positions: vec![position] };
+        let request =
+            CommitPositionsRequest { subscription: MANUAL_COMMITS.into(), positions: vec![position] };
         if self.rpc.request(ShardId(0), &request).await.ok().is_some() {
             self.shared.count("offsets committed manually", 1);
-            self.shared.lock().oracle.subscriptions.acked(BY_HAND, place.key, to);
+            self.shared.lock().oracle.subscriptions.acked(MANUAL_COMMITS, place.key, to);
         }
     }
 

@@ -224,12 +224,12 @@ impl Operator {
     async fn look(&mut self) {
         match self.rng.below(3) {
             0 => self.list().await,
-            1 => self.look_at_memory().await,
+            1 => self.check_memory().await,
             _ => drop(self.rpc.request(ShardId(0), &ListSubscriptionsRequest {}).await),
         }
     }
 
-    async fn look_at_memory(&mut self) {
+    async fn check_memory(&mut self) {
         let (shard, limits) = {
             let plan = &self.shared.lock().plan;
             (ShardId(self.rng.below(u64::from(plan.shards)) as u16), plan.limits())

@@ -242,12 +242,12 @@ impl Producer {
 
 /// Adds a record that belongs to no producer to the ledger, for a one-off write to a partition.
 pub(super) fn one_record(shared: &Shared, now: u64, place: &super::PartitionRef) -> RecordId {
-    const NOBODY: u32 = u32::MAX;
+    const NO_PRODUCER: u32 = u32::MAX;
     let mut sim = shared.lock();
     let id = sim.oracle.ledger.next_id();
     sim.oracle.ledger.sending(SentRecord {
         id,
-        producer: NOBODY,
+        producer: NO_PRODUCER,
         kind: ProducerKind::Free,
         topic: place.topic.clone(),
         number: Some(place.key.number),

@@ -250,7 +250,7 @@ async fn subscription_offsets(rpc: &mut NativeClient, shared: &Shared) -> Result
 }
 
 /// Writes one record to every partition that is not corrupt.
-pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
+pub async fn accepts_records(backend: &MemBackend, shared: &Shared) {
     let mut rpc = NativeClient::new(backend, "healer");
     let until = backend.now().plus(crate::oracle::RECOVERY_TIMEOUT);
     for place in live_partitions(shared) {

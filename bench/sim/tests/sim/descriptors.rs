@@ -8,7 +8,8 @@ use flumen_sim::run::run;
 const STEPS: u64 = if cfg!(debug_assertions) { 250 } else { 900 };
 const SEEDS: u64 = if cfg!(debug_assertions) { 2 } else { 8 };
 /// The node's log message at the first failed open.
-const SAID: &str = "log: an open was refused: segments are closed to make room, and what needs a file waits";
+const FAILED_OPEN_LOG: &str =
+    "log: failed to open a file for lack of resources; closing cached segment files and retrying";
 
 #[test]
 fn invariants_hold_when_files_cannot_be_opened_for_a_while() {
@@ -18,7 +19,7 @@ fn invariants_hold_when_files_cannot_be_opened_for_a_while() {
         let verdict = run(&Plan::of(seed, scenario, STEPS), EventLog::silent());
         let found = verdict.violation.map(|violation| violation.to_string());
         assert_eq!(found, None, "{}", verdict.plan);
-        refusals += verdict.stats.of(SAID);
+        refusals += verdict.stats.of(FAILED_OPEN_LOG);
     }
     assert!(refusals > SEEDS, "opens failed {refusals} times");
 }

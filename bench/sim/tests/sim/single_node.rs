@@ -36,18 +36,18 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    every_promise_holds_when_nothing_breaks "calm";
-    every_promise_holds_when_the_process_is_killed "crashes";
-    every_promise_holds_when_the_power_fails "power";
-    every_promise_holds_when_crashes_follow_each_other "torn";
-    every_promise_holds_on_a_slow_disk "slow-disk";
-    every_promise_holds_when_the_disk_fails "disk-errors";
-    every_promise_holds_when_the_disk_is_full "full-disk";
-    every_promise_holds_on_a_bad_network "network";
-    every_promise_holds_when_clocks_are_wrong "clock";
-    every_promise_holds_when_bytes_rot "rot";
-    what_is_promised_over_lies_holds_when_the_disk_lies "lies";
-    every_promise_holds_when_everything_breaks "everything";
+    invariants_hold_when_nothing_breaks "calm";
+    invariants_hold_when_the_process_is_killed "crashes";
+    invariants_hold_when_the_power_fails "power";
+    invariants_hold_when_crashes_follow_each_other "torn";
+    invariants_hold_on_a_slow_disk "slow-disk";
+    invariants_hold_when_the_disk_fails "disk-errors";
+    invariants_hold_when_the_disk_is_full "full-disk";
+    invariants_hold_on_a_bad_network "network";
+    invariants_hold_when_clocks_are_wrong "clock";
+    invariants_hold_under_bit_rot "rot";
+    the_weaker_invariants_hold_when_the_disk_lies "lies";
+    invariants_hold_when_everything_breaks "everything";
 }
 
 /// Seeds that once found a bug, with that bug. A seed's run changes whenever the simulator's draws change, so

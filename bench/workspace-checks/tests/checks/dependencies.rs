@@ -125,5 +125,5 @@ fn the_diagram_shows_every_crate_once() {
     for entry in CRATES {
         assert_eq!(diagram.matches(&format!("{} (", entry.name)).count(), 1, "{}", entry.name);
     }
-    assert_eq!(diagram.matches("storey").count(), 5, "{diagram}");
+    assert_eq!(diagram.matches("layer ").count(), 5, "{diagram}");
 }

@@ -51,7 +51,7 @@ fn unsafe_and_runtimes_stay_in_engine_io() {
                 "unsafe" => !may_be_unsafe(&source.path),
                 word => {
                     RUNTIMES.contains(&word)
-                        && names_a_crate(lines[line - 1], word)
+                        && is_crate_path(lines[line - 1], word)
                         && !is_io_crate(&source.path)
                 }
             };
@@ -64,7 +64,7 @@ fn unsafe_and_runtimes_stay_in_engine_io() {
 }
 
 /// Matches only a path or an import, because a function may share a runtime's name.
-fn names_a_crate(line: &str, word: &str) -> bool {
+fn is_crate_path(line: &str, word: &str) -> bool {
     line.contains(&format!("{word}::")) || line.trim_start().starts_with("use ")
 }
 

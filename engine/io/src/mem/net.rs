@@ -229,10 +229,11 @@ impl Net {
         server: SocketAddr,
         exposure: Exposure,
     ) -> io::Result<(End, ProcessId)> {
-        let answers = |address: &&SocketAddr| {
+        let responds = |address: &&SocketAddr| {
             address.port() == server.port() && (address.ip() == server.ip() || address.ip().is_unspecified())
         };
-        let address = self.listeners.keys().find(answers).copied().ok_or(io::ErrorKind::ConnectionRefused)?;
+        let address =
+            self.listeners.keys().find(responds).copied().ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, far) = End::pair(client, server, exposure);
         let (owner, queue) = &self.listeners[&address];
         match queue.try_push(far) {

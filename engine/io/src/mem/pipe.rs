@@ -273,12 +273,12 @@ impl End {
     /// The error of a send, if it must fail. A close or reset by the peer is invisible while the receiving
     /// direction is held.
     fn cannot_send(&self) -> Option<io::Error> {
-        let is_deaf = self.rx.is_held();
+        let is_rx_held = self.rx.is_held();
         let pipe = self.tx.state();
-        if pipe.broken || pipe.reset && !is_deaf {
+        if pipe.broken || pipe.reset && !is_rx_held {
             return Some(io::ErrorKind::ConnectionReset.into());
         }
-        let is_over = pipe.ended || (pipe.refused && !is_deaf);
+        let is_over = pipe.ended || (pipe.refused && !is_rx_held);
         is_over.then(|| io::ErrorKind::BrokenPipe.into())
     }
 

@@ -14,7 +14,7 @@ const MAGIC: &[u8] = b"LF";
 const KIND_BATCH: u8 = 1;
 const KIND_REFERENCE: u8 = 12;
 /// The size of segment, position and length, which precede the batch header in a reference frame.
-const SPOT_BYTES: usize = 16;
+const LOCATION_BYTES: usize = 16;
 
 /// Producer id and base sequence. Unique per batch, because each producer writes to one partition.
 pub(in crate::cluster) type BatchName = (i64, i32);
@@ -65,11 +65,11 @@ impl Disks {
     pub(in crate::cluster) fn has(&self, machine: usize, world: &MemWorld, name: BatchName) -> bool {
         let places = self.0.get(&machine).and_then(|index| index.places.get(&name));
         places.into_iter().flatten().any(|(path, place)| {
-            let is_there = || {
+            let exists = || {
                 let bytes = world.read_range(path, place.clone()).ok()?;
                 batches(&bytes).next().map(|(found, _)| found == name && !is_at_risk(world, &bytes))
             };
-            world.is_durable(path, place.clone()).unwrap_or(false) && is_there() == Some(true)
+            world.is_durable(path, place.clone()).unwrap_or(false) && exists() == Some(true)
         })
     }
 }
@@ -80,8 +80,9 @@ fn is_at_risk(world: &MemWorld, frame: &[u8]) -> bool {
     if frame[7] != KIND_REFERENCE {
         return false;
     }
-    let (spot, ends) = frame[FRAME_HEAD_BYTES..].split_at(SPOT_BYTES);
-    let number = |at: Range<usize>| spot[at].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let (location, ends) = frame[FRAME_HEAD_BYTES..].split_at(LOCATION_BYTES);
+    let number =
+        |at: Range<usize>| location[at].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
     let (name, position, block) = (format!("{:020}.log", number(0..8)), number(8..12), BLOCK_BYTES as u64);
     let head = position..position + BATCH_HEADER_BYTES as u64;
     let blocks = head.end.next_multiple_of(block)..(position + number(12..16)) / block * block;
@@ -109,8 +110,9 @@ fn batches(write: &[u8]) -> impl Iterator<Item = (BatchName, Range<usize>)> + '_
     });
     frames.filter(|(kind, _)| [KIND_BATCH, KIND_REFERENCE].contains(kind)).filter_map(|(kind, place)| {
         let payload = write.get(place.start + FRAME_HEAD_BYTES..place.end)?;
-        let head =
-            payload.get(if kind == KIND_REFERENCE { SPOT_BYTES } else { 0 }..)?.get(..BATCH_HEADER_BYTES)?;
+        let head = payload
+            .get(if kind == KIND_REFERENCE { LOCATION_BYTES } else { 0 }..)?
+            .get(..BATCH_HEADER_BYTES)?;
         let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
         (producer >= 0).then_some(((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)), place))
     })

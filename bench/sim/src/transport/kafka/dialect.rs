@@ -66,7 +66,7 @@ impl Dialect {
     }
 
     /// Asserts that the node advertises every version that this client needs.
-    pub(super) fn is_spoken_by(self, node: &ApiVersionsResponse) {
+    pub(super) fn assert_supported_by(self, node: &ApiVersionsResponse) {
         for (api, ..) in VERSIONS {
             let (key, version) = (api.row().key, self.version(api));
             let spoken = node

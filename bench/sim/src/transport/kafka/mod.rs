@@ -167,7 +167,7 @@ impl Link {
             }
             _ => versions,
         };
-        dialect.is_spoken_by(&versions);
+        dialect.assert_supported_by(&versions);
         Ok(())
     }
 

@@ -73,7 +73,7 @@ impl Member {
             catalog: Catalog::default(),
             next_heartbeat: 0,
             has_returned: self.lock().membership.is_some(),
-            is_restless: rng.one_in(1, 2),
+            is_disruptive: rng.one_in(1, 2),
             rng,
         }
     }
@@ -96,7 +96,7 @@ pub(crate) struct MemberTask {
     pub(super) bytes_max: i32,
     pub(super) catalog: Catalog,
     next_heartbeat: u64,
-    is_restless: bool,
+    is_disruptive: bool,
     /// The member belongs to a generation from an earlier incarnation, and has not contacted the node since.
     pub(super) has_returned: bool,
     pub(super) rng: Chance,
@@ -110,9 +110,9 @@ impl MemberTask {
                 self.join().await;
             } else {
                 match self.rng.below(60) {
-                    0 if self.is_restless => self.die(),
-                    1 if self.is_restless => self.leave().await,
-                    2 if self.is_restless => self.fall_silent().await,
+                    0 if self.is_disruptive => self.die(),
+                    1 if self.is_disruptive => self.leave().await,
+                    2 if self.is_disruptive => self.stop_heartbeating().await,
                     3..=4 => self.commit_as_former_member().await,
                     5..=6 => self.watch().await,
                     7..=14 => self.commit().await,
@@ -178,7 +178,7 @@ impl MemberTask {
     async fn watch(&mut self) {
         self.refresh_metadata().await;
         let seen = self.own.lock().membership.as_ref().map(|membership| membership.seen.clone());
-        if seen.is_some_and(|seen| seen != self.catalog.in_words()) {
+        if seen.is_some_and(|seen| seen != self.catalog.as_text()) {
             self.shared.count("members that saw the partitions change", 1);
             self.commit().await;
             self.join().await;
@@ -206,7 +206,7 @@ impl MemberTask {
         self.own.lock().id.clear();
     }
 
-    async fn fall_silent(&mut self) {
+    async fn stop_heartbeating(&mut self) {
         self.shared.count("members that fell silent", 1);
         let wait = self.rng.skewed(100, 2_000);
         self.backend.sleep(SESSION + Duration::from_millis(wait)).await;

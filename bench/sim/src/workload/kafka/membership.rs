@@ -130,7 +130,7 @@ impl MemberTask {
         topics.dedup();
         // Put the visible partitions into the subscription, so that a change triggers a rebalance even while
         // the group leader is absent.
-        let seen = Some(self.catalog.in_words());
+        let seen = Some(self.catalog.as_text());
         let subscription = ConsumerProtocolSubscription::default().with_topics(topics).with_user_data(seen);
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text("range"))
@@ -197,7 +197,7 @@ impl MemberTask {
             };
             let assignment = ConsumerProtocolAssignment::default()
                 .with_assigned_partitions(names.map(one).collect())
-                .with_user_data(Some(self.catalog.in_words()));
+                .with_user_data(Some(self.catalog.as_text()));
             SyncGroupRequestAssignment::default()
                 .with_member_id(member.member_id.clone())
                 .with_assignment(consumer(&assignment))

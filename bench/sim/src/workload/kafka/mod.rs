@@ -67,7 +67,7 @@ impl Catalog {
     }
 
     /// The partition names as text.
-    fn in_words(&self) -> Bytes {
+    fn as_text(&self) -> Bytes {
         format!("{:?}", self.names).into()
     }
 }

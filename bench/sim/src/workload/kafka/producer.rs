@@ -32,7 +32,7 @@ const RECORDS_MAX: u64 = 12;
 const SMALL_BYTES: u64 = 600;
 const LARGE_BYTES: u64 = 60_000;
 /// Kafka's `delivery.timeout.ms`, in nanoseconds of simulated time.
-const GIVES_UP_AFTER: u64 = 40_000_000_000;
+const DELIVERY_TIMEOUT_NANOS: u64 = 40_000_000_000;
 /// Each producer id gets its own producer number in the oracle, this far apart.
 const NUMBERS: u32 = 1_000;
 
@@ -113,7 +113,7 @@ impl KafkaProducerTask {
         if !self.own.is_idempotent {
             // Batches left from the last incarnation were already sent once, and their topic may have been
             // recreated since.
-            self.give_up();
+            self.expire_batches();
         }
         while self.shared.step() {
             if self.catalog.resolved_by_name.is_empty() || self.rng.one_in(1, 8) {
@@ -172,7 +172,7 @@ impl KafkaProducerTask {
                     .for_each(|((name, pending), part)| self.settle(name, pending, &part));
             }
         }
-        self.give_up();
+        self.expire_batches();
     }
 
     /// Chooses the partitions for the next round.
@@ -296,7 +296,7 @@ impl KafkaProducerTask {
         pending: &PendingBatch,
         part: &PartitionProduceResponse,
     ) {
-        const REPEATED: i16 = 46;
+        const DUPLICATE_SEQUENCE: i16 = 46;
         assert_eq!(part.index, *number as i32, "partitions are in request order");
         let own = self.own.clone();
         let mut kept = own.lock();
@@ -305,7 +305,7 @@ impl KafkaProducerTask {
         let mut sim = self.shared.lock();
         let now = self.backend.now().0;
         match part.error_code {
-            codes::NONE | REPEATED => {
+            codes::NONE | DUPLICATE_SEQUENCE => {
                 partition_state.open.retain(|open| open.ids != pending.ids);
                 let base = (part.error_code == codes::NONE).then_some(part.base_offset as u64);
                 for (place, id) in (0..).zip(&pending.ids) {
@@ -332,17 +332,17 @@ impl KafkaProducerTask {
 
     /// Fails batches that cannot succeed any more. An idempotent producer then takes a new producer id, to
     /// avoid a sequence gap.
-    fn give_up(&mut self) {
+    fn expire_batches(&mut self) {
         let own = self.own.clone();
         let mut kept = own.lock();
         let mut sim = self.shared.lock();
         let now = self.backend.now().0;
         let is_late = |partition_state: &PartitionState| {
-            partition_state.open.front().is_some_and(|open| open.since + GIVES_UP_AFTER < now)
+            partition_state.open.front().is_some_and(|open| open.since + DELIVERY_TIMEOUT_NANOS < now)
         };
-        let gives_up = !self.own.is_idempotent || kept.partitions.values().any(is_late);
+        let expires = !self.own.is_idempotent || kept.partitions.values().any(is_late);
         kept.partitions.retain(|key, partition_state| {
-            let is_over = gives_up || sim.oracle.topics.run(key.topic).state == TopicState::Gone;
+            let is_over = expires || sim.oracle.topics.run(key.topic).state == TopicState::Gone;
             if is_over {
                 partition_state
                     .open
@@ -352,7 +352,7 @@ impl KafkaProducerTask {
             }
             !is_over
         });
-        if gives_up && self.own.is_idempotent {
+        if expires && self.own.is_idempotent {
             (kept.identity, kept.identities) = (None, kept.identities + 1);
             sim.stats.count("Kafka producer ids renewed", 1);
         }

@@ -47,11 +47,11 @@ impl MemberTask {
         let wanted: Vec<(PartitionName, (ResolvedPartition, u64))> = {
             let kept = self.own.lock();
             let offsets = kept.membership.as_ref().map(|membership| membership.offsets()).unwrap_or_default();
-            let seated = |(name, next): (PartitionName, u64)| {
+            let with_resolved = |(name, next): (PartitionName, u64)| {
                 let resolved = self.catalog.resolved_by_name.get(&name).copied()?;
                 Some((name, (resolved, next)))
             };
-            offsets.into_iter().filter_map(seated).collect()
+            offsets.into_iter().filter_map(with_resolved).collect()
         };
         if wanted.is_empty() {
             return;

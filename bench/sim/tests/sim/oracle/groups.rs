@@ -207,8 +207,8 @@ fn a_join_or_leave_is_a_cause_from_then_on() {
         oracle.groups.membership_response(GROUP, None, Some(2));
     };
     let lost = |oracle: &mut Oracle| oracle.groups.membership_response_lost(GROUP);
-    let stranger = |oracle: &mut Oracle| oracle.groups.membership_request(GROUP, Some("another"));
-    let happens: [&dyn Fn(&mut Oracle); 4] = [&joins, &joined, &lost, &stranger];
+    let new_static_member = |oracle: &mut Oracle| oracle.groups.membership_request(GROUP, Some("another"));
+    let happens: [&dyn Fn(&mut Oracle); 4] = [&joins, &joined, &lost, &new_static_member];
     for (at, happens) in happens.into_iter().enumerate() {
         assert_eq!(told_to_rejoin(happens, 500), None, "{at}");
     }

@@ -338,7 +338,7 @@ fn a_later_write_may_be_kept_while_an_earlier_one_of_the_file_is_lost() {
 
 #[test]
 fn a_durable_name_may_vanish_at_a_power_loss_within_the_limit() {
-    let world = world(|faults| faults.disk.vanished_name = half_at_max_two());
+    let world = world(|faults| faults.disk.vanished_name = half_at_most_two());
     for path in ["/a-log", "/b-log", "/c-log", "/d-log", "/other"] {
         filled(&world, path, 1);
     }
@@ -354,7 +354,7 @@ fn a_durable_name_may_vanish_at_a_power_loss_within_the_limit() {
     });
 }
 
-fn half_at_max_two() -> crate::mem::FileRate {
+fn half_at_most_two() -> crate::mem::FileRate {
     let mut rate = half();
     rate.rate.max = Some(2);
     rate.paths = vec!["-log".into()];

@@ -195,7 +195,7 @@ fn a_black_hole_hides_that_the_peer_has_closed() {
         let (near, far) = pair(&backend).await;
         send(&near, b"x").await.unwrap();
         drop(far);
-        send(&near, b"to nobody").await.unwrap();
+        send(&near, b"to a closed peer").await.unwrap();
         assert!(receives_nothing(&backend, &near).await);
         backend.world().set_faults(Faults::default());
         assert!(send(&near, b"now it is known").await.is_err());

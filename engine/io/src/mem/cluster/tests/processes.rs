@@ -31,7 +31,7 @@ fn a_killed_process_keeps_its_writes_frees_its_ports_and_closes_its_connections(
             send(&quiet, b"hello").await.unwrap();
             assert_eq!(receive(&quiet, 5).await.unwrap(), b"hello");
             first.pause();
-            send(&unread, b"nobody reads this").await.unwrap();
+            send(&unread, b"never read").await.unwrap();
             backend.sleep(ms(10)).await;
             first.kill();
             assert_eq!((first.exit(), first.ended().await), (Some(Exit::Killed), Exit::Killed));
@@ -58,19 +58,19 @@ fn what_a_process_sent_before_it_was_killed_arrives() {
     cluster
         .run(8, move |backend| async move {
             let server = a.address(PORT);
-            let heard = start(&a, |backend| async move {
+            let receiver = start(&a, |backend| async move {
                 let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
                 let stream = listener.accept().await.unwrap();
                 assert_eq!(receive(&stream, 100).await.unwrap(), b"last words");
             });
             backend.sleep(ms(1)).await;
-            let speaks = start(&b, move |backend| async move {
+            let sender = start(&b, move |backend| async move {
                 let stream = backend.connect(server).await.unwrap();
                 send(&stream, b"last words").await.unwrap();
                 backend.kill_after(0);
                 pending::<()>().await;
             });
-            assert_eq!((speaks.ended().await, heard.ended().await), (Exit::Killed, Exit::Done));
+            assert_eq!((sender.ended().await, receiver.ended().await), (Exit::Killed, Exit::Done));
         })
         .unwrap();
 }
@@ -214,8 +214,8 @@ fn peers_of_a_machine_without_power_get_silence_and_a_reset_after_its_reboot() {
             assert!(is_silent(&backend, &idle).await);
             send(&busy, b"hello?").await.unwrap();
             assert!(is_silent(&backend, &busy).await);
-            let nobody = connect().await.err().map(|e| e.kind());
-            assert_eq!(nobody, Some(io::ErrorKind::TimedOut));
+            let unreachable = connect().await.err().map(|e| e.kind());
+            assert_eq!(unreachable, Some(io::ErrorKind::TimedOut));
             start(&a, echo);
             backend.sleep(ms(10)).await;
             assert_eq!(receive(&busy, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);

@@ -12,7 +12,7 @@ async fn refusal(backend: &MemBackend, address: SocketAddr) -> Option<io::ErrorK
     backend.connect(address).await.err().map(|e| e.kind())
 }
 
-async fn answers(stream: &MemStream) -> bool {
+async fn responds(stream: &MemStream) -> bool {
     send(stream, b"?").await.is_ok() && receive(stream, 1).await.is_ok_and(|answer| answer == b"?")
 }
 
@@ -38,12 +38,12 @@ fn a_machine_is_reached_only_by_its_own_address() {
                 std::future::pending::<()>().await;
             });
             backend.sleep(ms(10)).await;
-            assert!(answers(&backend.connect(a.address(PORT)).await.unwrap()).await);
-            for nobody in [b.address(PORT), c.address(PORT), ([127, 0, 0, 1], PORT).into()] {
+            assert!(responds(&backend.connect(a.address(PORT)).await.unwrap()).await);
+            for unreachable in [b.address(PORT), c.address(PORT), ([127, 0, 0, 1], PORT).into()] {
                 assert_eq!(
-                    refusal(&backend, nobody).await,
+                    refusal(&backend, unreachable).await,
                     Some(io::ErrorKind::ConnectionRefused),
-                    "{nobody}"
+                    "{unreachable}"
                 );
             }
             let unknown = ([10, 9, 9, 9], PORT).into();
@@ -67,11 +67,11 @@ fn a_one_way_cut_holds_one_direction_until_it_is_healed_and_others_go_on() {
                 drop(backend.spawn(echo(backend.clone())));
                 let stream = backend.connect(to_b).await.unwrap();
                 let own = backend.connect(([127, 0, 0, 1], PORT).into()).await.unwrap();
-                assert!(answers(&stream).await && answers(&own).await);
+                assert!(responds(&stream).await && responds(&own).await);
                 cut.set_link(&b, &from_a, Link::CUT);
                 send(&stream, b"there").await.unwrap();
                 assert!(is_silent(&backend, &stream).await);
-                assert!(answers(&own).await, "a machine reaches itself");
+                assert!(responds(&own).await, "a machine reaches itself");
                 cut.heal_links();
                 assert_eq!(
                     receive(&stream, 5).await.unwrap(),
@@ -105,7 +105,7 @@ fn a_connect_over_a_cut_link_waits_for_its_repair_or_times_out() {
             let waits = backend.spawn(backend.connect(a.address(PORT)));
             backend.sleep(ms(1500)).await;
             wire.heal_links();
-            assert!(answers(&waits.await.unwrap()).await);
+            assert!(responds(&waits.await.unwrap()).await);
             wire.set_link(&wire.outside(), &a, Link { refuses: true, ..Link::default() });
             assert_eq!(refusal(&backend, a.address(PORT)).await, Some(io::ErrorKind::ConnectionRefused));
         })
@@ -131,7 +131,7 @@ fn a_slow_link_delays_bytes_and_keeps_their_order() {
             for part in [b"one ", b"two ", b"then"] {
                 send(&slow, part).await.unwrap();
             }
-            assert!(answers(&fast).await && backend.now().since(begin) < ms(1));
+            assert!(responds(&fast).await && backend.now().since(begin) < ms(1));
             assert_eq!(receive(&slow, 12).await.unwrap(), b"one two then");
             let passed = backend.now().since(begin);
             assert!(passed >= ms(100) && passed < ms(152), "{passed:?}");
@@ -162,8 +162,8 @@ fn a_reset_between_two_machines_spares_all_others() {
             send(&hit, b"on its way").await.unwrap();
             wire.reset_connections(&wire.outside(), &a);
             assert_eq!(receive(&hit, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-            assert!(answers(&spared).await);
-            assert!(answers(&backend.connect(a.address(PORT)).await.unwrap()).await);
+            assert!(responds(&spared).await);
+            assert!(responds(&backend.connect(a.address(PORT)).await.unwrap()).await);
         })
         .unwrap();
 }
@@ -183,7 +183,7 @@ fn closing_a_listener_does_not_affect_another_machine() {
             backend.sleep(ms(10)).await;
             let stream = backend.connect(a.address(PORT)).await.unwrap();
             closes.ended().await;
-            assert!(answers(&stream).await);
+            assert!(responds(&stream).await);
             assert_eq!(refusal(&backend, b.address(PORT)).await, Some(io::ErrorKind::ConnectionRefused));
         })
         .unwrap();
