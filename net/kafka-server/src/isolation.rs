@@ -3,7 +3,7 @@
 //! knows and then closes the connection. It still serves the partitions that it leads.
 
 use crate::connection::Connection;
-use flumen_io::{IoBackend, Stream};
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_model::RaftGroupId;
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl<B: IoBackend> Connection<B> {
         let is_isolated = required_raft_group(api)
             .is_some_and(|raft_group| self.router().leaders().is_unreachable(raft_group));
         if is_isolated && self.server.backend().now().since(self.opened) > GRACE {
-            let (peer, api) = (self.stream.peer_addr(), api.row().name);
+            let (peer, api) = (self.transport.peer_addr(), api.row().name);
             tracing::debug!(%peer, api, "closed Kafka connection: this node cannot reach a majority");
             self.close();
         }

@@ -9,10 +9,10 @@ mod brokers;
 mod budget;
 mod connection;
 mod fetch_session;
+mod framing;
 mod handlers;
 mod isolation;
-mod outgoing;
-mod reader;
+mod protocol;
 mod server;
 mod setup;
 mod share_session;
@@ -21,6 +21,7 @@ use flumen_kafka::Api;
 use flumen_model::Error;
 
 pub use acceptor::{Arrival, accept};
+pub use connection::ClientState;
 pub use server::Server;
 pub use setup::{Advertised, Broker, KafkaConfig, KafkaListener, Setup};
 

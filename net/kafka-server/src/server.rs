@@ -1,53 +1,64 @@
-//! The Kafka connections of one core: taken over from the door, served, watched for silence, ended with the core.
+//! The Kafka server of one core: its connections, and the memory budgets that they share.
 
-use crate::acceptor::{Arrival, Luggage};
+use crate::acceptor::Arrival;
 use crate::budget::{Budgets, Reservation};
-use crate::connection::Connection;
+use crate::connection::{ClientState, Connection};
 use crate::fetch_session::FetchSession;
+use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
 use flumen_engine::Shard;
+use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_io::{IoBackend, Stream};
-use flumen_model::Code;
 use flumen_rpc::Router;
-use std::cell::{Cell, RefCell};
-use std::rc::{Rc, Weak};
+use std::cell::Cell;
+use std::io;
+use std::rc::Rc;
 use std::time::Duration;
 
-/// How often silent and stuck connections are looked for.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// The same while requests wait for memory that stalled requests may hold.
-const SWEEP_CONTENDED_EVERY: Duration = Duration::from_millis(250);
+/// The interval between checks for timeouts while requests wait for memory that a stalled request may hold.
+const CONTENDED_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Serves one core's connections.
+/// Serves one core's Kafka connections.
 pub struct Server<B: IoBackend> {
     router: Rc<Router<B>>,
     shard: Rc<Shard<B>>,
-    /// Takes a connection to another core.
-    pass_on: Box<dyn Fn(usize, Arrival<B::Parts>)>,
+    /// Sends a migrating connection to another core.
+    send: Box<dyn Fn(usize, Arrival<B::Parts>)>,
     budgets: Budgets,
-    /// How many fetch sessions there ever were.
-    sessions: Cell<i32>,
-    connections: RefCell<Vec<Weak<Connection<B>>>>,
-    closing: Cell<bool>,
+    last_session_id: Cell<i32>,
+    connections: Connections<Connection<B>>,
 }
 
 impl<B: IoBackend> Server<B> {
-    /// A server without connections, on a core that has `shard` among its own. `pass_on` takes a connection to another core.
+    /// Creates a server without connections. `shard` is any shard of this core, and `send` delivers a connection to another core.
     pub fn new(
         router: Rc<Router<B>>,
         shard: Rc<Shard<B>>,
-        pass_on: impl Fn(usize, Arrival<B::Parts>) + 'static,
+        send: impl Fn(usize, Arrival<B::Parts>) + 'static,
     ) -> Rc<Server<B>> {
         let budgets = Budgets::new(shard.limits());
         Rc::new(Server {
             router,
             shard,
-            pass_on: Box::new(pass_on),
+            send: Box::new(send),
             budgets,
-            sessions: Cell::new(0),
-            connections: RefCell::default(),
-            closing: Cell::new(false),
+            last_session_id: Cell::new(0),
+            connections: Connections::default(),
         })
+    }
+
+    /// Serves the connections that arrive, until `incoming` is closed.
+    pub async fn run(self: Rc<Self>, incoming: LocalQueue<Arrival<B::Parts>>) {
+        flumen_connection::serve::<Connection<B>, _>(self, incoming).await;
+    }
+
+    /// Times out idle and stalled connections, until the server is closed.
+    pub async fn run_sweeper(self: Rc<Self>) {
+        flumen_connection::run_sweeper::<Connection<B>, _>(self).await;
+    }
+
+    /// Closes every connection once its output is written.
+    pub fn close(&self) {
+        self.connections.close();
     }
 
     pub(crate) fn backend(&self) -> &B {
@@ -66,90 +77,46 @@ impl<B: IoBackend> Server<B> {
         &self.budgets
     }
 
-    /// A number for a new fetch session; never 0, which is none.
-    pub(crate) fn next_session(&self) -> i32 {
-        self.sessions.set(self.sessions.get().checked_add(1).unwrap_or(1));
-        self.sessions.get()
+    /// The id for a new fetch session. Never 0, which means no session.
+    pub(crate) fn next_session_id(&self) -> i32 {
+        self.last_session_id.set(self.last_session_id.get().checked_add(1).unwrap_or(1));
+        self.last_session_id.get()
     }
 
-    /// No room yet, of that which sessions have.
+    /// An empty reservation from the budget for sessions.
     pub(crate) fn session_reservation(&self) -> Reservation {
         self.budgets.sessions.empty_reservation()
     }
 
-    /// Finds room for a fetch session. Without room a client goes on naming all that it wants.
-    pub(crate) fn keep(&self, session: FetchSession) -> Option<(FetchSession, Reservation)> {
-        let mut share = self.session_reservation();
-        share.resize(session.bytes()).then_some((session, share))
+    /// Reserves memory for a fetch session. If there is none, the client continues with full fetches.
+    pub(crate) fn reserve_session(&self, session: FetchSession) -> Option<(FetchSession, Reservation)> {
+        let mut reservation = self.session_reservation();
+        reservation.resize(session.bytes()).then_some((session, reservation))
+    }
+}
+
+impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
+    fn backend(&self) -> &B {
+        self.shard.backend()
     }
 
-    /// Takes over connections until the queue closes.
-    pub async fn run(self: Rc<Self>, incoming: LocalQueue<Arrival<B::Parts>>) {
-        while let Some(arrival) = incoming.pop().await {
-            if !self.closing.get() {
-                self.serve(arrival);
-            }
-        }
+    fn connections(&self) -> &Connections<Connection<B>> {
+        &self.connections
     }
 
-    fn serve(self: &Rc<Self>, arrival: Arrival<B::Parts>) {
-        let Arrival { parts, setup, seat, luggage } = arrival;
-        let Luggage { received, software, client, migrations, session, share_sessions } = luggage;
-        let stream = match self.backend().adopt(parts) {
-            Ok(stream) => stream,
-            Err(error) => return tracing::warn!(%error, "a connection was lost on its way to its core"),
-        };
-        let connection = Connection::new(self.clone(), setup, stream, migrations);
-        connection.software.replace(software);
-        connection.client.replace(client);
-        connection.session.replace(session.and_then(|session| self.keep(session)));
-        // Without room here they end with their next requests.
-        connection.share_session_memory.borrow_mut().resize(share_sessions.bytes());
-        connection.share_sessions.replace(share_sessions);
-        self.connections.borrow_mut().push(Rc::downgrade(&connection));
-        drop(self.backend().spawn(connection.clone().run_reader(received)));
-        let this = self.clone();
-        drop(self.backend().spawn(async move {
-            connection.clone().run_writer().await;
-            let leaving = connection.leaving.take();
-            // Whoever still had it would keep the socket here, and it would be closed with him.
-            if let (Some((core, luggage)), Some(connection)) = (leaving, Rc::into_inner(connection)) {
-                let (parts, setup) = (connection.stream.detach(), connection.setup);
-                (this.pass_on)(core, Arrival { parts, setup, seat, luggage });
-            }
-        }));
+    fn open(self: &Rc<Self>, transport: Transport<Connection<B>>, state: ClientState) -> Connection<B> {
+        Connection::new(self.clone(), transport, state)
     }
 
-    /// Ends connections that are silent or stuck for too long, until the server closes.
-    pub async fn run_sweeper(self: Rc<Self>) {
-        while !self.closing.get() {
-            let pause =
-                if self.budgets.is_receiving_contended() { SWEEP_CONTENDED_EVERY } else { SWEEP_EVERY };
-            let due = self.backend().now().plus(pause);
-            self.backend().sleep(pause).await;
-            let now = self.backend().now();
-            // After a stall of this core, bytes may have arrived that are not read yet.
-            let is_on_time = now.since(due) < SWEEP_CONTENDED_EVERY;
-            self.connections.borrow_mut().retain(|connection| match connection.upgrade() {
-                Some(connection) if connection.is_stale(now) || (is_on_time && connection.blocks_others(now)) => {
-                    tracing::info!(peer = %connection.stream.peer_addr(), "a silent Kafka connection is closed");
-                    connection.note_ended(Code::Timeout);
-                    connection.abort();
-                    false
-                }
-                Some(_) => true,
-                None => false,
-            });
-        }
+    fn on_handoff_failed(&self, error: &io::Error) {
+        tracing::warn!(%error, "failed to move a Kafka connection to another core; closed it");
     }
 
-    /// Ends every connection once what is ready has left.
-    pub fn close(&self) {
-        self.closing.set(true);
-        for connection in self.connections.borrow_mut().drain(..) {
-            if let Some(connection) = connection.upgrade() {
-                connection.close();
-            }
-        }
+    fn migrate(&self, core: usize, handoff: Arrival<B::Parts>) {
+        (self.send)(core, handoff);
+    }
+
+    fn sweep_interval(&self) -> Duration {
+        if self.budgets.is_receiving_contended() { CONTENDED_SWEEP_INTERVAL } else { SWEEP_INTERVAL }
     }
 }

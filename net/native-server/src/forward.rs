@@ -77,7 +77,7 @@ impl<B: IoBackend> Connection<B> {
     /// Waits until the connection is below its limit of forwarded bytes.
     pub(crate) async fn wait_for_forwarding_capacity(&self) {
         while self.forwarded_bytes.get() > FORWARDED_BYTES_MAX && !self.is_closed() {
-            self.drained.notified().await;
+            self.transport.drained.notified().await;
         }
     }
 
@@ -97,7 +97,7 @@ impl<B: IoBackend> Connection<B> {
         drop(self.shard.backend().spawn(async move {
             let appended = done.await.and_then(|done| single_result(done.results));
             this.forwarded_bytes.set(this.forwarded_bytes.get() - bytes);
-            this.drained.notify_all();
+            this.transport.drained.notify_all();
             if let Some(slot) = slot {
                 this.appended(slot, appended);
             }

@@ -7,8 +7,8 @@ use flumen_engine::groups::{
     ListGroups,
 };
 use flumen_engine::offsets;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_io::{IoBackend, Stream};
 use flumen_model::node::limits::CONSUMER_SESSION_MS;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Result};
@@ -90,7 +90,7 @@ impl<B: IoBackend> Connection<B> {
             epoch: request.epoch,
             instance: None,
             client_id: request.client_id,
-            client_host: format!("/{}", self.stream.peer_addr().ip()),
+            client_host: format!("/{}", self.transport.peer_addr().ip()),
             rebalance_timeout_ms: Some(CONSUMER_SESSION_MS),
             topics: Some(request.topics),
             pattern: None,

@@ -2,9 +2,8 @@
 //! frames. A request that has to wait runs in its own task and keeps its slot in the response order.
 
 use crate::backup::CHUNK_BYTES_MAX;
-use crate::connection::Connection;
+use crate::connection::{Connection, disconnected};
 use crate::forward::ShardAddress;
-use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::{self, Topic};
@@ -67,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
                 drop(self.shard.backend().spawn(async move {
                     let response = this.handle_deferred(slot, correlation, request).await;
                     this.running_bytes.set(this.running_bytes.get() - charge);
-                    this.drained.notify_all();
+                    this.transport.drained.notify_all();
                     if !this.is_closed() {
                         this.respond(slot, response);
                     }
@@ -118,7 +117,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<UnsubscribeRequest>(correlation, &Empty))
             }
             AnyRequest::Status(_) => {
-                let json = crate::server::status_json(&self.shard);
+                let json = crate::status::status_json(&self.shard);
                 Ok(reply::<StatusRequest>(correlation, &StatusReply { json }))
             }
             _ => return None,
@@ -384,8 +383,7 @@ impl<B: IoBackend> Connection<B> {
         if let Some(place) = self.remote_leader_or_redirect(request.group) {
             let bytes = (bytes_max, (request.bytes_min as usize).min(bytes_max));
             let fetched = self.fetch_from(place?, (request.group, request.offset), bytes, wait).await;
-            let gone = || Err(Error::new(Code::Closed, "the client has disconnected"));
-            let fetched = fetched.unwrap_or_else(gone)?;
+            let fetched = fetched.unwrap_or_else(|| Err(disconnected()))?;
             let batches = fit_to_frame(fetched.records)?;
             let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
             return Ok(fetch_reply(correlation, head, batches));
@@ -414,6 +412,14 @@ impl<B: IoBackend> Connection<B> {
         let head = FetchReplyHead::new(partition.high_watermark(), partition.log_start());
         Ok(fetch_reply(correlation, head, result?))
     }
+}
+
+/// The error for a request that is not valid at this point.
+fn unexpected(kind: FrameKind) -> Error {
+    Error::new(
+        Code::InvalidRequest,
+        format!("{} is not expected here: see the protocol's document", kind.name()),
+    )
 }
 
 /// Each item once, in the order of its first occurrence.

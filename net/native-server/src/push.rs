@@ -184,7 +184,7 @@ impl<B: IoBackend> Connection<B> {
         let mut slices = Vec::new();
         while !self.is_closed() {
             if self.is_congested() {
-                self.drained.notified().await;
+                self.transport.drained.notified().await;
                 continue;
             }
             match self.next_round() {
@@ -195,7 +195,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     fn is_congested(&self) -> bool {
-        self.out(|out| out.bytes()) + self.pushing_bytes.get() >= self.push_bytes_max()
+        self.unsent_bytes() + self.pushing_bytes.get() >= self.push_bytes_max()
     }
 
     fn push_bytes_max(&self) -> usize {
@@ -311,15 +311,15 @@ impl<B: IoBackend> Connection<B> {
             let (end, mut has_records) = (partition.high_watermark(), false);
             let mut sink = async |runs: &mut Vec<Bytes>| {
                 has_records |= !runs.is_empty();
-                while this.out(|out| out.bytes()) >= this.push_bytes_max() && !this.is_closed() {
-                    this.drained.notified().await;
+                while this.unsent_bytes() >= this.push_bytes_max() && !this.is_closed() {
+                    this.transport.drained.notified().await;
                 }
                 let ends = (partition.high_watermark(), partition.log_start());
                 !this.is_closed() && this.push(&round, ends, runs)
             };
             let read = this.shard.read_stored(&partition, round.from, round.bytes_max, &mut sink).await;
             this.pushing_bytes.set(this.pushing_bytes.get() - ahead);
-            this.drained.notify_all();
+            this.transport.drained.notify_all();
             if let Some(one) = this.subscriptions.borrow_mut().get_mut(&round) {
                 one.reading = false;
             }
@@ -365,7 +365,7 @@ impl<B: IoBackend> Connection<B> {
             one.credit -= bytes as i64;
         }
         let head = PushHead::new(round.raft_group, high_watermark, log_start);
-        self.out(|out| {
+        self.send(|out| {
             out.pack(|pack| encode_push_header(round.handle, head, bytes, pack));
             slices.drain(..).for_each(|slice| out.slice(slice));
         });
@@ -375,14 +375,14 @@ impl<B: IoBackend> Connection<B> {
     /// Notifies the client that no records remain between its position and `offset`. Older clients see the
     /// gap in the next push.
     fn skip(self: &Rc<Self>, round: &PushRound<B>, offset: Offset) {
-        if self.features.get() & FEATURE_SKIP == 0 || offset <= round.from {
+        if self.features & FEATURE_SKIP == 0 || offset <= round.from {
             return;
         }
         match self.subscriptions.borrow_mut().get_mut(round) {
             Some(one) => one.next = offset,
             None => return,
         }
-        self.out(|out| out.pack(|pack| encode_skip(round.handle, offset, pack)));
+        self.send(|out| out.pack(|pack| encode_skip(round.handle, offset, pack)));
     }
 
     /// Queues a subscription again, since more records may be available.
@@ -396,7 +396,7 @@ impl<B: IoBackend> Connection<B> {
         if self.subscriptions.borrow_mut().get_mut(round).is_some() {
             self.unsubscribe(round.handle);
             let leader = self.leader_hint(error, Some(round.raft_group));
-            self.out(|out| out.pack(|pack| encode_push_end_led(round.handle, error, leader.as_ref(), pack)));
+            self.send(|out| out.pack(|pack| encode_push_end_led(round.handle, error, leader.as_ref(), pack)));
         }
     }
 }

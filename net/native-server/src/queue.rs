@@ -1,7 +1,7 @@
 //! Queue requests. A worker holds acquired records until it acknowledges them, its connection closes, or the
 //! acquisition lock expires.
 
-use crate::connection::Connection;
+use crate::connection::{Connection, disconnected};
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
@@ -145,10 +145,6 @@ impl<B: IoBackend> Connection<B> {
         let one = |raft_group: &RaftGroupId| description(*raft_group, found.get(raft_group));
         Ok(DescribeQueuesReply { queues: request.groups.iter().map(one).collect() })
     }
-}
-
-fn disconnected() -> Error {
-    Error::new(Code::Closed, "the client has disconnected")
 }
 
 fn check_count(raft_groups: usize) -> Result<()> {

@@ -98,7 +98,7 @@ impl<B: IoBackend> Connection<B> {
                 select2(self.router.leaders().changed(), self.ended.notified()).await;
                 continue;
             }
-            self.out(|out| out.pack(|pack| encode_led(&updates, pack)));
+            self.send(|out| out.pack(|pack| encode_led(&updates, pack)));
             self.shard.backend().sleep(COALESCE_DELAY).await;
         }
     }

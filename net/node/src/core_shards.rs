@@ -18,8 +18,7 @@ use flumen_rpc::{CONTROLLER, MetadataVersion, Router};
 use flumen_service::ShardService;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 /// The maximum number of connections queued for a shard.
 const INCOMING_MAX: usize = 4096;
@@ -39,8 +38,6 @@ pub(crate) struct CoreShards<B: IoBackend> {
     kafka: Option<KafkaFrontend<B>>,
     /// The links to other nodes; `None` on a standalone node.
     peers: Option<Rc<PeerLinks<B>>>,
-    /// The number of open client connections of the node.
-    open: Arc<AtomicUsize>,
 }
 
 impl<B: IoBackend> CoreShards<B> {
@@ -53,8 +50,7 @@ impl<B: IoBackend> CoreShards<B> {
         channels: &Channels<B>,
         peers: Option<Rc<PeerLinks<B>>>,
     ) -> Result<CoreShards<B>> {
-        let (router, open) = (router.clone(), context.open_connections.clone());
-        let mut opened = CoreShards { shards: BTreeMap::new(), router, kafka: None, peers, open };
+        let mut opened = CoreShards { shards: BTreeMap::new(), router: router.clone(), kafka: None, peers };
         let here = opened.router.core();
         opened.peers.iter().for_each(|peers| peers.connect_core(backend, &opened.router));
         let mine = (0..superblock.shards).map(ShardId).filter(|id| opened.router.core_of(*id) == here);
@@ -108,11 +104,7 @@ impl<B: IoBackend> CoreShards<B> {
                     .values()
                     .for_each(|running| running.shard.set_retention_policy((*policy).clone()));
             }
-            CoreMessage::Serve(shard, handoff) => {
-                if self.shards[&shard].incoming.try_push(handoff).is_err() {
-                    self.open.fetch_sub(1, Ordering::Relaxed);
-                }
-            }
+            CoreMessage::Serve(shard, handoff) => drop(self.shards[&shard].incoming.try_push(handoff)),
             CoreMessage::ServeKafka(arrival) => {
                 if let Some(kafka) = &self.kafka {
                     kafka.serve(arrival);
@@ -204,7 +196,7 @@ async fn open_shard<B: IoBackend>(
         shards: superblock.shards,
         version: context.config.version,
     };
-    let server = Server::new(shard.clone(), router.clone(), status, context.open_connections.clone());
+    let server = Server::new(shard.clone(), router.clone(), status);
     let (incoming, inbox) = (LocalQueue::bounded(INCOMING_MAX), LocalQueue::unbounded());
     drop(backend.spawn(server.clone().run(incoming.clone())));
     drop(backend.spawn(server.clone().run_sweeper()));

@@ -5,6 +5,7 @@ use crate::greeting::Purpose;
 use crate::handshake;
 use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
+use flumen_connection::{ConnectionLimit, Permit, accept};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Listener, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_UNAUTHENTICATED_MAX};
@@ -14,13 +15,11 @@ use std::collections::VecDeque;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of recent rejection reasons that are not logged again.
 const REASONS_KEPT: usize = 16;
-
-/// The pause after a failed accept, for example when file descriptors are exhausted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// An authenticated connection in transit to its shard's core, where [`crate::Links::serve`] takes over.
 pub struct Handoff<P> {
@@ -41,7 +40,6 @@ pub struct PeerListener<B: IoBackend> {
     roster: Rc<Roster>,
     listener: B::Listener,
     closed: Cell<bool>,
-    unauthenticated: Cell<usize>,
     /// Recent rejection reasons, so that repeats do not flood the log.
     logged: RefCell<VecDeque<String>>,
     send: Box<dyn Fn(Handoff<B::Parts>)>,
@@ -69,7 +67,6 @@ impl<B: IoBackend> PeerListener<B> {
             roster,
             listener,
             closed: Cell::new(false),
-            unauthenticated: Cell::new(0),
             logged: RefCell::default(),
             send: Box::new(send),
             inquiry_handler: OnceCell::new(),
@@ -99,19 +96,14 @@ impl<B: IoBackend> PeerListener<B> {
 
     /// Accepts connections until [`PeerListener::close`].
     pub async fn run(self: Rc<Self>) {
-        while !self.closed.get() {
-            match self.listener.accept().await {
-                Ok(stream) if self.unauthenticated.get() < PEER_UNAUTHENTICATED_MAX => {
-                    self.start_handshake(stream)
-                }
-                Ok(stream) => drop(stream.shutdown(Shutdown::Both)),
-                Err(_) if self.closed.get() => break,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept a peer connection; retrying");
-                    self.backend.sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
+        // A permit is held only for the handshake, so the limit applies to unauthenticated connections.
+        let limit = ConnectionLimit::new(Arc::default(), PEER_UNAUTHENTICATED_MAX);
+        let on_accept = |stream: B::Stream, permit| match permit {
+            Some(permit) => self.start_handshake(stream, permit),
+            None => drop(stream.shutdown(Shutdown::Both)),
+        };
+        let on_error = |error: &_| tracing::warn!(%error, "failed to accept a peer connection; retrying");
+        accept(&self.backend, &self.listener, limit, || self.closed.get(), on_accept, on_error).await;
     }
 
     /// Stops accepting connections.
@@ -120,8 +112,7 @@ impl<B: IoBackend> PeerListener<B> {
         self.listener.close();
     }
 
-    fn start_handshake(self: &Rc<Self>, stream: B::Stream) {
-        self.unauthenticated.set(self.unauthenticated.get() + 1);
+    fn start_handshake(self: &Rc<Self>, stream: B::Stream, permit: Permit) {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
@@ -148,7 +139,7 @@ impl<B: IoBackend> PeerListener<B> {
                 }
                 Err(error) => this.reject(&stream, error),
             }
-            this.unauthenticated.set(this.unauthenticated.get() - 1);
+            drop(permit);
         }));
     }
 

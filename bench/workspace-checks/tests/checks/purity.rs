@@ -15,9 +15,10 @@ const PURE: [&str; 6] = [
 ];
 
 /// Folders that may do I/O only through the I/O traits.
-const THROUGH_IO_TRAITS: [&str; 9] = [
+const THROUGH_IO_TRAITS: [&str; 10] = [
     "engine/src/",
     "engine/log/src/",
+    "net/connection/src/",
     "net/native-server/src/",
     "net/rpc/src/",
     "net/service/src/",

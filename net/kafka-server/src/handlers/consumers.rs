@@ -7,7 +7,7 @@ use crate::handlers::{name_of, text};
 use crate::kafka_code;
 use bytes::Bytes;
 use flumen_engine::groups::{self, Assigned, ConsumerDescription, ConsumerGroupDescription};
-use flumen_io::{IoBackend, Stream};
+use flumen_io::IoBackend;
 use flumen_kafka::messages::consumer_group_describe_response::{
     Assignment as DescribedAssignment, DescribedGroup, Member, TopicPartitions as DescribedPartitions,
 };
@@ -58,8 +58,8 @@ impl<B: IoBackend> Connection<B> {
             member: owned(&request.member_id),
             epoch: request.member_epoch,
             instance: owned_option(&request.instance_id),
-            client_id: self.client.borrow().clone(),
-            client_host: format!("/{}", self.stream.peer_addr().ip()),
+            client_id: self.client_id.borrow().clone(),
+            client_host: format!("/{}", self.transport.peer_addr().ip()),
             rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms >= 0),
             topics: request.subscribed_topic_names.map(names),
             pattern: owned_option(&request.subscribed_topic_regex),

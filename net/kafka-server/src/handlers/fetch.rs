@@ -73,7 +73,11 @@ impl<B: IoBackend> Connection<B> {
         match (request.session, kept.take()) {
             (SessionMode::Sessionless, _) => Ok(FetchPlan { request, session: 0, fetch_order: Vec::new() }),
             (SessionMode::Create, _) => {
-                *kept = self.server.keep(FetchSession::begin(self.server.next_session(), version, &request));
+                *kept = self.server.reserve_session(FetchSession::begin(
+                    self.server.next_session_id(),
+                    version,
+                    &request,
+                ));
                 let session = kept.as_ref().map_or(0, |(session, _)| session.id());
                 Ok(FetchPlan { request, session, fetch_order: Vec::new() })
             }
@@ -184,7 +188,7 @@ impl<B: IoBackend> Connection<B> {
                 PartitionResponse { high_watermark, log_start, records, ..PartitionResponse::default() }
             }
             Err(error) => {
-                self.figures().error_sent(&error);
+                self.metrics().error_sent(&error);
                 PartitionResponse::error(kafka_code(Api::Fetch, &error))
             }
         }

@@ -10,7 +10,7 @@ use flumen_engine::groups::{
     self, ConsumerStatus, GroupListing, GroupRequest, GroupStatus, JoinGroup, JoinResponse, Joined,
     LeaveGroup, LeavingMember, Protocol, SyncGroup,
 };
-use flumen_io::{IoBackend, Stream};
+use flumen_io::IoBackend;
 use flumen_kafka::client::Encodable;
 use flumen_kafka::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use flumen_kafka::messages::join_group_response::JoinGroupResponseMember;
@@ -61,8 +61,8 @@ impl<B: IoBackend> Connection<B> {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
             instance: owned_option(&request.group_instance_id),
-            client_id: self.client.borrow().clone(),
-            client_host: format!("/{}", self.stream.peer_addr().ip()),
+            client_id: self.client_id.borrow().clone(),
+            client_host: format!("/{}", self.transport.peer_addr().ip()),
             session_timeout_ms: request.session_timeout_ms,
             rebalance_timeout_ms: match version {
                 0 => request.session_timeout_ms,

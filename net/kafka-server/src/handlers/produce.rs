@@ -9,7 +9,7 @@ use crate::kafka_code;
 use bytes::BytesMut;
 use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
-use flumen_io::{IoBackend, Stream};
+use flumen_io::IoBackend;
 use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceRequest, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
@@ -57,7 +57,7 @@ impl<B: IoBackend> Connection<B> {
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
             // A producer with acks=0 gains no latency from migrating to the owning core.
-            Acks::None => self.unacked_produces.set(self.unacked_produces.get() + 1),
+            Acks::None => self.transport.start_one_way_request(),
             _ => self.record_owners(appends.keys().copied(), bytes),
         }
         let pending: Vec<_> = appends
@@ -82,7 +82,7 @@ impl<B: IoBackend> Connection<B> {
                 for ((topic, partition, raft_group), result) in indexes.into_iter().zip(results) {
                     let part = &mut response[topic].1[partition];
                     if let Err(error) = &result {
-                        this.figures().error_sent(error);
+                        this.metrics().error_sent(error);
                     }
                     *part = produced(part.number, result);
                     if part.error != codes::NONE {
@@ -101,16 +101,15 @@ impl<B: IoBackend> Connection<B> {
                     if failed {
                         this.respond(slot, response);
                     } else {
-                        let figures = this.figures();
-                        figures.appended(this.server.backend().now().since(since));
-                        figures.stage_completed(Stage::Accept, accepted.since(since));
-                        figures.stage_completed(Stage::Commit, durable.since(accepted));
+                        let metrics = this.metrics();
+                        metrics.appended(this.server.backend().now().since(since));
+                        metrics.stage_completed(Stage::Accept, accepted.since(since));
+                        metrics.stage_completed(Stage::Commit, durable.since(accepted));
                         this.respond_to_produce(slot, response, durable);
                     }
                 }
                 None => {
-                    this.unacked_produces.set(this.unacked_produces.get() - 1);
-                    this.drained.notify_all();
+                    this.transport.finish_one_way_request();
                     if failed {
                         // With acks=0 there is no response, and Kafka signals a failure by closing the
                         // connection.
@@ -151,7 +150,7 @@ impl<B: IoBackend> Connection<B> {
                 parts.push(match validated {
                     Err(refused) => ProducePartitionResult { number, ..refused },
                     Ok((shard, raft_group)) => {
-                        let client = || (self.client.borrow().clone(), self.stream.peer_addr());
+                        let client = || (self.client_id.borrow().clone(), self.transport.peer_addr());
                         self.shard().warn_of_future_timestamp(raft_group, &records, client);
                         let append = appends.entry(shard).or_default();
                         append.batches.push((raft_group, records));
@@ -182,7 +181,7 @@ impl<B: IoBackend> Connection<B> {
         }
         flumen_model::batch::assign(records, Offset(0), 0);
         self.router().validate_batch(self.shard(), raft_group, records).await.map_err(|error| {
-            self.figures().error_sent(&error);
+            self.metrics().error_sent(&error);
             produced(0, Err(error))
         })
     }

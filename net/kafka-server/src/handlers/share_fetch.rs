@@ -169,7 +169,7 @@ impl<B: IoBackend> Connection<B> {
         let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
         self.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
         for (raft_group, error) in found.refused {
-            self.figures().error_sent(&error);
+            self.metrics().error_sent(&error);
             reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
         }
         for AcquiredRecords { raft_group, acquired, records } in found.acquired {

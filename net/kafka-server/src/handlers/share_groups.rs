@@ -11,7 +11,7 @@ use flumen_engine::groups::{
     ShareGroupDescription, ShareHeartbeat,
 };
 use flumen_engine::metadata::MetadataView;
-use flumen_io::{IoBackend, Stream};
+use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -41,8 +41,8 @@ impl<B: IoBackend> Connection<B> {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
             epoch: request.member_epoch,
-            client_id: self.client.borrow().clone(),
-            client_host: format!("/{}", self.stream.peer_addr().ip()),
+            client_id: self.client_id.borrow().clone(),
+            client_host: format!("/{}", self.transport.peer_addr().ip()),
             topics: request
                 .subscribed_topic_names
                 .map(|names| names.iter().map(|name| owned(name)).collect()),

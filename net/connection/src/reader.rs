@@ -1,0 +1,119 @@
+//! The reader task of a connection. It dispatches all complete requests in the receive buffer before it reads again. The
+//! buffer grows with the bytes that have arrived, so a length field alone cannot cause a large allocation.
+
+use crate::close::{close, stop_and_linger};
+use crate::protocol::{AfterError, Frame, Framing, Protocol};
+use crate::transport::Migration;
+use bytes::BytesMut;
+use flumen_io::{IoBackend, Read, Stream};
+use flumen_model::Result;
+use std::rc::Rc;
+
+/// The receive buffer size of a busy connection. A larger request gets more once part of it has arrived.
+pub const RECEIVE_BYTES: usize = 64 * 1024;
+/// The minimum spare capacity for a read. Less is not worth a system call.
+pub const RECEIVE_BYTES_MIN: usize = 4 * 1024;
+/// The buffer for a large request grows by at most this multiple of the bytes received.
+const GROWTH: usize = 4;
+
+/// The inputs for sizing the receive buffer before a read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadPlan {
+    /// The number of bytes to make space for.
+    pub missing: usize,
+    /// How much may be allocated at once, however little has arrived. Growing in steps copies the buffer at each step.
+    pub trusted: usize,
+    /// The minimum size of a new allocation.
+    pub allocation_min: usize,
+}
+
+impl ReadPlan {
+    /// Reserves capacity for the next read.
+    pub fn reserve(self, received: &mut BytesMut) {
+        let allowed = received.len().saturating_mul(GROWTH).max(RECEIVE_BYTES).max(self.trusted);
+        let wanted = self.missing.min(allowed).max(RECEIVE_BYTES_MIN);
+        if received.capacity() - received.len() < wanted {
+            received.reserve(wanted.max(self.allocation_min));
+        }
+    }
+}
+
+/// Runs until the client disconnects or violates the protocol, or the connection is closed or migrates. `received` holds the
+/// bytes that were read before the handoff.
+pub(crate) async fn run<P: Protocol>(connection: Rc<P>, mut received: BytesMut) {
+    if let Err(error) = read_requests(&connection, &mut received).await
+        && connection.on_error(&error) == AfterError::Linger
+    {
+        // Boxed to keep its state out of every connection's task.
+        Box::pin(stop_and_linger(&*connection)).await;
+    }
+    if !connection.transport().is_migrating() {
+        close(&*connection);
+    }
+    connection.on_reader_stopped().await;
+}
+
+async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut) -> Result<()> {
+    let transport = connection.transport();
+    let mut state = connection.start_reading();
+    while !transport.is_closed() {
+        match P::Framing::next_frame(received)? {
+            Frame::Complete { header, bytes } => {
+                connection.handle(&mut state, header, received.split_to(bytes)).await?;
+                if let Some(core) = connection.preferred_core() {
+                    start_migration(&**connection, core, received).await;
+                    return Ok(());
+                }
+            }
+            Frame::Partial { missing } => {
+                connection.on_requests_dispatched();
+                connection.plan_read(&mut state, received, missing).await.reserve(received);
+                let (read, buf) = transport.stream.read(std::mem::take(received)).await;
+                *received = buf;
+                match read {
+                    Ok(Read::Bytes(bytes)) if !transport.is_closed() => {
+                        transport.mark_active(connection.backend().now());
+                        connection.on_received(&mut state, received, bytes);
+                    }
+                    _ => return Ok(()),
+                }
+            }
+        }
+    }
+    connection.on_requests_dispatched();
+    Ok(())
+}
+
+/// Waits until all responses are written, then hands the connection to the writer task for migration. A connection that is
+/// closed in the meantime stays on this core.
+async fn start_migration<P: Protocol>(connection: &P, core: usize, received: &mut BytesMut) {
+    let transport = connection.transport();
+    while !transport.is_quiescent() && !transport.is_closed() {
+        transport.drained.notified().await;
+    }
+    if !transport.is_closed()
+        && let Some(state) = connection.take_state()
+    {
+        let migration = Migration { core, unread: std::mem::take(received), state };
+        transport.migration.replace(Some(Box::new(migration)));
+        transport.wake_writer();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flumen_model::node::limits::FRAME_BYTES_MAX;
+
+    #[test]
+    fn an_untrusted_length_reserves_only_a_multiple_of_the_bytes_received() {
+        let plan = ReadPlan { missing: FRAME_BYTES_MAX, trusted: 0, allocation_min: RECEIVE_BYTES };
+        let mut received = BytesMut::from(&[0; 16][..]);
+        plan.reserve(&mut received);
+        assert!(received.capacity() <= 2 * RECEIVE_BYTES, "{} bytes for 16", received.capacity());
+        received.resize(RECEIVE_BYTES, 0);
+        plan.reserve(&mut received);
+        let capacity = received.capacity();
+        assert!(capacity <= (GROWTH + 2) * RECEIVE_BYTES, "{capacity} bytes for 64 KiB");
+    }
+}

@@ -1,0 +1,215 @@
+//! The Kafka protocol's side of the connection layer: request headers, dispatch, and the memory budget for large requests,
+//! which is reserved before their buffers are allocated.
+
+use crate::budget::Reservation;
+use crate::connection::{ClientState, Connection};
+use crate::framing::KafkaFraming;
+use bytes::{Buf, BytesMut};
+use flumen_connection::{AfterError, Protocol, RECEIVE_BYTES, RECEIVE_BYTES_MIN, ReadPlan, Transport};
+use flumen_engine::metrics::Stage;
+use flumen_io::{IoBackend, Mono};
+use flumen_kafka::request::{LENGTH_BYTES, ParsedHeader, parse_header};
+use flumen_kafka::{Api, Header};
+use flumen_model::node::limits::Limits;
+use flumen_model::{Code, Error, Result};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A request larger than [`RECEIVE_BYTES`] reserves its memory once this much of it has arrived, so that a length field alone
+/// takes nothing from other clients.
+const RESERVE_AFTER_BYTES: usize = RECEIVE_BYTES / 2;
+/// A request up to this size gets its whole buffer at once. A larger one's buffer grows as it arrives.
+const TRUSTED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// How long a client may be silent in the middle of a large request while other requests wait for its memory.
+const STALL_MAX: Duration = Duration::from_secs(1);
+
+/// The reader task's state.
+pub(crate) struct ReadState {
+    /// The memory of the large request that is arriving.
+    reservation: Option<Reservation>,
+    /// The size of the next receive buffer. It starts small: most connections send little, and a large buffer would cost more
+    /// than the data in it.
+    buffer_bytes: usize,
+}
+
+impl<B: IoBackend> Protocol for Connection<B> {
+    type Backend = B;
+    type Framing = KafkaFraming;
+    type State = ClientState;
+    type ReadState = ReadState;
+
+    const SHUTS_DOWN_FIRST: bool = true;
+
+    fn backend(&self) -> &B {
+        self.server.backend()
+    }
+
+    fn limits(&self) -> &Limits {
+        self.shard().limits()
+    }
+
+    fn transport(&self) -> &Transport<Self> {
+        &self.transport
+    }
+
+    fn into_transport(self) -> Transport<Self> {
+        self.transport
+    }
+
+    fn start_reading(&self) -> ReadState {
+        ReadState { reservation: None, buffer_bytes: RECEIVE_BYTES_MIN }
+    }
+
+    async fn handle(self: &Rc<Self>, state: &mut ReadState, (): (), mut frame: BytesMut) -> Result<()> {
+        frame.advance(LENGTH_BYTES);
+        self.wait_for_capacity().await;
+        self.receiving_since.set(None);
+        self.is_handling.set(true);
+        let result = self.handle_request(frame, state.reservation.take()).await;
+        self.is_handling.set(false);
+        self.transport.mark_active(self.backend().now());
+        result
+    }
+
+    async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
+        let (bytes, budget) =
+            (received.len() + missing, self.server.budgets().receive_budget(api_of(received)));
+        if bytes > RECEIVE_BYTES && received.len() >= RESERVE_AFTER_BYTES && state.reservation.is_none() {
+            // A client that does not read its responses must not hold the memory while it waits.
+            self.wait_for_capacity().await;
+            state.reservation = Some(budget.reserve(bytes).await);
+            self.receiving_since.set(Some(self.backend().now()));
+        }
+        self.pending_read.replace(state.reservation.as_ref().map(|_| (self.backend().now(), budget.clone())));
+        let bytes = if state.reservation.is_some() { bytes } else { bytes.min(RECEIVE_BYTES) };
+        let missing = bytes.saturating_sub(received.len());
+        let trusted = if bytes <= TRUSTED_BYTES_MAX { missing } else { 0 };
+        ReadPlan { missing, trusted, allocation_min: state.buffer_bytes }
+    }
+
+    fn on_received(&self, state: &mut ReadState, received: &BytesMut, bytes: usize) {
+        self.pending_read.take();
+        state.buffer_bytes = match received.len() == received.capacity() {
+            true => RECEIVE_BYTES,
+            false => state.buffer_bytes.min(bytes).max(RECEIVE_BYTES_MIN),
+        };
+        self.metrics().received(bytes);
+    }
+
+    fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
+        // Kafka has no response for this and also closes the connection. Only the log tells the operator why.
+        if error.code != Code::Closed {
+            let (peer, software) = (self.transport.peer_addr(), self.software.borrow());
+            tracing::info!(
+                target: "flumen_kafka_server::reader",
+                %peer,
+                %software,
+                %error,
+                "closed Kafka connection after a protocol error"
+            );
+            self.count_closed(error.code);
+        }
+        AfterError::Close
+    }
+
+    async fn on_reader_stopped(self: &Rc<Self>) {
+        self.pending_read.take();
+        for session in self.share_sessions.take().into_all() {
+            self.end_share_session(session).await;
+        }
+    }
+
+    fn on_write_started(&self, bytes: usize) {
+        self.transport.responses_mut().framing.start_write();
+        self.writing_bytes.set(bytes);
+    }
+
+    fn on_write_finished(&self, written: Option<usize>) {
+        let now = self.backend().now();
+        self.writing_bytes.set(0);
+        self.update_unsent();
+        self.transport.mark_active(now);
+        if let Some(bytes) = written {
+            self.metrics().sent(bytes);
+            for durable_at in self.transport.responses_mut().framing.finish_write() {
+                self.metrics().stage_completed(Stage::Respond, now.since(durable_at));
+            }
+        }
+    }
+
+    fn is_client_waiting(&self) -> bool {
+        self.is_handling.get()
+    }
+
+    /// A large request must arrive within the write stall limit, and must not pause while others wait for its memory.
+    fn sweep(&self, now: Mono, is_on_time: bool) -> bool {
+        let is_too_slow = |since| now.since(since).as_millis() as u64 > self.limits().write_stall_ms_max;
+        let pending_read = self.pending_read.borrow();
+        let blocks_others = pending_read
+            .as_ref()
+            .is_some_and(|(since, budget)| budget.is_contended() && now.since(*since) > STALL_MAX);
+        self.receiving_since.get().is_some_and(is_too_slow) || (is_on_time && blocks_others)
+    }
+
+    fn on_timeout(&self) {
+        let peer = self.transport.peer_addr();
+        tracing::info!(target: "flumen_kafka_server::server", %peer, "closed idle or stalled Kafka connection");
+        self.count_closed(Code::Timeout);
+    }
+
+    fn preferred_core(&self) -> Option<usize> {
+        self.affinity.borrow().preferred_core(self.router().core())
+    }
+
+    fn take_state(&self) -> Option<ClientState> {
+        Some(self.take_client_state())
+    }
+}
+
+impl<B: IoBackend> Connection<B> {
+    /// Handles one request. Produce is only submitted here, and accounts for its own memory until its response.
+    async fn handle_request(
+        self: &Rc<Self>,
+        mut frame: BytesMut,
+        reservation: Option<Reservation>,
+    ) -> Result<()> {
+        let (header, body_at) = match parse_header(&frame)? {
+            ParsedHeader::Request { header, client, body_at } => {
+                if *self.client_id.borrow() != client {
+                    client.clone_into(&mut self.client_id.borrow_mut());
+                }
+                (header, body_at)
+            }
+            ParsedHeader::VersionsOnly { correlation } => {
+                let slot = self.reserve_response();
+                let header = Header { api: Api::ApiVersions, version: 0, correlation };
+                self.respond(slot, vec![self.versions_unsupported(header)?]);
+                return Ok(());
+            }
+        };
+        frame.advance(body_at);
+        if header.api == Api::Produce {
+            return self.produce(header, frame, reservation).await;
+        }
+        // JoinGroup releases its reservation early, because the members of a large group wait for each other. The coordinator
+        // limits the memory that it keeps for them.
+        let _reservation = reservation.filter(|_| header.api != Api::JoinGroup);
+        let slot = self.reserve_response();
+        let response = self.dispatch(header, frame.freeze()).await?;
+        self.respond(slot, response);
+        self.close_if_isolated(header.api);
+        Ok(())
+    }
+
+    /// Counts a connection that the node closes because of its client.
+    fn count_closed(&self, reason: Code) {
+        let software = self.software.borrow();
+        self.metrics().closed(if software.is_empty() { "unknown" } else { &software }, reason);
+    }
+}
+
+/// The API of the request at the start of `received`.
+fn api_of(received: &[u8]) -> Option<Api> {
+    let key = received.get(LENGTH_BYTES..)?.first_chunk()?;
+    Api::of_key(i16::from_be_bytes(*key))
+}

@@ -1,0 +1,155 @@
+//! The native protocol's side of the connection layer. All requests in the receive buffer are dispatched before the shard is
+//! flushed, so that the appends from one read share a journal write.
+
+use crate::acceptor::Handshake;
+use crate::connection::Connection;
+use crate::framing::NativeFraming;
+use bytes::{Buf, BytesMut};
+use flumen_connection::{AfterError, Protocol, RECEIVE_BYTES, ReadPlan, Transport};
+use flumen_io::{IoBackend, Mono};
+use flumen_model::node::limits::Limits;
+use flumen_model::{Code, Error, Result};
+use flumen_wire::node::{FrameKind, encode_refusal};
+use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The reader yields after this long, since one read may contain thousands of requests that each scan all partitions.
+const TIME_SLICE: Duration = Duration::from_micros(250);
+
+/// The `software` label of native clients in metrics.
+const SOFTWARE: &str = "flumen";
+
+/// The reader task's state.
+pub(crate) struct ReadState {
+    /// The size of the last complete frame.
+    last_frame_bytes: usize,
+    slice_started: Mono,
+}
+
+impl<B: IoBackend> Protocol for Connection<B> {
+    type Backend = B;
+    type Framing = NativeFraming;
+    type State = Handshake;
+    type ReadState = ReadState;
+
+    fn backend(&self) -> &B {
+        self.shard.backend()
+    }
+
+    fn limits(&self) -> &Limits {
+        self.shard.limits()
+    }
+
+    fn transport(&self) -> &Transport<Self> {
+        &self.transport
+    }
+
+    fn into_transport(self) -> Transport<Self> {
+        self.transport
+    }
+
+    fn start_reading(&self) -> ReadState {
+        self.shard.detect_pause();
+        ReadState { last_frame_bytes: 0, slice_started: self.backend().now() }
+    }
+
+    async fn handle(
+        self: &Rc<Self>,
+        state: &mut ReadState,
+        header: FrameHeader,
+        mut frame: BytesMut,
+    ) -> Result<()> {
+        state.last_frame_bytes = frame.len();
+        frame.advance(FRAME_HEADER_BYTES);
+        if header.kind() == FrameKind::Produce.number() {
+            self.handle_produce(header.correlation(), &mut frame).await;
+            return Ok(());
+        }
+        self.wait_for_capacity(state.last_frame_bytes).await;
+        self.handle_any(header, frame.freeze())?;
+        if self.backend().now().since(state.slice_started) > TIME_SLICE {
+            self.shard.flush();
+            self.backend().yield_now().await;
+            state.slice_started = self.backend().now();
+        }
+        Ok(())
+    }
+
+    fn on_requests_dispatched(&self) {
+        self.shard.flush();
+    }
+
+    async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
+        read_plan(received, missing, state.last_frame_bytes)
+    }
+
+    fn on_received(&self, state: &mut ReadState, _: &BytesMut, bytes: usize) {
+        self.shard.metrics().native.received(bytes);
+        self.shard.detect_pause();
+        state.slice_started = self.backend().now();
+    }
+
+    fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
+        let peer = self.transport.peer_addr();
+        tracing::debug!(target: "flumen_net::reader", %peer, %error, "closed connection after a protocol error");
+        self.shard.metrics().native.closed(SOFTWARE, error.code);
+        self.end_subscriptions();
+        // The error belongs to no request, so it is sent as a failed Hello.
+        self.send(|out| out.pack(|pack| encode_refusal(FrameKind::Hello, u32::MAX, error, None, pack)));
+        AfterError::Linger
+    }
+
+    async fn on_reader_stopped(self: &Rc<Self>) {
+        self.end_subscriptions();
+        self.release_workers();
+    }
+
+    fn on_write_finished(&self, written: Option<usize>) {
+        if let Some(bytes) = written {
+            self.shard.metrics().native.sent(bytes);
+        }
+    }
+
+    fn on_closed(&self) {
+        self.pushable.notify_all();
+        self.ended.notify_all();
+    }
+
+    fn is_client_waiting(&self) -> bool {
+        !self.subscriptions.borrow().is_empty()
+    }
+
+    fn sweep(&self, now: Mono, _: bool) -> bool {
+        self.transport.shrink_if_idle(now);
+        false
+    }
+
+    fn on_timeout(&self) {
+        let peer = self.transport.peer_addr();
+        tracing::info!(target: "flumen_net::server", %peer, "closed idle or stalled connection");
+        self.shard.metrics().native.closed(SOFTWARE, Code::Timeout);
+    }
+}
+
+/// Once a frame has started, it may get as much buffer at once as the previous frame needed.
+fn read_plan(received: &[u8], missing: usize, last_frame_bytes: usize) -> ReadPlan {
+    let trusted = if received.is_empty() { 0 } else { last_frame_bytes };
+    ReadPlan { missing, trusted, allocation_min: RECEIVE_BYTES }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_as_large_as_the_last_gets_its_buffer_at_once_but_an_idle_connection_does_not() {
+        const LAST: usize = 1 << 20;
+        let mut received = BytesMut::new();
+        read_plan(&received, LAST, LAST).reserve(&mut received);
+        assert!(received.capacity() <= 2 * RECEIVE_BYTES, "{} bytes while idle", received.capacity());
+        received.extend_from_slice(&[0; 100]);
+        read_plan(&received, LAST - 100, LAST).reserve(&mut received);
+        assert!(received.capacity() >= LAST);
+    }
+}

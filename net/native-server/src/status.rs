@@ -1,0 +1,41 @@
+//! The response to a Status request: the state of one shard as JSON.
+
+use flumen_engine::Shard;
+use flumen_io::IoBackend;
+
+/// A shard's status as a JSON object.
+pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
+    let log = shard.log();
+    let journal = log.journal();
+    let stats = log.stats();
+    let written = journal.stats();
+    let native = shard.metrics().native.counts();
+    let mut status = serde_json::json!({
+        "shard": shard.id().0,
+        "core": shard.backend().core().0,
+        "core_enters": shard.backend().io_uring_enters(),
+        "appends": native.appends.buckets.iter().sum::<u64>(),
+        "partitions": shard.partitions().len(),
+        "journal": {
+            "capacity_bytes": log.journal_bytes(),
+            "turns": journal.turns(),
+            "live_files": journal.live_files(),
+            "free_files": journal.free_files(),
+            "writes": written.writes,
+            "bytes": written.bytes,
+            "padding_bytes": written.padding,
+            "slow_us": written.slow_us,
+        },
+        "spread_bytes": stats.segment_flush_bytes,
+        "written_once_bytes": stats.bypass_bytes,
+        "checkpoints": stats.checkpoints,
+        "journal_files_freed": stats.files_freed,
+        "segments_rolled": stats.segments_rolled,
+        "segments_deleted": stats.segments_deleted,
+        "cached_bytes": stats.cached_bytes,
+        "full": log.is_full(),
+        "batch_bytes_max": shard.limits().batch_bytes_max,
+    });
+    crate::health::add_to(&mut status, shard);
+    status.to_string()
+}
