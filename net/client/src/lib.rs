@@ -23,7 +23,7 @@
 //! Records that were read but not committed under the subscription's name are delivered again after a
 //! restart.
 //!
-//! To divide a topic among several consumers, join a consumer group with [`Client::group`]. Unreachable nodes
+//! To divide a topic among several consumers, join a consumer group with [`Client::consumer_group`]. Unreachable nodes
 //! are retried forever,
 //! which is logged through `tracing`; [`Client::ping`] detects a wrong address immediately.
 //!

@@ -76,9 +76,14 @@ impl Admin {
     }
 
     /// Deletes a partition's records below an offset. Returns the new log start offset.
-    pub fn trim(&mut self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
+    pub fn delete_records(&mut self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
         let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
         Ok(self.call(admin::trim(topic, raft_group, before))?.log_start)
+    }
+
+    /// An earlier name of [`Admin::delete_records`].
+    pub fn trim(&mut self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
+        self.delete_records(topic, partition, before)
     }
 
     /// Looks up the offset for a timestamp, or a partition's start or end. `None` if no record is at or after
@@ -94,16 +99,21 @@ impl Admin {
     }
 
     /// Returns the committed offsets of a subscription or consumer group.
-    pub fn describe_subscription(&mut self, name: &str) -> Result<Subscription> {
+    pub fn committed_offsets(&mut self, name: &str) -> Result<Subscription> {
         let positions = self.call(admin::fetch_offsets(name))?.positions;
         let topics = self.call(admin::metadata(&[]))?;
         Ok(admin::named_offsets(name, &topics, positions))
     }
 
+    /// An earlier name of [`Admin::committed_offsets`].
+    pub fn describe_subscription(&mut self, name: &str) -> Result<Subscription> {
+        self.committed_offsets(name)
+    }
+
     /// Resets a subscription's committed offsets in all partitions of a topic to a timestamp, the start or
     /// the end. Subscribers resume there at their next start. A partition with no record at or after the
     /// timestamp is reset to its end.
-    pub fn reset_subscription(&mut self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
+    pub fn reset_offsets(&mut self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
         let metadata = self.topic(topic)?;
         let mut positions = Vec::new();
         for partition in &metadata.partitions {
@@ -114,6 +124,11 @@ impl Admin {
             positions.extend(found.map(|offset| admin::reset_position(partition, offset)));
         }
         self.call(admin::commit_offsets(name, positions)).map(drop)
+    }
+
+    /// An earlier name of [`Admin::reset_offsets`].
+    pub fn reset_subscription(&mut self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
+        self.reset_offsets(name, topic, to)
     }
 
     /// Deletes a subscription and its committed offsets.

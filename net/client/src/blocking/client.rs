@@ -40,12 +40,17 @@ impl Client {
     /// use flumen_client::{blocking::Client, Settings};
     ///
     /// let servers = "one.example:9644,two.example:9644,three.example:9644".parse()?;
-    /// let client = Client::of_servers(servers, Settings::default());
+    /// let client = Client::with_bootstrap_servers(servers, Settings::default());
     /// # drop(client);
     /// # Ok::<(), flumen_client::model::Error>(())
     /// ```
-    pub fn of_servers(servers: Servers, settings: Settings) -> Client {
+    pub fn with_bootstrap_servers(servers: Servers, settings: Settings) -> Client {
         Client { servers, settings }
+    }
+
+    /// An earlier name of [`Client::with_bootstrap_servers`].
+    pub fn of_servers(servers: Servers, settings: Settings) -> Client {
+        Client::with_bootstrap_servers(servers, settings)
     }
 
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
@@ -68,9 +73,14 @@ impl Client {
     /// consumers. The member starts at the group's committed offsets and waits for topics that do not exist
     /// yet. It leaves the group when dropped, so `commit` first. Heartbeats are sent only during calls: after
     /// 45 s without one, its partitions are reassigned.
-    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
+    pub fn consumer_group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
         Ok(Subscriber::new(&self.servers, engine))
+    }
+
+    /// An earlier name of [`Client::consumer_group`].
+    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
+        self.consumer_group(name, topics, settings)
     }
 
     /// Creates an admin client, which connects on its first request.

@@ -107,8 +107,13 @@ impl Subscriber {
 
     /// The connection error that currently blocks a partition, if any. The subscriber retries forever, and
     /// this returns `None` once it has recovered.
-    pub fn trouble(&mut self) -> Option<Error> {
+    pub fn connection_error(&mut self) -> Option<Error> {
         self.driver.engine().trouble()
+    }
+
+    /// An earlier name of [`Subscriber::connection_error`].
+    pub fn trouble(&mut self) -> Option<Error> {
+        self.connection_error()
     }
 
     /// The position, the next offset to read, of each partition for which it is known.

@@ -180,6 +180,13 @@ pub struct Subscription {
     pub positions: Vec<(String, PartitionNumber, CommittedPosition)>,
 }
 
+impl Subscription {
+    /// The committed offsets by topic and partition: the field `positions`.
+    pub fn committed_offsets(&self) -> &[(String, PartitionNumber, CommittedPosition)] {
+        &self.positions
+    }
+}
+
 /// Extracts the requested topic from a metadata response.
 pub(crate) fn one_topic(name: &str, reply: MetadataReply) -> Result<TopicMetadata> {
     let found = reply.topics.into_iter().find(|topic| topic.name == name);
@@ -217,13 +224,13 @@ pub(crate) fn described(
 ) -> Result<TopicDescription> {
     let by_raft_group: BTreeMap<RaftGroupId, GroupDescription> =
         raft_groups.into_iter().map(|description| (description.group, description)).collect();
-    let one = |partition: &PartitionMetadata| {
+    let one = |(number, partition): (usize, &PartitionMetadata)| {
         let description = by_raft_group.get(&partition.group).cloned();
         description.map(|description| (partition.shard, description)).ok_or_else(|| {
-            Error::new(Code::InvalidRequest, format!("the node did not describe group {}", partition.group))
+            Error::new(Code::InvalidRequest, format!("the node did not describe partition {}/{number}", topic.name))
         })
     };
-    let partitions = topic.partitions.iter().map(one).collect::<Result<_>>()?;
+    let partitions = topic.partitions.iter().enumerate().map(one).collect::<Result<_>>()?;
     Ok(TopicDescription { name: topic.name, id: topic.id, settings: topic.settings, partitions })
 }
 

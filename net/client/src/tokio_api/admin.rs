@@ -102,9 +102,14 @@ impl Admin {
     }
 
     /// Deletes a partition's records below an offset. Returns the new log start offset.
-    pub async fn trim(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
+    pub async fn delete_records(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
         let raft_group = admin::raft_group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
         Ok(self.call(admin::trim(topic, raft_group, before)).await?.log_start)
+    }
+
+    /// An earlier name of [`Admin::delete_records`].
+    pub async fn trim(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
+        self.delete_records(topic, partition, before).await
     }
 
     /// Looks up the offset for a timestamp, or a partition's start or end. `None` if no record is at or after
@@ -120,16 +125,21 @@ impl Admin {
     }
 
     /// Returns the committed offsets of a subscription or consumer group.
-    pub async fn describe_subscription(&self, name: &str) -> Result<Subscription> {
+    pub async fn committed_offsets(&self, name: &str) -> Result<Subscription> {
         let positions = self.call(admin::fetch_offsets(name)).await?.positions;
         let topics = self.call(admin::metadata(&[])).await?;
         Ok(admin::named_offsets(name, &topics, positions))
     }
 
+    /// An earlier name of [`Admin::committed_offsets`].
+    pub async fn describe_subscription(&self, name: &str) -> Result<Subscription> {
+        self.committed_offsets(name).await
+    }
+
     /// Resets a subscription's committed offsets in all partitions of a topic to a timestamp, the start or
     /// the end. Subscribers resume there at their next start. A partition with no record at or after the
     /// timestamp is reset to its end.
-    pub async fn reset_subscription(&self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
+    pub async fn reset_offsets(&self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
         let metadata = self.topic(topic).await?;
         let mut positions = Vec::new();
         for partition in &metadata.partitions {
@@ -141,6 +151,11 @@ impl Admin {
             positions.extend(found.map(|offset| admin::reset_position(partition, offset)));
         }
         self.call(admin::commit_offsets(name, positions)).await.map(drop)
+    }
+
+    /// An earlier name of [`Admin::reset_offsets`].
+    pub async fn reset_subscription(&self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
+        self.reset_offsets(name, topic, to).await
     }
 
     /// Deletes a subscription and its committed offsets.

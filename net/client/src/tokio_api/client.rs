@@ -46,17 +46,22 @@ impl Client {
     /// use flumen_client::{Client, Settings};
     ///
     /// let servers = "one.example:9644,two.example:9644,three.example:9644".parse()?;
-    /// let client = Client::of_servers(servers, Settings::default());
+    /// let client = Client::with_bootstrap_servers(servers, Settings::default());
     /// # drop(client);
     /// # Ok::<(), flumen_client::model::Error>(())
     /// ```
-    pub fn of_servers(servers: Servers, settings: Settings) -> Client {
+    pub fn with_bootstrap_servers(servers: Servers, settings: Settings) -> Client {
         Client { servers, settings }
+    }
+
+    /// An earlier name of [`Client::with_bootstrap_servers`].
+    pub fn of_servers(servers: Servers, settings: Settings) -> Client {
+        Client::with_bootstrap_servers(servers, settings)
     }
 
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub async fn ping(&self) -> Result<()> {
-        let client = crate::blocking::Client::of_servers(self.servers.clone(), self.settings.clone());
+        let client = crate::blocking::Client::with_bootstrap_servers(self.servers.clone(), self.settings.clone());
         tokio::task::spawn_blocking(move || client.ping())
             .await
             .unwrap_or_else(|_| Err(super::shared::closed()))
@@ -81,15 +86,20 @@ impl Client {
     /// ```no_run
     /// # use flumen_client::{Client, GroupSettings};
     /// # async fn run(client: Client) -> flumen_client::model::Result<()> {
-    /// let mut member = client.group("billing", &["orders"], GroupSettings::default())?;
+    /// let mut member = client.consumer_group("billing", &["orders"], GroupSettings::default())?;
     /// loop {
     ///     println!("{:?}", member.next().await?.value);
     /// }
     /// # }
     /// ```
-    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
+    pub fn consumer_group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
         Subscriber::new(&self.servers, engine)
+    }
+
+    /// An earlier name of [`Client::consumer_group`].
+    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
+        self.consumer_group(name, topics, settings)
     }
 
     /// Creates a worker for a queue, which is a topic with the setting `queue=true`.
@@ -99,7 +109,7 @@ impl Client {
     /// # async fn run(client: Client) -> flumen_client::model::Result<()> {
     /// let mut worker = client.worker("jobs", WorkerSettings::default())?;
     /// loop {
-    ///     let job = worker.next().await?;
+    ///     let job = worker.acquire().await?;
     ///     println!("{:?}", job.value);
     ///     worker.accept(job).await?;
     /// }

@@ -65,8 +65,13 @@ pub struct Job {
 impl Job {
     /// The delivery count, including this delivery. It is a lower bound: a leader failover forgets some
     /// deliveries.
-    pub fn deliveries(&self) -> u8 {
+    pub fn delivery_count(&self) -> u8 {
         self.deliveries
+    }
+
+    /// An earlier name of [`Job::delivery_count`].
+    pub fn deliveries(&self) -> u8 {
+        self.delivery_count()
     }
 }
 
@@ -116,16 +121,26 @@ impl Worker {
     }
 
     /// Acquires the next record. Cancel-safe: dropping the future loses no record.
-    pub async fn next(&mut self) -> Result<Job> {
+    pub async fn acquire(&mut self) -> Result<Job> {
         poll_fn(|context| self.poll_next(context)).await.map(|acquired| self.hold(acquired))
+    }
+
+    /// An earlier name of [`Worker::acquire`].
+    pub async fn next(&mut self) -> Result<Job> {
+        self.acquire().await
     }
 
     /// Acquires the next record and all that arrived with it. Cancel-safe: dropping the future loses no
     /// record.
-    pub async fn next_all(&mut self) -> Result<Vec<Job>> {
-        let first = self.next().await?;
+    pub async fn acquire_batch(&mut self) -> Result<Vec<Job>> {
+        let first = self.acquire().await?;
         let others = self.owner.0.lock().engine.drain_ready();
         Ok([first].into_iter().chain(others.into_iter().map(|acquired| self.hold(acquired))).collect())
+    }
+
+    /// An earlier name of [`Worker::acquire_batch`].
+    pub async fn next_all(&mut self) -> Result<Vec<Job>> {
+        self.acquire_batch().await
     }
 
     fn hold(&self, AcquiredRecord { raft_group, record, deliveries }: AcquiredRecord) -> Job {
@@ -155,7 +170,7 @@ impl Worker {
     /// Acknowledges a record as processed. It is removed from the queue when this returns.
     ///
     /// # Errors
-    /// `NotLent` if the lock has expired and another worker has acquired the record.
+    /// [`Code::NotAcquired`] if the lock has expired and another worker has acquired the record.
     pub async fn accept(&self, job: Job) -> Result<()> {
         self.acknowledge(&[job], Verdict::Accept).await
     }
