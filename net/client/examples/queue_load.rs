@@ -32,54 +32,54 @@ const WARM_UP: Duration = Duration::from_secs(1);
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
-    let [_, addr, verb, name, numbers @ ..] = &args[..] else { panic!("see the head of queue_load.rs") };
+    let [_, addr, subcommand, name, numbers @ ..] = &args[..] else { panic!("invalid arguments; see the usage at the top of queue_load.rs") };
     let numbers: Vec<u32> = numbers.iter().map(|number| number.parse().expect("a number")).collect();
     let seconds = |seconds: u32| Duration::from_secs(seconds.into());
-    match (verb.as_str(), &numbers[..]) {
-        ("settle", &[workers, take, time]) => settle(addr, name, workers, take, seconds(time)).await,
+    match (subcommand.as_str(), &numbers[..]) {
+        ("settle", &[workers, take, time]) => run_throughput(addr, name, workers, take, seconds(time)).await,
         ("latency", &[time]) => latency(addr, name, seconds(time)),
         ("idle", &[count]) => idle(addr, name, count),
-        _ => panic!("see the head of queue_load.rs"),
+        _ => panic!("invalid arguments; see the usage at the top of queue_load.rs"),
     }
 }
 
-async fn settle(addr: &str, queue: &str, workers: u32, records_max: u32, time: Duration) -> Result<()> {
+async fn run_throughput(addr: &str, queue: &str, workers: u32, records_max: u32, time: Duration) -> Result<()> {
     let client = Client::new(addr, Settings::default());
     client.admin()?.create_topic(queue, 1, &[("queue", "true")]).await?;
-    let (room, settled, mut tasks) =
+    let (permits, accepted, mut tasks) =
         (Arc::new(Semaphore::new(OPEN_MAX)), Arc::<AtomicUsize>::default(), JoinSet::new());
     for _ in 0..workers {
         let worker = client.worker(queue, WorkerSettings { records_max, ..WorkerSettings::default() })?;
-        tasks.spawn(work(worker, room.clone(), settled.clone()));
+        tasks.spawn(work(worker, permits.clone(), accepted.clone()));
     }
     let producer =
         client.producer(ProducerSettings { batch_bytes: BATCH_BYTES, ..ProducerSettings::default() })?;
     let record = NewRecord::to(queue).value(Bytes::from_static(&VALUE));
     tasks.spawn(async move {
-        while let Ok(permit) = room.acquire().await {
+        while let Ok(permit) = permits.acquire().await {
             permit.forget();
             drop(producer.send(record.clone()));
         }
         Ok(())
     });
     tokio::time::sleep(WARM_UP).await;
-    let (began, before) = (Instant::now(), settled.load(Ordering::Relaxed));
+    let (began, before) = (Instant::now(), accepted.load(Ordering::Relaxed));
     if let Ok(Some(ended)) = tokio::time::timeout(time, tasks.join_next()).await {
         return ended.expect("no task panics");
     }
-    let rate = (settled.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64();
+    let rate = (accepted.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64();
     println!("{{\"per_second\": {rate}}}");
     tasks.shutdown().await;
     client.admin()?.delete_topic(queue).await
 }
 
-async fn work(mut worker: Worker, room: Arc<Semaphore>, settled: Arc<AtomicUsize>) -> Result<()> {
+async fn work(mut worker: Worker, permits: Arc<Semaphore>, accepted: Arc<AtomicUsize>) -> Result<()> {
     loop {
-        let jobs = worker.next_all().await?;
+        let jobs = worker.acquire_batch().await?;
         let count = jobs.len();
         worker.accept_all(jobs).await?;
-        settled.fetch_add(count, Ordering::Relaxed);
-        room.add_permits(count);
+        accepted.fetch_add(count, Ordering::Relaxed);
+        permits.add_permits(count);
     }
 }
 

@@ -130,9 +130,9 @@ pub(crate) async fn connect<B: IoBackend>(
             return Ok((stream, unread));
         }
         Ok(Established { identity: found, .. }) => {
-            let who = found.node.map_or("a node without an id".into(), |node| format!("node {node}"));
+            let found_node = found.node.map_or("a node without an id".into(), |node| format!("node {node}"));
             refused(format!(
-                "{who} with data directory {} responded at {address}, but expected node {node} with \
+                "{found_node} with data directory {} responded at {address}, but expected node {node} with \
                  {}; check its peer address",
                 found.directory, member.directory
             ))

@@ -40,7 +40,7 @@ pub trait LinkHandler {
     ///
     /// # Errors
     /// The request is so malformed that no response can be sent. The connection is closed.
-    fn on_request(&self, _rpc_frame: Bytes, _asker: Responder) -> Result<()> {
+    fn on_request(&self, _rpc_frame: Bytes, _responder: Responder) -> Result<()> {
         Err(refused("this link accepts no requests"))
     }
 

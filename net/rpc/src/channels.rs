@@ -142,7 +142,7 @@ impl<W: Send + 'static> CoreChannels<W> {
         while let Some(envelope) = from.recv().await {
             match envelope {
                 Envelope::Router(message) => router.receive(core, message),
-                Envelope::Node(word) => drop(self.inbox.try_push(*word)),
+                Envelope::Node(payload) => drop(self.inbox.try_push(*payload)),
             }
         }
         // That core has stopped: it would neither receive nor respond.

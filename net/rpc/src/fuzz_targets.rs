@@ -11,7 +11,7 @@ use sample::{Rng, Sample};
 /// The time at which sample responses arrive.
 pub const NOW: Mono = Mono(1 << 60);
 
-/// A request and an answer of each kind, by rng; of the questions to consumer groups one.
+/// A random request and response of each kind, with one random kind for the group coordinator.
 pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
     let mut rng = Rng(seed);
     macro_rules! pairs {

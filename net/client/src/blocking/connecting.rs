@@ -22,7 +22,7 @@ impl Connecting {
     /// Starts to connect to one of the addresses of `host:port`. `silent` counts abandoned attempts, so each
     /// retry starts with another address.
     pub(crate) fn begin(address: &str, silent: usize) -> Result<Connecting> {
-        let found = address.to_socket_addrs().map_err(|error| failed("resolved", &error))?;
+        let found = address.to_socket_addrs().map_err(|error| failed("resolve the address for", &error))?;
         let none =
             Error::new(Code::InvalidRequest, format!("{address} resolves to no address; use host:port"));
         let mut found: Vec<_> = found.collect();

@@ -160,7 +160,7 @@ impl RawConnection {
                 Ok(sent) => sent,
                 Err(error) if is_pause(&error) && self.nonblocking => 0,
                 Err(error) if error.kind() == ErrorKind::Interrupted => 0,
-                Err(error) => return Err(failed("written", &error)),
+                Err(error) => return Err(failed("write to", &error)),
             },
         };
         let header_sent = sent.min(self.header.len());

@@ -14,7 +14,7 @@ const SLICES_MAX: usize = 64;
 
 /// Connects to the first address that accepts.
 pub(crate) fn open_socket(addr: impl ToSocketAddrs, timeout: Duration) -> Result<TcpStream> {
-    let addrs = addr.to_socket_addrs().map_err(|error| failed("resolved", &error))?;
+    let addrs = addr.to_socket_addrs().map_err(|error| failed("resolve the address for", &error))?;
     let mut last = Error::new(Code::InvalidRequest, "the server name resolves to no address; use host:port");
     for addr in addrs {
         match TcpStream::connect_timeout(&addr, timeout) {
@@ -44,7 +44,7 @@ pub(crate) fn write_all(stream: &mut TcpStream, out: &mut Outgoing) -> Result<()
             Ok(0) => return Err(gone()),
             Ok(sent) => out.advance(sent),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(failed("written", &error)),
+            Err(error) => return Err(failed("write to", &error)),
         }
     }
     Ok(())
@@ -60,7 +60,7 @@ pub(crate) fn read_some(stream: &mut TcpStream, core: &mut Connection) -> Result
                 return Ok(());
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(failed("read", &error)),
+            Err(error) => return Err(failed("read from", &error)),
         }
     }
 }
@@ -73,7 +73,7 @@ pub(crate) fn is_pause(error: &std::io::Error) -> bool {
 /// The error with which a failed read closes the connection; `None` for a timeout or an interrupt.
 pub(crate) fn read_error(error: &std::io::Error) -> Option<Error> {
     let harmless = is_pause(error) || error.kind() == ErrorKind::Interrupted;
-    (!harmless).then(|| failed("read", error))
+    (!harmless).then(|| failed("read from", error))
 }
 
 #[cold]

@@ -276,18 +276,18 @@ impl Routes {
                 self.absent.insert(name.as_str().into());
             }
         }
-        self.named = fresh.values().filter_map(|home| Some(home.place?.node)).collect();
+        self.named = fresh.values().filter_map(|cached| Some(cached.place?.node)).collect();
         self.leaderless = fresh
             .iter()
-            .filter(|(_, home)| home.place.is_none())
+            .filter(|(_, cached)| cached.place.is_none())
             .map(|(raft_group, _)| *raft_group)
             .collect();
         self.describe_missing_leader();
         let known = std::mem::take(&mut self.leaders);
         for raft_group in self.topics.values().flat_map(|topic| &topic.partitions) {
             let before = known.get(raft_group).copied().unwrap_or_default();
-            let home = fresh.get(raft_group).map_or(before, |update| before.or_newer(*update));
-            self.leaders.insert(*raft_group, home);
+            let cached = fresh.get(raft_group).map_or(before, |update| before.or_newer(*update));
+            self.leaders.insert(*raft_group, cached);
         }
         (self.bootstrap_node, self.nodes) = (update.source, update.nodes);
     }

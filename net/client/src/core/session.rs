@@ -128,7 +128,7 @@ impl Session {
         self.shards
     }
 
-    pub(crate) fn chance(&mut self) -> &mut Rng {
+    pub(crate) fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }
 

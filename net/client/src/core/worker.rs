@@ -229,7 +229,7 @@ impl WorkerEngine {
         let number =
             topic.and_then(|topic| topic.partitions.iter().position(|raft_group| *raft_group == reply.group));
         let number = PartitionNumber(number.unwrap_or(0) as u32);
-        let (Some(first), mut run) = (reply.lent.first().map(|ranges| ranges.first), reply.batches) else {
+        let (Some(first), mut run) = (reply.lent.first().map(|range| range.first), reply.batches) else {
             return Ok(());
         };
         // Release 0.1.0 also hands out offsets that have no record.
@@ -242,8 +242,8 @@ impl WorkerEngine {
         }
         let mut ranges = reply.lent.iter().peekable();
         for record in records {
-            while ranges.next_if(|ranges| ranges.end <= record.offset).is_some() {}
-            if let Some(own) = ranges.peek().filter(|ranges| ranges.first <= record.offset) {
+            while ranges.next_if(|range| range.end <= record.offset).is_some() {}
+            if let Some(own) = ranges.peek().filter(|range| range.first <= record.offset) {
                 let deliveries = own.deliveries;
                 self.acquired.push_back(Ok(AcquiredRecord { raft_group: reply.group, record, deliveries }));
             }

@@ -42,7 +42,7 @@ impl Socket {
                     self.changed.notify_one();
                     return Ok(());
                 }
-                Err(error) => return Err(failed("written", &error)),
+                Err(error) => return Err(failed("write to", &error)),
             }
         }
         self.blocked.store(false, Ordering::Relaxed);
@@ -55,7 +55,7 @@ impl Socket {
             Ok(0) => Err(gone()),
             Ok(bytes) => Ok(bytes),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
-            Err(error) => Err(failed("read", &error)),
+            Err(error) => Err(failed("read from", &error)),
         }
     }
 
@@ -75,7 +75,7 @@ impl Socket {
             false => Interest::READABLE,
         };
         tokio::select! {
-            ready = self.stream.ready(interest) => ready.map(drop).map_err(|error| failed("read", &error)),
+            ready = self.stream.ready(interest) => ready.map(drop).map_err(|error| failed("read from", &error)),
             () = self.changed.notified() => Ok(()),
         }
     }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
 
 /// A producer's latest batches in a partition: first sequence, last sequence and base offset.
-type Kept = VecDeque<(i32, i32, Offset)>;
+type RecentBatches = VecDeque<(i32, i32, Offset)>;
 
 /// A partition.
 #[derive(Default)]
@@ -23,12 +23,12 @@ pub(crate) struct Group {
     pub(crate) log_start: Offset,
     pub(crate) next: Offset,
     /// The first corrupt offset; nothing is served from there on.
-    pub(crate) damaged: Option<Offset>,
+    pub(crate) corrupt_from: Option<Offset>,
     /// As in a queue, a subscription below the log start continues there.
     pub(crate) is_queue: bool,
     /// The metadata lists it, but its leader does not know it yet.
     pub(crate) is_unknown: bool,
-    producers: BTreeMap<ProducerId, Kept>,
+    producers: BTreeMap<ProducerId, RecentBatches>,
 }
 
 /// The fault injector, called first for each batch.
@@ -152,7 +152,7 @@ impl Node {
         }
         while let Next::Frame { header, frame_bytes } = frame::next(&peer.received, FRAME_BYTES_MAX)? {
             let body = peer.received.split_to(frame_bytes).freeze().slice(FRAME_HEADER_BYTES..);
-            self.answer(peer, &header, &body)?;
+            self.respond(peer, &header, &body)?;
         }
         self.push(peer);
         Ok(())
@@ -178,7 +178,7 @@ impl Node {
         Ok(true)
     }
 
-    fn answer(&mut self, peer: &mut Peer, header: &FrameHeader, body: &Bytes) -> Result<()> {
+    fn respond(&mut self, peer: &mut Peer, header: &FrameHeader, body: &Bytes) -> Result<()> {
         let correlation = header.correlation();
         let request = AnyRequest::decode(header.kind(), body)?;
         let kind = request.kind();
@@ -379,7 +379,7 @@ impl Node {
         let group = self.groups.get_mut(&id).expect("the owner was checked");
         if let Some(producer) = view.producer_id() {
             let kept = group.producers.get(&producer);
-            if let Some(base) = judge(kept, view.base_sequence(), view.last_sequence())? {
+            if let Some(base) = check_sequence(kept, view.base_sequence(), view.last_sequence())? {
                 return Ok(base);
             }
             let kept = group.producers.entry(producer).or_default();
@@ -419,7 +419,7 @@ impl Node {
             }
             for bytes in &group.batches {
                 let view = BatchView::parse(bytes).unwrap();
-                if group.damaged.is_some_and(|damaged| view.next_offset() > damaged) {
+                if group.corrupt_from.is_some_and(|corrupt_from| view.next_offset() > corrupt_from) {
                     encode_push_end(*handle, &Error::new(Code::Corrupt, "it is corrupt"), out);
                     ended.push(*handle);
                     break;
@@ -443,7 +443,7 @@ impl Node {
 }
 
 /// The base offset of a duplicate; `None` if the batch is next in sequence.
-fn judge(kept: Option<&Kept>, first: i32, last: i32) -> Result<Option<Offset>> {
+fn check_sequence(kept: Option<&RecentBatches>, first: i32, last: i32) -> Result<Option<Offset>> {
     // An unknown producer may begin with any sequence.
     let Some(kept) = kept else { return Ok(None) };
     if let Some((_, _, base)) = kept.iter().find(|(one, other, _)| (*one, *other) == (first, last)) {

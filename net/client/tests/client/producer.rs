@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-type Fates = BTreeMap<u64, Result<RecordMetadata, Error>>;
+type Results = BTreeMap<u64, Result<RecordMetadata, Error>>;
 
 fn world(settings: ProducerSettings, node: Node, seed: u64) -> World<ProducerEngine> {
     let engine = ProducerEngine::new(Settings { seed, ..Settings::default() }, settings).unwrap();
@@ -37,26 +37,26 @@ fn send_value(world: &mut World<ProducerEngine>, topic: &str, partition: u32, ta
     world.engine.send(&record, tag, now);
 }
 
-fn collect(world: &mut World<ProducerEngine>, fates: &mut Fates) {
+fn collect(world: &mut World<ProducerEngine>, results: &mut Results) {
     while let Some(done) = world.engine.next_done() {
         if let Done::Record { tag, result } = done {
-            assert!(fates.insert(tag, result).is_none(), "record {tag} has two results");
+            assert!(results.insert(tag, result).is_none(), "record {tag} has two results");
         }
     }
 }
 
-fn run(world: &mut World<ProducerEngine>, count: usize) -> Fates {
-    let mut fates = Fates::new();
+fn run(world: &mut World<ProducerEngine>, count: usize) -> Results {
+    let mut results = Results::new();
     world.until(|world| {
-        collect(world, &mut fates);
-        fates.len() == count
+        collect(world, &mut results);
+        results.len() == count
     });
-    fates
+    results
 }
 
 /// Checks that every acked record is at the offset in its ack, that none is duplicated, and that all are in
 /// send order.
-fn check_log(world: &World<ProducerEngine>, partitions: usize, fates: &Fates) {
+fn check_log(world: &World<ProducerEngine>, partitions: usize, results: &Results) {
     let mut found = BTreeMap::new();
     for partition in 0..partitions {
         let values = world.node.values("t", partition);
@@ -67,8 +67,8 @@ fn check_log(world: &World<ProducerEngine>, partitions: usize, fates: &Fates) {
         );
         found.extend(values.iter().zip(tags).map(|((offset, _), tag)| (tag, (partition as u32, *offset))));
     }
-    for (tag, fate) in fates {
-        if let Ok(metadata) = fate {
+    for (tag, result) in results {
+        if let Ok(metadata) = result {
             let place = (metadata.partition.0, metadata.offset.unwrap().0);
             assert_eq!(found.get(tag), Some(&place), "record {tag} is acked and not there");
         }
@@ -79,17 +79,17 @@ fn check_log(world: &World<ProducerEngine>, partitions: usize, fates: &Fates) {
 fn a_record_is_acked_with_its_offset() {
     let mut world = world(ProducerSettings::default(), Node::new(2).with_topic("t", 2), 1);
     (0..10).for_each(|tag| send(&mut world, "t", (tag % 2) as u32, tag));
-    let fates = run(&mut world, 10);
-    assert!(fates.values().all(Result::is_ok));
-    check_log(&world, 2, &fates);
+    let results = run(&mut world, 10);
+    assert!(results.values().all(Result::is_ok));
+    check_log(&world, 2, &results);
 }
 
 #[test]
 fn batches_fill_while_the_in_flight_window_is_full() {
     let mut world = world(ProducerSettings::default(), Node::new(1).with_topic("t", 1), 1);
     (0..1000).for_each(|tag| send(&mut world, "t", 0, tag));
-    let fates = run(&mut world, 1000);
-    check_log(&world, 1, &fates);
+    let results = run(&mut world, 1000);
+    check_log(&world, 1, &results);
     assert!(world.node.group("t", 0).batches.len() <= 2);
 }
 
@@ -148,8 +148,8 @@ fn compressed_batches_arrive_whole() {
         let settings = ProducerSettings { compression, ..ProducerSettings::default() };
         let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
         (0..500).for_each(|tag| send(&mut world, "t", 0, tag));
-        let fates = run(&mut world, 500);
-        check_log(&world, 1, &fates);
+        let results = run(&mut world, 500);
+        check_log(&world, 1, &results);
         let last = world.node.group("t", 0).batches.last().unwrap();
         assert_eq!(BatchView::parse(last).unwrap().compression(), compression);
     }
@@ -167,9 +167,9 @@ fn batches_with_lost_acks_are_retried_and_get_their_original_offsets() {
     world.round();
     assert_eq!(world.node.values("t", 0).len(), 6, "the node has all of them");
     world.faults = NetworkFaults::default();
-    let fates = run(&mut world, 5);
-    assert_eq!(fates[&5].as_ref().unwrap().offset, Some(Offset(5)));
-    check_log(&world, 1, &fates);
+    let results = run(&mut world, 5);
+    assert_eq!(results[&5].as_ref().unwrap().offset, Some(Offset(5)));
+    check_log(&world, 1, &results);
 }
 
 #[test]
@@ -180,9 +180,9 @@ fn a_partition_that_moves_is_found_again() {
     let group = world.node.group_mut("t", 0);
     group.shard = 1 - group.shard;
     send(&mut world, "t", 0, 1);
-    let fates = run(&mut world, 1);
-    check_log(&world, 1, &fates);
-    assert!(fates[&1].is_ok());
+    let results = run(&mut world, 1);
+    check_log(&world, 1, &results);
+    assert!(results[&1].is_ok());
 }
 
 #[test]
@@ -194,9 +194,9 @@ fn a_missing_topic_fails_immediately_and_works_once_created() {
     world.node.create("t", 1).unwrap();
     send(&mut world, "t", 0, 1);
     send(&mut world, "t", 7, 2);
-    let fates = run(&mut world, 2);
-    assert!(fates[&1].is_ok());
-    assert_eq!(fates[&2].as_ref().unwrap_err().code, Code::UnknownTopic);
+    let results = run(&mut world, 2);
+    assert!(results[&1].is_ok());
+    assert_eq!(results[&2].as_ref().unwrap_err().code, Code::UnknownTopic);
 }
 
 #[test]
@@ -207,13 +207,13 @@ fn a_deleted_topics_records_fail_and_a_new_one_of_its_name_gets_the_next() {
     world.node.delete("t").unwrap();
     world.node.create("t", 1).unwrap();
     send(&mut world, "t", 0, 1);
-    let fates = run(&mut world, 1);
-    let error = fates[&1].as_ref().unwrap_err();
+    let results = run(&mut world, 1);
+    let error = results[&1].as_ref().unwrap_err();
     assert_eq!(error.code, Code::UnknownTopic);
     assert!(error.message.contains("was deleted and recreated"), "{error}");
     send(&mut world, "t", 0, 2);
-    let fates = run(&mut world, 1);
-    check_log(&world, 1, &fates);
+    let results = run(&mut world, 1);
+    check_log(&world, 1, &results);
 }
 
 #[test]
@@ -242,11 +242,11 @@ fn a_rejected_batch_does_not_block_later_ones() {
         (seen == 2).then_some(Code::InvalidTimestamp)
     });
     (1..=20).for_each(|tag| send(&mut world, "t", 0, tag));
-    let fates = run(&mut world, 20);
-    let failed: Vec<_> = fates.iter().filter(|(_, fate)| fate.is_err()).map(|(tag, _)| *tag).collect();
+    let results = run(&mut world, 20);
+    let failed: Vec<_> = results.iter().filter(|(_, result)| result.is_err()).map(|(tag, _)| *tag).collect();
     assert_eq!(failed, [2]);
-    assert_eq!(fates[&2].as_ref().unwrap_err().code, Code::InvalidTimestamp);
-    check_log(&world, 1, &fates);
+    assert_eq!(results[&2].as_ref().unwrap_err().code, Code::InvalidTimestamp);
+    check_log(&world, 1, &results);
 }
 
 #[test]
@@ -257,9 +257,9 @@ fn retriable_errors_keep_the_order() {
     let codes = [Code::Busy, Code::NotReady, Code::NotLeader, Code::Closed];
     world.node.fault = Box::new(move |_| (dice.roll(3) == 0).then_some(codes[dice.roll(4) as usize]));
     (0..40).for_each(|tag| send(&mut world, "t", 0, tag));
-    let fates = run(&mut world, 40);
-    assert!(fates.values().all(Result::is_ok), "{fates:?}");
-    check_log(&world, 1, &fates);
+    let results = run(&mut world, 40);
+    assert!(results.values().all(Result::is_ok), "{results:?}");
+    check_log(&world, 1, &results);
 }
 
 #[test]
@@ -272,8 +272,8 @@ fn a_fenced_producer_continues_under_a_new_id() {
     });
     for tag in 0..4 {
         send(&mut world, "t", 0, tag);
-        let fates = run(&mut world, 1);
-        assert_eq!(fates[&tag].is_err(), tag == 1, "{tag}");
+        let results = run(&mut world, 1);
+        assert_eq!(results[&tag].is_err(), tag == 1, "{tag}");
     }
     let batches = &world.node.group("t", 0).batches;
     let ids: Vec<_> = batches.iter().map(|bytes| BatchView::parse(bytes).unwrap().producer_id()).collect();
@@ -292,14 +292,14 @@ fn records_time_out_and_later_ones_succeed() {
     // Every batch is appended, but no response arrives.
     world.faults = NetworkFaults { drop: 1000, ..NetworkFaults::default() };
     (1..=8).for_each(|tag| send(&mut world, "t", 0, tag));
-    let fates = run(&mut world, 8);
-    assert!(fates.values().all(|fate| fate.as_ref().unwrap_err().code == Code::Timeout));
-    assert!(fates[&8].as_ref().unwrap_err().message.contains("dropped"), "{:?}", fates[&8]);
+    let results = run(&mut world, 8);
+    assert!(results.values().all(|result| result.as_ref().unwrap_err().code == Code::Timeout));
+    assert!(results[&8].as_ref().unwrap_err().message.contains("dropped"), "{:?}", results[&8]);
     world.faults = NetworkFaults::default();
     (9..=12).for_each(|tag| send(&mut world, "t", 0, tag));
-    let fates = run(&mut world, 4);
-    assert!(fates.values().all(Result::is_ok), "{fates:?}");
-    check_log(&world, 1, &fates);
+    let results = run(&mut world, 4);
+    assert!(results.values().all(Result::is_ok), "{results:?}");
+    check_log(&world, 1, &results);
 }
 
 #[test]
@@ -307,8 +307,8 @@ fn acks_none_is_done_when_it_is_sent() {
     let settings = ProducerSettings { acks: Acks::None, idempotence: false, ..ProducerSettings::default() };
     let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
     (0..10).for_each(|tag| send(&mut world, "t", 0, tag));
-    let fates = run(&mut world, 10);
-    assert!(fates.values().all(|fate| fate.as_ref().unwrap().offset.is_none()));
+    let results = run(&mut world, 10);
+    assert!(results.values().all(|result| result.as_ref().unwrap().offset.is_none()));
     world.round();
     assert_eq!(world.node.values("t", 0).len(), 10);
 }
@@ -334,8 +334,8 @@ fn a_full_buffer_makes_records_wait_in_order() {
     assert!(world.engine.has_room());
     (0..200).for_each(|tag| send(&mut world, "t", 0, tag));
     assert!(!world.engine.has_room());
-    let fates = run(&mut world, 200);
-    check_log(&world, 1, &fates);
+    let results = run(&mut world, 200);
+    check_log(&world, 1, &results);
     assert!(world.engine.has_room());
 }
 
@@ -372,8 +372,8 @@ fn another_cluster_at_the_same_address_gets_no_misrouted_records() {
     world.node.id = uuid::Uuid::from_u128(2);
     world.cut();
     send(&mut world, "t", 0, 1);
-    let fates = run(&mut world, 1);
-    assert_eq!(fates[&1].as_ref().unwrap_err().code, Code::UnknownTopic);
+    let results = run(&mut world, 1);
+    assert_eq!(results[&1].as_ref().unwrap_err().code, Code::UnknownTopic);
     assert!(world.node.values("other", 0).is_empty());
 }
 
@@ -412,7 +412,7 @@ fn a_failed_write_makes_the_engine_due_immediately() {
 }
 
 /// A random run: lost connections, errors, partial reads, partition moves and random producer settings.
-fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
+fn random_run(seed: u64, permanent: bool, delivery_timeout: Duration) {
     let mut dice = Rng(seed);
     let partitions = 1 + dice.roll(3) as usize;
     let producer = ProducerSettings {
@@ -448,7 +448,7 @@ fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
         NetworkFaults { drop: dice.roll(100), refuse_connect: dice.roll(300), dribble: dice.roll(2) == 1 };
     let total = 150;
     let moves = [3, 100][dice.roll(2) as usize];
-    let (mut sent, mut fates) = (0, Fates::new());
+    let (mut sent, mut results) = (0, Results::new());
     world.until(|world| {
         for _ in 0..dice.roll(8) {
             if sent < total {
@@ -461,12 +461,12 @@ fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
             let group = world.node.group_mut("t", dice.roll(partitions as u64) as usize);
             group.shard = dice.roll(shards) as u16;
         }
-        collect(world, &mut fates);
-        fates.len() == total as usize
+        collect(world, &mut results);
+        results.len() == total as usize
     });
-    check_log(&world, partitions, &fates);
+    check_log(&world, partitions, &results);
     if !permanent && delivery_timeout > Duration::from_secs(100) {
-        let failed: Vec<_> = fates.iter().filter(|(_, fate)| fate.is_err()).collect();
+        let failed: Vec<_> = results.iter().filter(|(_, result)| result.is_err()).collect();
         assert!(failed.is_empty(), "nothing is lost: {failed:?}");
     }
 }
@@ -476,21 +476,21 @@ proptest! {
 
     #[test]
     fn no_schedule_of_drops_and_retriable_errors_loses_duplicates_or_reorders(seed in any::<u64>()) {
-        random_life(seed, false, Duration::from_secs(1_000_000));
+        random_run(seed, false, Duration::from_secs(1_000_000));
     }
 
     #[test]
     fn fatal_errors_and_new_producer_ids_never_duplicate_or_reorder(seed in any::<u64>()) {
-        random_life(seed, true, Duration::from_secs(1_000_000));
+        random_run(seed, true, Duration::from_secs(1_000_000));
     }
 
     #[test]
     fn delivery_timeouts_never_duplicate_or_reorder(seed in any::<u64>()) {
-        random_life(seed, false, Duration::from_millis(30 + seed % 100));
+        random_run(seed, false, Duration::from_millis(30 + seed % 100));
     }
 
     #[test]
     fn all_faults_together_never_duplicate_or_reorder(seed in any::<u64>()) {
-        random_life(seed, true, Duration::from_millis(30 + seed % 100));
+        random_run(seed, true, Duration::from_millis(30 + seed % 100));
     }
 }

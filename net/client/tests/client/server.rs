@@ -15,7 +15,7 @@ pub(crate) struct Server {
     pub(crate) addr: String,
     node: Arc<Mutex<Node>>,
     /// The incarnation; connections of earlier ones are closed.
-    life: Arc<AtomicUsize>,
+    incarnation: Arc<AtomicUsize>,
     down: Arc<AtomicBool>,
 }
 
@@ -35,14 +35,14 @@ impl Server {
         let server = Server {
             addr: listener.local_addr().unwrap().to_string(),
             node,
-            life: Arc::default(),
+            incarnation: Arc::default(),
             down: Arc::default(),
         };
-        let door = server.clone();
+        let acceptor = server.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if !door.down.load(Ordering::SeqCst) {
-                    let server = door.clone();
+                if !acceptor.down.load(Ordering::SeqCst) {
+                    let server = acceptor.clone();
                     std::thread::spawn(move || server.serve(stream));
                 }
             }
@@ -57,7 +57,7 @@ impl Server {
     /// Closes all connections at any point, and refuses new ones until it is revived.
     pub(crate) fn kill(&self) {
         self.down.store(true, Ordering::SeqCst);
-        self.life.fetch_add(1, Ordering::SeqCst);
+        self.incarnation.fetch_add(1, Ordering::SeqCst);
     }
 
     pub(crate) fn revive(&self) {
@@ -65,8 +65,8 @@ impl Server {
     }
 
     fn serve(&self, mut stream: TcpStream) {
-        let life = self.life.load(Ordering::SeqCst);
-        let alive = || self.life.load(Ordering::SeqCst) == life;
+        let incarnation = self.incarnation.load(Ordering::SeqCst);
+        let alive = || self.incarnation.load(Ordering::SeqCst) == incarnation;
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(TURN)).unwrap();
         let mut peer = Peer::default();

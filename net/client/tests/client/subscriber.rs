@@ -132,7 +132,7 @@ fn a_seek_restarts_a_stopped_partition() {
         SubscriberSettings { start, out_of_range: OutOfRange::Error, ..SubscriberSettings::default() };
     let mut world = world(settings, node, 1);
     let error = read(&mut world).unwrap_err();
-    assert!(error.message.contains("partition 0 of topic t"), "{error}");
+    assert!(error.message.contains("partition t/0"), "{error}");
     let now = world.now;
     world.engine.seek("t", PartitionNumber(0), Start::Offset(Offset(15)), now).unwrap();
     assert_eq!(read_values(&mut world, 2), [15, 16]);
@@ -366,7 +366,7 @@ fn a_caught_up_reader_continues_after_its_position_is_trimmed() {
 fn records_before_corruption_are_read_before_the_error() {
     let mut node = node(1, 5);
     fill(&mut node, 0, 5, 9, 7);
-    node.group_mut("t", 0).damaged = Some(Offset(5));
+    node.group_mut("t", 0).corrupt_from = Some(Offset(5));
     let mut world = world(SubscriberSettings::default(), node, 1);
     assert_eq!(read_values(&mut world, 5), [0, 1, 2, 3, 4]);
     assert_eq!(read(&mut world).unwrap_err().code, Code::Corrupt);
@@ -443,7 +443,7 @@ fn an_offline_node_is_reported_until_every_partition_is_read_again() {
 }
 
 /// A random run: lost connections, partition moves and concurrent appends.
-fn random_life(seed: u64) {
+fn random_run(seed: u64) {
     let mut dice = Rng(seed);
     let partitions = 1 + dice.roll(3);
     let settings = SubscriberSettings {
@@ -490,6 +490,6 @@ proptest! {
 
     #[test]
     fn no_schedule_of_drops_and_moves_skips_repeats_or_reorders(seed in any::<u64>()) {
-        random_life(seed);
+        random_run(seed);
     }
 }

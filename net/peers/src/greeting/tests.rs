@@ -60,22 +60,22 @@ fn both_sides_choose_the_newest_common_version() {
 }
 
 /// The error that each side reports.
-fn quarrel(one: &Greeting, two: &Greeting) -> [String; 2] {
-    [one.negotiate(two), two.negotiate(one)].map(|said| said.expect_err("the nodes are incompatible").message)
+fn errors_of(one: &Greeting, two: &Greeting) -> [String; 2] {
+    [one.negotiate(two), two.negotiate(one)].map(|error| error.expect_err("the nodes are incompatible").message)
 }
 
 #[test]
 fn each_side_says_which_one_to_upgrade() {
     let (old, mut new) = (link(1, 1), link(1, 2));
     (new.version_min, new.version_max) = (5.into(), 7.into());
-    let [at_old, at_new] = quarrel(&old, &new);
+    let [at_old, at_new] = errors_of(&old, &new);
     assert!(
         at_old.ends_with("upgrade this node") && at_new.ends_with("upgrade the other node"),
         "{at_old} {at_new}"
     );
     let mut new = link(1, 2);
     (new.features_needed, new.features_known) = (4.into(), 7.into());
-    let [at_old, at_new] = quarrel(&old, &new);
+    let [at_old, at_new] = errors_of(&old, &new);
     assert!(at_old.contains("0x4: upgrade this node") && at_new.contains("0x4: upgrade the other node"));
     new.features_needed = 0.into();
     assert_eq!(old.negotiate(&new), Ok(1), "additional supported features are harmless");
@@ -83,10 +83,10 @@ fn each_side_says_which_one_to_upgrade() {
 
 #[test]
 fn a_cluster_mismatch_names_both_ids_and_a_new_node_may_only_introduce_itself() {
-    for said in quarrel(&link(0xc1, 1), &link(0xc2, 1)) {
-        assert!(said.contains("00000000c1") && said.contains("00000000c2"), "{said}");
+    for error in errors_of(&link(0xc1, 1), &link(0xc2, 1)) {
+        assert!(error.contains("00000000c1") && error.contains("00000000c2"), "{error}");
     }
-    assert!(quarrel(&link(0xc1, 1), &link(0, 0)).iter().all(|said| said.contains("no cluster yet")));
+    assert!(errors_of(&link(0xc1, 1), &link(0, 0)).iter().all(|error| error.contains("no cluster yet")));
     let [one, two] = [0xc1, 0].map(|id| Greeting::new(&identity(id, 0), Purpose::Introduction, [1; 32]));
     assert_eq!((one.negotiate(&two), two.negotiate(&one)), (Ok(1), Ok(1)));
 }

@@ -42,8 +42,8 @@ fn a_wrong_secret_cluster_or_disk_is_rejected_with_a_remedy() {
             };
             called.roster.set_members([called.as_member(), (NodeId(2), second)]);
             caller.roster.set_members([called.as_member()]);
-            let said = refusal(&backend, &caller, &called).await;
-            assert!(said.contains(reason), "{said}");
+            let error = refusal(&backend, &caller, &called).await;
+            assert!(error.contains(reason), "{error}");
         }
     });
 }
@@ -56,17 +56,17 @@ fn a_node_at_another_members_address_is_rejected() {
         let (_, member) = two.as_member();
         let third = Member { directory: identity(3).directory, ..member.clone() };
         one.roster.set_members([(NodeId(3), third.clone()), one.as_member()]);
-        let said = handshake::connect(&backend, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
+        let error = handshake::connect(&backend, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
             .await
             .err()
             .expect("it is node 2");
-        assert!(said.message.starts_with("node 2 with data directory"), "{said}");
-        let said =
+        assert!(error.message.starts_with("node 2 with data directory"), "{error}");
+        let error =
             handshake::connect(&backend, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
                 .await
                 .err()
                 .expect("there are two");
-        assert!(said.message.contains("no shard 9"), "{said}");
+        assert!(error.message.contains("no shard 9"), "{error}");
     });
 }
 
@@ -87,9 +87,9 @@ fn a_version_mismatch_says_which_node_to_upgrade() {
             assert!(matches!(read, Ok(Read::Bytes(_))), "the old node still says who it is");
         }
         let theirs = Greeting::read(&received).expect("a greeting");
-        let said = Greeting::read(&greeting).expect("mine").negotiate(&theirs).expect_err("too old").message;
-        assert!(said.ends_with("upgrade the other node"), "{said}");
-        assert!(hears_the_end(&backend, &stream).await);
+        let error = Greeting::read(&greeting).expect("mine").negotiate(&theirs).expect_err("too old").message;
+        assert!(error.ends_with("upgrade the other node"), "{error}");
+        assert!(is_closed_by_peer(&backend, &stream).await);
     });
 }
 
@@ -124,13 +124,13 @@ fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
             old.recorder.disconnects.get() > 0 && new.recorder.disconnects.get() > 0
         })
         .await;
-        let said =
+        let error =
             refusal(&backend, old, &Node::start(&backend, new.roster.me(), secret("shared")).await).await;
-        assert_eq!(said, "the cluster uses features 0x8: upgrade this node, which lacks them");
+        assert_eq!(error, "the cluster uses features 0x8: upgrade this node, which lacks them");
     });
 }
 
-async fn hears_the_end(backend: &MemBackend, stream: &<MemBackend as IoBackend>::Stream) -> bool {
+async fn is_closed_by_peer(backend: &MemBackend, stream: &<MemBackend as IoBackend>::Stream) -> bool {
     let limit = Duration::from_millis(2 * PEER_HELLO_MS_MAX);
     let read = flumen_io::local::timeout(backend, limit, stream.read(BytesMut::with_capacity(200))).await;
     matches!(read, Ok((Ok(Read::End) | Err(_), _)))
@@ -143,7 +143,7 @@ fn a_foreign_protocol_is_closed_at_its_first_wrong_byte_and_a_silent_client_time
         let start = backend.now();
         let chatty = backend.connect(node.listener.address()).await.expect("it listens");
         chatty.write(vec![Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")]).await.0.expect("sent");
-        assert!(hears_the_end(&backend, &chatty).await);
+        assert!(is_closed_by_peer(&backend, &chatty).await);
         assert!(backend.now().since(start) < Duration::from_millis(100));
         for words in [&b""[..], b"FLMNPEER"] {
             let start = backend.now();
@@ -151,7 +151,7 @@ fn a_foreign_protocol_is_closed_at_its_first_wrong_byte_and_a_silent_client_time
             if !words.is_empty() {
                 slow.write(vec![Bytes::from_static(words)]).await.0.expect("sent");
             }
-            assert!(hears_the_end(&backend, &slow).await);
+            assert!(is_closed_by_peer(&backend, &slow).await);
             assert!(backend.now().since(start) <= Duration::from_millis(PEER_HELLO_MS_MAX + 100));
         }
     });
@@ -170,7 +170,7 @@ fn unauthenticated_connections_are_limited_and_members_connect_once_they_time_ou
         let start = backend.now();
         let another = backend.connect(two.listener.address()).await.expect("it listens");
         assert!(
-            hears_the_end(&backend, &another).await
+            is_closed_by_peer(&backend, &another).await
                 && backend.now().since(start) < Duration::from_millis(100)
         );
         until(&backend, "a member gets in", || {
@@ -196,8 +196,8 @@ fn introductions_need_no_cluster_but_need_the_secret() {
         called.roster.set_me(identity(2));
         assert_eq!(ask("shared").await, Ok(identity(2)), "a node with a wiped disk learns its cluster");
         called.close();
-        let said = ask("shared").await.expect_err("the listener is closed").message;
-        assert!(said.contains(&called.listener.address().to_string()), "{said}");
+        let error = ask("shared").await.expect_err("the listener is closed").message;
+        assert!(error.contains(&called.listener.address().to_string()), "{error}");
     });
 }
 
@@ -240,6 +240,6 @@ fn a_member_that_sends_an_invalid_frame_is_disconnected() {
                 .await
                 .expect("a member");
         stream.write(vec![Bytes::from_static(&[0xff; 64])]).await.0.expect("sent");
-        while !hears_the_end(&backend, &stream).await {}
+        while !is_closed_by_peer(&backend, &stream).await {}
     });
 }

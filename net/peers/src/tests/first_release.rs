@@ -40,13 +40,13 @@ fn bytes(hex: &str) -> Vec<u8> {
 fn its_greeting_is_understood_until_the_cluster_needs_more() {
     let theirs = Greeting::read(&bytes(GREETING)).expect("a greeting");
     let cluster = theirs.identity().cluster;
-    let says = |features_needed| {
+    let negotiate = |features_needed| {
         let me = Identity { cluster, features_needed, ..identity(2) };
         let mine = Greeting::new(&me, Purpose::Link(SHARD), [1; 32]);
         (mine.negotiate(&theirs), theirs.negotiate(&mine))
     };
-    assert_eq!(says(0), (Ok(1), Ok(1)));
-    let (here, there) = says(8);
+    assert_eq!(negotiate(0), (Ok(1), Ok(1)));
+    let (here, there) = negotiate(8);
     assert!(here.is_err_and(|error| error.message.ends_with("upgrade the other node, which lacks them")));
     assert!(there.is_err_and(|error| error.message.ends_with("upgrade this node, which lacks them")));
 }
@@ -55,11 +55,11 @@ fn its_greeting_is_understood_until_the_cluster_needs_more() {
 fn its_messages_round_trip_unchanged() {
     let sent = bytes(FRAME);
     let Ok(Next::Complete(received)) = frame::next(&mut BytesMut::from(&sent[..])) else { panic!("a frame") };
-    let (mut again, mut heard) = (FrameBuilder::new(Vec::new()), 0);
-    let hear = |raft_group, message: Message| {
+    let (mut again, mut count) = (FrameBuilder::new(Vec::new()), 0);
+    let on_message = |raft_group, message: Message| {
         again.add(raft_group, &message);
-        heard += 1;
+        count += 1;
     };
-    received.read(hear).expect("all kinds are known");
-    assert_eq!((heard, again.finish().concat()), (10, sent));
+    received.read(on_message).expect("all kinds are known");
+    assert_eq!((count, again.finish().concat()), (10, sent));
 }

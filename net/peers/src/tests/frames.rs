@@ -11,13 +11,13 @@ fn joined(slices: &[Bytes]) -> Vec<u8> {
 
 fn read(bytes: &[u8]) -> flumen_model::Result<Vec<(RaftGroupId, Message)>> {
     let mut received = BytesMut::from(bytes);
-    let mut heard = Vec::new();
+    let mut messages = Vec::new();
     match frame::next(&mut received)? {
-        Next::Complete(frame) => frame.read(|raft_group, message| heard.push((raft_group, message)))?,
+        Next::Complete(frame) => frame.read(|raft_group, message| messages.push((raft_group, message)))?,
         Next::NeedMore(_) => panic!("a whole frame"),
     }
     assert!(received.is_empty());
-    Ok(heard)
+    Ok(messages)
 }
 
 fn frame_of(messages: &[Message]) -> Vec<u8> {
@@ -27,7 +27,7 @@ fn frame_of(messages: &[Message]) -> Vec<u8> {
 }
 
 /// Recomputes the checksum after a change.
-fn mended(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c(&bytes[8..]);
     bytes[4..8].copy_from_slice(&crc.to_le_bytes());
     bytes
@@ -62,9 +62,9 @@ fn payloads_are_sent_shared_and_only_small_ones_are_copied_on_receipt() {
     let buffer = received.as_ptr_range();
     let Ok(Next::Complete(frame)) = frame::next(&mut received) else { panic!("whole") };
     let mut inside = Vec::new();
-    let hear =
+    let on_message =
         |_, message: Message| inside.extend(message.payloads().map(|data| buffer.contains(&data.as_ptr())));
-    frame.read(hear).expect("sound");
+    frame.read(on_message).expect("valid");
     assert_eq!(inside, [false, true], "a small payload must not pin a large buffer");
 }
 
@@ -77,13 +77,13 @@ fn heartbeats_of_all_raft_groups_share_a_frame_and_precede_records() {
     for raft_group in 0..1000 {
         assert!(outgoing.push(RaftGroupId(raft_group), heartbeat(raft_group + 1)).is_none());
     }
-    let first = read(&joined(&outgoing.take().expect("much"))).expect("sound");
+    let first = read(&joined(&outgoing.take().expect("much"))).expect("valid");
     assert!(
         first[..1000].iter().map(|(raft_group, _)| raft_group.0).eq(0..1000),
         "all heartbeats, in their order"
     );
     assert_eq!(first.len(), 1003, "and records up to the size of a frame");
-    let second = read(&joined(&outgoing.take().expect("more"))).expect("sound");
+    let second = read(&joined(&outgoing.take().expect("more"))).expect("valid");
     let indexes =
         first[1000..].iter().chain(&second).flat_map(|(_, m)| m.entries().map(|entry| entry.index.0));
     assert!(indexes.eq(1..=5) && outgoing.take().is_none());
@@ -94,7 +94,7 @@ fn a_flood_of_heartbeats_does_not_starve_records() {
     let mut outgoing = Outgoing::default();
     assert!(outgoing.push(RAFT_GROUP, append(1, Bytes::from_static(b"do"))).is_none());
     (0..20_000).for_each(|_| assert!(outgoing.push(RAFT_GROUP, heartbeat(1)).is_none()));
-    let first = read(&joined(&outgoing.take().expect("much"))).expect("sound");
+    let first = read(&joined(&outgoing.take().expect("much"))).expect("valid");
     assert!(first.last().is_some_and(|(_, message)| message.carries_log()));
 }
 
@@ -104,7 +104,7 @@ fn the_queues_accept_the_largest_batch_and_are_bounded() {
     let largest = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX]);
     assert!(outgoing.push(RAFT_GROUP, append(1, largest)).is_none());
     let frame = joined(&outgoing.take().expect("one"));
-    assert!(frame.len() <= PEER_FRAME_BYTES_MAX && read(&frame).expect("sound").len() == 1);
+    assert!(frame.len() <= PEER_FRAME_BYTES_MAX && read(&frame).expect("valid").len() == 1);
 
     let larger = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX + (1 << 20)]);
     assert!(
@@ -120,15 +120,15 @@ fn the_queues_accept_the_largest_batch_and_are_bounded() {
 
 #[test]
 fn invalid_frames_are_rejected_with_a_reason() {
-    let sound = frame_of(&[heartbeat(3), append(7, Bytes::from_static(b"do"))]);
+    let valid = frame_of(&[heartbeat(3), append(7, Bytes::from_static(b"do"))]);
     let changed = |at: usize, byte: u8| {
-        let mut bytes = sound.clone();
+        let mut bytes = valid.clone();
         bytes[at] = byte;
         bytes
     };
     let reason = |bytes: &[u8]| read(bytes).expect_err("the frame is invalid").message;
-    assert!(reason(&changed(157, b'!')).contains("damaged"));
-    for (at, byte, why) in [
+    assert!(reason(&changed(157, b'!')).contains("corrupted"));
+    for (at, byte, expected) in [
         (8, 9, "upgrade"),
         (10, 1, "more bytes than messages"),
         (10, 3, "fewer messages"),
@@ -136,8 +136,8 @@ fn invalid_frames_are_rejected_with_a_reason() {
         (12, 141, "ends before"),
         (78, 99, "upgrade"),
     ] {
-        let said = reason(&mended(changed(at, byte)));
-        assert!(said.contains(why), "{byte} at {at}: {said}");
+        let message = reason(&with_checksum(changed(at, byte)));
+        assert!(message.contains(expected), "{byte} at {at}: {message}");
     }
     let mut endless = BytesMut::from(&[0xff; 16][..]);
     assert!(frame::next(&mut endless).is_err(), "an oversized length is rejected before any allocation");
@@ -148,7 +148,7 @@ fn invalid_frames_are_rejected_with_a_reason() {
 fn an_entry_that_is_not_one_whole_batch_is_refused() {
     let good = batch(100);
     let sent = |data: Bytes| read(&frame_of(&[message(1, 1, 6, &[(1, data)])]));
-    assert_eq!(sent(good.clone()).expect("sound").len(), 1);
+    assert_eq!(sent(good.clone()).expect("valid").len(), 1);
     for bad in
         [Bytes::new(), good.slice(..good.len() - 1), [&good[..], b"!"].concat().into(), good.repeat(2).into()]
     {

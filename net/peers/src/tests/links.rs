@@ -100,11 +100,11 @@ fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_t
         let refused = SocketAddr::new(member.addresses[0].ip(), 1);
         member.addresses.splice(..0, [refused, three.listener.address()]);
         one.roster.set_members([(id, member)]);
-        let is_heard = || {
+        let is_delivered = || {
             one.send(two, [heartbeat(1)]);
             !two.recorder.messages.borrow().is_empty()
         };
-        until(&backend, "the last address is used", is_heard).await;
+        until(&backend, "the last address is used", is_delivered).await;
         assert!(one.recorder.ended.borrow().is_empty() && three.recorder.messages.borrow().is_empty());
         two.close();
         until(&backend, "the end is reported", || *one.recorder.ended.borrow() == [id]).await;

@@ -33,10 +33,10 @@ impl LinkHandler for Replica {
 impl Replica {
     fn new(node: u32) -> Replica {
         let conf = Conf::of_voters([1, 2, 3].map(ReplicaId));
-        let birth = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
+        let initial = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
         let config = Config { rank: node - 1, ..Config::new(ReplicaId(node.into()), 7) };
         Replica {
-            driver: RefCell::new(Driver::new(config, birth)),
+            driver: RefCell::new(Driver::new(config, initial)),
             committed: RefCell::default(),
             inbox: RefCell::default(),
             cut: RefCell::default(),

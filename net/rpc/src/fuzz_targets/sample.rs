@@ -1,4 +1,4 @@
-//! Values by rng, of everything that travels between nodes.
+//! Random values of every type that is sent between nodes.
 
 use super::NOW;
 use crate::FetchId;

@@ -167,7 +167,7 @@ impl ProducerEngine {
 
     /// Chooses the partition for a record, creates its send queue if needed, and returns its Raft group.
     fn choose(&mut self, record: &RecordRef<'_>) -> std::result::Result<RaftGroupId, Obstacle> {
-        let chance = self.session.chance().next();
+        let random = self.session.rng().next();
         let topic = match self.session.routes().topic(record.topic) {
             Lookup::Known(topic) => topic,
             Lookup::Pending => return Err(Obstacle::NotYet),
@@ -181,7 +181,7 @@ impl ProducerEngine {
             (None, None) => {
                 let sticky = self.stickies.entry(topic.name.clone());
                 let sticky = sticky.or_insert_with(|| Sticky::new(self.settings.effective_batch_bytes()));
-                sticky.pick(count, record.bytes(), chance)
+                sticky.pick(count, record.bytes(), random)
             }
         };
         let Some(raft_group) = topic.raft_group(number) else {
@@ -306,7 +306,7 @@ impl ProducerEngine {
         let queue = self.queues.get_mut(&raft_group).filter(|queue| queue.place == place);
         let Some(queue) = queue else { return };
         let (finished, misrouted) =
-            queue.send_queue.on_response(correlation, result, now, self.session.chance());
+            queue.send_queue.on_response(correlation, result, now, self.session.rng());
         if let Some(finished) = finished {
             let (topic, partition) = (queue.topic.clone(), queue.partition);
             self.finish(&topic, partition, finished);

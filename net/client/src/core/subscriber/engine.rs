@@ -328,7 +328,7 @@ impl SubscriberEngine {
     pub(super) fn end(&mut self, id: PartId, error: Error, now: Moment) {
         self.stop(id, now);
         let part = &self.parts[id];
-        let message = format!("partition {} of topic {}: {}", part.number, part.topic, error.message);
+        let message = format!("partition {}/{}: {}", part.topic, part.number, error.message);
         self.errors.push_back(Error::new(error.code, message));
     }
 
@@ -467,7 +467,7 @@ impl SubscriberEngine {
 
     pub(super) fn retry_later(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
-        part.not_before = now.plus(part.backoff.wait(self.session.chance()));
+        part.not_before = now.plus(part.backoff.wait(self.session.rng()));
         self.schedule.schedule(id, part.not_before);
     }
 

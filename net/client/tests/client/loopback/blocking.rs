@@ -85,8 +85,8 @@ fn node_failures_under_load_cause_no_loss_and_no_duplicates() {
     }
     producer.flush();
     drop(killer);
-    let fates: Vec<_> = std::iter::from_fn(|| producer.next_completed()).collect();
-    assert_eq!((fates.len(), fates.iter().filter(|(_, fate)| fate.is_err()).count()), (270, 0));
+    let results: Vec<_> = std::iter::from_fn(|| producer.next_completed()).collect();
+    assert_eq!((results.len(), results.iter().filter(|(_, result)| result.is_err()).count()), (270, 0));
     assert_all_once(&server, 3, 300);
 }
 
@@ -95,12 +95,12 @@ fn a_zero_timeout_still_reads_available_data() {
     let server = Server::start(Node::new(2).with_topic("t", 2));
     let mut producer = client(&server).producer(ProducerSettings::default()).unwrap();
     producer.send(&NewRecord::to("t").partition(0).value("0")).unwrap();
-    let fate = loop {
-        if let Some((_, fate)) = producer.next_completed() {
-            break fate;
+    let result = loop {
+        if let Some((_, result)) = producer.next_completed() {
+            break result;
         }
     };
-    assert_eq!(fate.unwrap().offset, Some(Offset(0)));
+    assert_eq!(result.unwrap().offset, Some(Offset(0)));
     let mut subscriber = client(&server).subscriber(SubscriberSettings::default()).unwrap();
     subscriber.add_topic("t");
     while subscriber.next(Some(Duration::ZERO)).unwrap().is_none() {}

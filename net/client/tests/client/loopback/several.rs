@@ -103,14 +103,14 @@ fn a_timeout_lists_all_unreachable_servers() {
 fn a_foreign_server_does_not_prevent_failover() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let stranger = listener.local_addr().unwrap().to_string();
+    let foreign = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n");
         }
     });
-    let client = blocking::Client::of_servers(servers(&[&stranger, &server.addr]), settings());
+    let client = blocking::Client::of_servers(servers(&[&foreign, &server.addr]), settings());
     assert_eq!(client.admin().unwrap().list_topics().unwrap().len(), 1);
-    let client = blocking::Client::of_servers(servers(&[&stranger]), settings());
+    let client = blocking::Client::of_servers(servers(&[&foreign]), settings());
     assert_ne!(client.admin().unwrap().list_topics().unwrap_err().code, Code::Timeout, "fails immediately");
 }
