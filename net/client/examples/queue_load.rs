@@ -32,7 +32,9 @@ const WARM_UP: Duration = Duration::from_secs(1);
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
-    let [_, addr, subcommand, name, numbers @ ..] = &args[..] else { panic!("invalid arguments; see the usage at the top of queue_load.rs") };
+    let [_, addr, subcommand, name, numbers @ ..] = &args[..] else {
+        panic!("invalid arguments; see the usage at the top of queue_load.rs")
+    };
     let numbers: Vec<u32> = numbers.iter().map(|number| number.parse().expect("a number")).collect();
     let seconds = |seconds: u32| Duration::from_secs(seconds.into());
     match (subcommand.as_str(), &numbers[..]) {
@@ -43,7 +45,13 @@ async fn main() -> Result<()> {
     }
 }
 
-async fn run_throughput(addr: &str, queue: &str, workers: u32, records_max: u32, time: Duration) -> Result<()> {
+async fn run_throughput(
+    addr: &str,
+    queue: &str,
+    workers: u32,
+    records_max: u32,
+    time: Duration,
+) -> Result<()> {
     let client = Client::new(addr, Settings::default());
     client.admin()?.create_topic(queue, 1, &[("queue", "true")]).await?;
     let (permits, accepted, mut tasks) =

@@ -119,14 +119,14 @@ impl Greeting {
     /// Checks that this node (`self`) is compatible with `other`, and returns the protocol version to use.
     /// Both sides reach the same result.
     pub(crate) fn negotiate(&self, other: &Greeting) -> Result<u16> {
-        let (here, there) = (self.versions(), other.versions());
-        let version = here.1.min(there.1);
-        if version < here.0.max(there.0) {
-            let outdated = if there.1 < here.0 { "the other node" } else { "this node" };
+        let (local, remote) = (self.versions(), other.versions());
+        let version = local.1.min(remote.1);
+        if version < local.0.max(remote.0) {
+            let outdated = if remote.1 < local.0 { "the other node" } else { "this node" };
             return Err(refused(format!(
                 "the other node supports peer protocol versions {} to {} and this node {} to {}: \
                  upgrade {outdated}",
-                there.0, there.1, here.0, here.1
+                remote.0, remote.1, local.0, local.1
             )));
         }
         for (needed, known, outdated) in [
@@ -144,11 +144,11 @@ impl Greeting {
             return Ok(version);
         }
         match (self.identity().cluster, other.identity().cluster) {
-            (Some(here), Some(there)) if here == there => Ok(version),
+            (Some(local), Some(remote)) if local == remote => Ok(version),
             (None, _) => Err(refused("this node belongs to no cluster yet")),
             (_, None) => Err(refused("the other node belongs to no cluster yet")),
-            (Some(here), Some(there)) => Err(refused(format!(
-                "the other node belongs to cluster {there} and this node to {here}; check the peer \
+            (Some(local), Some(remote)) => Err(refused(format!(
+                "the other node belongs to cluster {remote} and this node to {local}; check the peer \
                  addresses of both"
             ))),
         }

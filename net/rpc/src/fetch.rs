@@ -55,16 +55,16 @@ impl<B: IoBackend> Router<B> {
     pub async fn fetch(
         self: &Rc<Self>,
         bounds: FetchBounds,
-        wanted: Vec<(ShardId, Vec<FetchPart>)>,
+        by_shard: Vec<(ShardId, Vec<FetchPart>)>,
     ) -> Vec<Vec<Result<FetchedPart>>> {
         let FetchBounds { bytes_max, bytes_min, wait, was_refused } = bounds;
-        let shards: Vec<ShardId> = wanted.iter().map(|(shard, _)| *shard).collect();
+        let shards: Vec<ShardId> = by_shard.iter().map(|(shard, _)| *shard).collect();
         let (fetch_id, count) = (self.next_fetch_id(), shards.len());
         if count > 1 {
             let shared = MultiShardFetch { shards, bytes_min, found: Cell::new(0) };
             self.multi_shard_fetches.borrow_mut().insert(fetch_id.number, shared);
         }
-        let reads = wanted.into_iter().map(|(shard, parts)| {
+        let reads = by_shard.into_iter().map(|(shard, parts)| {
             let parts_count = parts.len();
             let (bytes_max, is_multi_shard) = (bytes_max / count, count > 1);
             let request = Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused };

@@ -34,9 +34,9 @@ pub fn node_request(data: &[u8]) {
     let Ok((id, Ok(request))) = read(data) else { return };
     let Ok(frame) = request.encode(id) else { return };
     let bytes = frame.concat();
-    let (_, again) = read(&bytes).expect("an encoded request decodes");
-    let again = again.expect("a decoded request is valid").encode(id).expect("a decoded request encodes");
-    assert_eq!(again.concat(), bytes, "a request survives a round trip");
+    let (_, decoded) = read(&bytes).expect("an encoded request decodes");
+    let decoded = decoded.expect("a decoded request is valid").encode(id).expect("a decoded request encodes");
+    assert_eq!(decoded.concat(), bytes, "a request survives a round trip");
 }
 
 /// A response from another node, to a request of whichever kind the response claims.
@@ -47,6 +47,6 @@ pub fn node_answer(data: &[u8]) {
     };
     let Ok((id, response)) = read(data) else { return };
     let bytes = AnyResponse::encode(response, id).concat();
-    let (_, again) = read(&bytes).expect("an encoded response decodes");
-    assert_eq!(AnyResponse::encode(again, id).concat(), bytes, "a response survives a round trip");
+    let (_, decoded) = read(&bytes).expect("an encoded response decodes");
+    assert_eq!(AnyResponse::encode(decoded, id).concat(), bytes, "a response survives a round trip");
 }

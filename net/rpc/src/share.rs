@@ -192,9 +192,9 @@ impl<B: IoBackend> Router<B> {
         raft_groups: impl Iterator<Item = RaftGroupId>,
         request: impl Fn(Vec<RaftGroupId>) -> R,
     ) -> BTreeMap<RaftGroupId, Result<A>> {
-        let unled = || Err(Error::new(Code::NotReady, "the partition has no leader; retry in a moment"));
+        let no_leader = || Err(Error::new(Code::NotReady, "the partition has no leader; retry in a moment"));
         let mut responses: BTreeMap<RaftGroupId, Result<A>> =
-            raft_groups.map(|raft_group| (raft_group, unled())).collect();
+            raft_groups.map(|raft_group| (raft_group, no_leader())).collect();
         for rank in 0.. {
             let mut by_place: BTreeMap<_, Vec<RaftGroupId>> = BTreeMap::new();
             let open = responses.iter().filter(|(_, response)| response.as_ref().is_err_and(is_retriable));
@@ -210,7 +210,7 @@ impl<B: IoBackend> Router<B> {
             }
             for ((node, shard), raft_groups) in by_place {
                 match Box::pin(self.call_node(node, shard, request(raft_groups.clone()))).await {
-                    Ok(given) => responses.extend(raft_groups.into_iter().zip(given)),
+                    Ok(results) => responses.extend(raft_groups.into_iter().zip(results)),
                     Err(error) => responses
                         .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
                 }

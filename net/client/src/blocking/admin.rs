@@ -22,7 +22,7 @@ impl Admin {
         let now = self.driver.now();
         let call = self.driver.engine().call(request, now);
         let response = self.driver.run(None, |engine, _| {
-            std::iter::from_fn(|| engine.next_response()).find(|(answered, _)| *answered == call)
+            std::iter::from_fn(|| engine.next_response()).find(|(completed, _)| *completed == call)
         });
         let (_, body) = response.expect("every call completes by its deadline");
         decode_reply::<R>(&body?)

@@ -204,11 +204,11 @@ impl<E: Engine> Driver<E> {
     fn read(&mut self, id: SocketId, wait: Option<Duration>) {
         // A response on another socket may have closed this one.
         let Some(socket) = self.sockets.get_mut(&id) else { return };
-        let Some(room) = self.engine.session().room(id) else { return };
+        let Some(buffer) = self.engine.session().room(id) else { return };
         if let Err(error) = socket.wait_at_most(wait) {
             return self.lost(id, failed("configure", &error));
         }
-        match socket.stream.read(room) {
+        match socket.stream.read(buffer) {
             Ok(0) => self.lost(id, gone()),
             Ok(bytes) => {
                 let now = self.now();

@@ -189,13 +189,13 @@ impl RawConnection {
 
     /// Sends a request and waits for its response. Other events are kept for [`RawConnection::recv`].
     pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
-        let asked = self.send(request)?;
+        let sent_as = self.send(request)?;
         loop {
             match self.next_from_core()? {
-                Some(Event::Reply { correlation, body, .. }) if correlation == asked => {
+                Some(Event::Reply { correlation, body, .. }) if correlation == sent_as => {
                     return decode_reply::<R>(&body);
                 }
-                Some(Event::Appended { correlation, result }) if correlation == asked => {
+                Some(Event::Appended { correlation, result }) if correlation == sent_as => {
                     return Err(result.err().unwrap_or_else(|| {
                         Error::new(Code::Unsupported, "batches are sent with send_batch, not with call")
                     }));

@@ -93,10 +93,10 @@ pub(crate) fn failed(what: &str, error: &std::io::Error) -> Error {
 pub(crate) fn speaks_kafka(address: &str) -> bool {
     const WITHIN: Duration = Duration::from_secs(1);
     /// Length, ApiVersions v0, correlation id, no client id.
-    const ASKED: &[u8] = b"\0\0\0\x0a\0\x12\0\0flum\xff\xff";
+    const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0flum\xff\xff";
     let Ok(mut stream) = open_socket(address, WITHIN) else { return false };
-    let mut answer = [0; 8];
+    let mut response = [0; 8];
     set_timeout(&stream, Some(WITHIN)).is_ok()
-        && stream.write_all(ASKED).and_then(|()| stream.read_exact(&mut answer)).is_ok()
-        && answer.ends_with(b"flum")
+        && stream.write_all(API_VERSIONS).and_then(|()| stream.read_exact(&mut response)).is_ok()
+        && response.ends_with(b"flum")
 }

@@ -227,7 +227,10 @@ pub(crate) fn described(
     let one = |(number, partition): (usize, &PartitionMetadata)| {
         let description = by_raft_group.get(&partition.group).cloned();
         description.map(|description| (partition.shard, description)).ok_or_else(|| {
-            Error::new(Code::InvalidRequest, format!("the node did not describe partition {}/{number}", topic.name))
+            Error::new(
+                Code::InvalidRequest,
+                format!("the node did not describe partition {}/{number}", topic.name),
+            )
         })
     };
     let partitions = topic.partitions.iter().enumerate().map(one).collect::<Result<_>>()?;

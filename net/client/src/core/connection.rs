@@ -257,9 +257,9 @@ impl Connection {
 
     fn reply(&mut self, kind: FrameKind, header: &FrameHeader, body: Bytes) -> Result<Event> {
         let correlation = header.correlation();
-        let asked = self.pending.pop_front();
+        let expected = self.pending.pop_front();
         if self.hello.is_none()
-            || !asked.is_some_and(|one| one.correlation == correlation && one.kind == kind)
+            || !expected.is_some_and(|one| one.correlation == correlation && one.kind == kind)
         {
             return Err(protocol_violation(format!(
                 "out-of-order response to {} {correlation}",

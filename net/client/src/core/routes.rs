@@ -163,9 +163,9 @@ impl Routes {
     /// connection, and so is a node without an advertised address.
     pub(crate) fn endpoint(&self, raft_group: RaftGroupId) -> Option<Endpoint> {
         let place = self.leaders.get(&raft_group)?.place?;
-        let is_asked = self.bootstrap_node == Some(place.node) && place.shard == ShardId(0);
+        let is_bootstrap = self.bootstrap_node == Some(place.node) && place.shard == ShardId(0);
         let is_known = self.nodes.contains_key(&place.node);
-        Some(if is_asked || !is_known { Endpoint::bootstrap(place.shard) } else { place })
+        Some(if is_bootstrap || !is_known { Endpoint::bootstrap(place.shard) } else { place })
     }
 
     /// A node's advertised address, if any.
@@ -352,7 +352,7 @@ mod tests {
         RoutesReply { node: NodeId(1), nodes: (1..=3).map(route).collect(), topics: vec![topic] }.into()
     }
 
-    fn asked_for(update: MetadataUpdate) -> Routes {
+    fn cache_with(update: MetadataUpdate) -> Routes {
         let mut routes = Routes::default();
         routes.topic("a");
         routes.learn(&["a".to_string()], update);
@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn an_absent_topic_is_not_cached() {
-        let mut routes = asked_for(reply(&[]));
+        let mut routes = cache_with(reply(&[]));
         assert!(matches!(routes.topic("a"), Lookup::Absent));
         routes.forget_absent();
         assert!(matches!(routes.topic("a"), Lookup::Pending));
@@ -383,14 +383,14 @@ mod tests {
 
     #[test]
     fn a_deleted_topic_loses_its_routes() {
-        let mut routes = asked_for(reply(&[("a", 16, 1)]));
+        let mut routes = cache_with(reply(&[("a", 16, 1)]));
         routes.learn(&["a".to_string()], reply(&[]));
         assert_eq!((routes.endpoint(RAFT_GROUP), routes.has(RAFT_GROUP)), (None, false));
     }
 
     #[test]
     fn a_leader_is_never_replaced_by_an_older_one_or_by_none() {
-        let mut routes = asked_for(update(leader(2, 1, 5)));
+        let mut routes = cache_with(update(leader(2, 1, 5)));
         let second = Some(Endpoint { node: NodeId(2), shard: ShardId(1) });
         for old in [leader(3, 0, 4), leader(0, 0, 9)] {
             assert!(!routes.update_leaders(std::slice::from_ref(&old)));
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn after_a_leader_is_lost_any_update_is_accepted() {
-        let mut routes = asked_for(update(leader(2, 1, 5)));
+        let mut routes = cache_with(update(leader(2, 1, 5)));
         routes.lost(NodeId(3));
         assert!(!routes.update_leaders(&[leader(3, 0, 0)]));
         routes.lost(NodeId(2));
@@ -413,7 +413,7 @@ mod tests {
 
     #[test]
     fn the_bootstrap_node_needs_no_second_connection() {
-        let mut routes = asked_for(update(leader(1, 0, 5)));
+        let mut routes = cache_with(update(leader(1, 0, 5)));
         assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint::bootstrap(ShardId(0))));
         routes.change_bootstrap_node();
         assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint { node: NodeId(1), shard: ShardId(0) }));

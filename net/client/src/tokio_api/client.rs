@@ -61,7 +61,8 @@ impl Client {
 
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub async fn ping(&self) -> Result<()> {
-        let client = crate::blocking::Client::with_bootstrap_servers(self.servers.clone(), self.settings.clone());
+        let client =
+            crate::blocking::Client::with_bootstrap_servers(self.servers.clone(), self.settings.clone());
         tokio::task::spawn_blocking(move || client.ping())
             .await
             .unwrap_or_else(|_| Err(super::shared::closed()))

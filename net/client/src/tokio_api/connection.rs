@@ -50,8 +50,8 @@ impl Socket {
     }
 
     /// Reads the available bytes; returns 0 if there are none.
-    pub(crate) fn read(&self, room: &mut [u8]) -> Result<usize> {
-        match self.stream.try_read(room) {
+    pub(crate) fn read(&self, buffer: &mut [u8]) -> Result<usize> {
+        match self.stream.try_read(buffer) {
             Ok(0) => Err(gone()),
             Ok(bytes) => Ok(bytes),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),

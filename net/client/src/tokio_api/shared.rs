@@ -187,10 +187,10 @@ impl<E: AsyncEngine> Shared<E> {
     pub(crate) fn read(self: &Arc<Self>, socket: SocketId, open_socket: &Socket) -> bool {
         let mut state = self.lock();
         let now = self.now();
-        let Some(room) = state.engine.session().room(socket).filter(|_| !open_socket.is_over()) else {
+        let Some(buffer) = state.engine.session().room(socket).filter(|_| !open_socket.is_over()) else {
             return false;
         };
-        match open_socket.read(room) {
+        match open_socket.read(buffer) {
             Ok(0) => return true,
             Ok(bytes) => state.engine.session().received(socket, bytes, now),
             Err(error) => drop_socket(&mut state, socket, error, now),

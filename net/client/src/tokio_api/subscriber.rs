@@ -103,16 +103,16 @@ impl Subscriber {
     /// Commits the current positions under the subscription's name. Every record that [`Subscriber::next`]
     /// has returned counts as processed.
     pub async fn commit(&mut self) -> Result<()> {
-        let (caller, answer) = oneshot::channel();
-        let begun = self.owner.0.update(|engine, waiters, now| {
+        let (caller, response) = oneshot::channel();
+        let is_started = self.owner.0.update(|engine, waiters, now| {
             let call = engine.commit(now)?;
             if let Some(call) = call {
                 waiters.commits.insert(call, caller);
             }
             Ok(call.is_some())
         });
-        match begun? {
-            true => answer.await.unwrap_or_else(|_| Err(closed())),
+        match is_started? {
+            true => response.await.unwrap_or_else(|_| Err(closed())),
             false => Ok(()),
         }
     }

@@ -227,11 +227,11 @@ impl Worker {
     async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
         let (places, mut result) = (jobs.iter().map(|job| (job.raft_group, job.record.offset)), Ok(()));
         for (raft_group, acknowledgements) in coalesce_ranges(places.collect(), verdict) {
-            let answer = self
+            let response = self
                 .acknowledger
                 .call(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
                 .await;
-            result = result.and(answer.map(drop));
+            result = result.and(response.map(drop));
         }
         let mut held = self.lock();
         jobs.iter().for_each(|job| drop(held.remove(&(job.raft_group, job.record.offset))));

@@ -61,7 +61,8 @@ fn both_sides_choose_the_newest_common_version() {
 
 /// The error that each side reports.
 fn errors_of(one: &Greeting, two: &Greeting) -> [String; 2] {
-    [one.negotiate(two), two.negotiate(one)].map(|error| error.expect_err("the nodes are incompatible").message)
+    [one.negotiate(two), two.negotiate(one)]
+        .map(|error| error.expect_err("the nodes are incompatible").message)
 }
 
 #[test]

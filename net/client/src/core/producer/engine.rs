@@ -291,8 +291,9 @@ impl ProducerEngine {
         let Some(mut queue) = self.queues.remove(&raft_group) else { return };
         self.schedule.remove(raft_group);
         let mut finished = Vec::new();
-        let again = self.session.routes().known(&queue.topic).is_some_and(|topic| topic.id != queue.topic_id);
-        let error = if again { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
+        let is_recreated =
+            self.session.routes().known(&queue.topic).is_some_and(|topic| topic.id != queue.topic_id);
+        let error = if is_recreated { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
         queue.send_queue.fail(&error, &mut finished);
         finished.into_iter().for_each(|one| self.finish(&queue.topic, queue.partition, one));
     }

@@ -213,8 +213,8 @@ impl SubscriberEngine {
                 }
             }
         }
-        let is_asking = !self.pending_topics.is_empty() || self.member.is_some();
-        self.session.trouble(ShardId(0)).filter(|_| is_asking).cloned()
+        let needs_bootstrap_node = !self.pending_topics.is_empty() || self.member.is_some();
+        self.session.trouble(ShardId(0)).filter(|_| needs_bootstrap_node).cloned()
     }
 
     /// The number of other readers with the same subscription name when this one started, once the node has

@@ -45,7 +45,7 @@ impl Commits {
     }
 
     /// Records that a partition's seek has resolved.
-    pub(super) fn placed(&mut self, part: PartId, offset: Offset) {
+    pub(super) fn seek_resolved(&mut self, part: PartId, offset: Offset) {
         for waiting in &mut self.waiting {
             if let Some(place) = waiting.missing.iter().position(|missing| *missing == part) {
                 waiting.missing.remove(place);

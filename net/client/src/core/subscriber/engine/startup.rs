@@ -122,7 +122,7 @@ impl SubscriberEngine {
         let overtaken = self.parts[id].reset_from.take();
         self.note_gap(id, overtaken, offset);
         self.parts[id].begin_at(offset);
-        self.commits.placed(id, offset);
+        self.commits.seek_resolved(id, offset);
     }
 
     fn subscribe(&mut self, id: PartId, now: Moment) {
