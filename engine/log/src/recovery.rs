@@ -117,19 +117,19 @@ pub async fn recover<B: IoBackend>(
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
-    let ReplayResult { raft_groups: mut replaying, by_file, unread, orphans, report } =
+    let ReplayResult { raft_groups: mut replayed, by_file, unread, orphans, report } =
         replay_journal(backend, &spec, &open_files, replay).await?;
     // A corrupt replica has no Raft driver to commit the entries that are only in the journal. Unless they
     // are applied or discarded here, no checkpoint would cover them, and the journal could not free their
     // file or any later one.
     for (&id, raft_group) in
-        replaying.iter_mut().filter(|(_, raft_group)| raft_group.log.corrupt_range().is_some())
+        replayed.iter_mut().filter(|(_, raft_group)| raft_group.log.corrupt_range().is_some())
     {
         raft_group.apply_durable(id, replay)?;
         raft_group.discard_uncommitted();
     }
     let journal = Rc::new(Journal::open(backend, spec.journal_spec(), &report).await?);
-    let logs = replaying.iter().map(|(&id, raft_group)| (id, raft_group.log.clone())).collect();
+    let logs = replayed.iter().map(|(&id, raft_group)| (id, raft_group.log.clone())).collect();
     let node_dir = spec.dir.parent().expect("a shard directory has a parent");
     let superblock = Superblock::read(backend, node_dir).await?;
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
@@ -138,8 +138,8 @@ pub async fn recover<B: IoBackend>(
     if has(Feature::JournalBypass) {
         log.enable_bypass();
     }
-    let mut raft_groups = Vec::with_capacity(replaying.len());
-    for (_, raft_group) in replaying {
+    let mut raft_groups = Vec::with_capacity(replayed.len());
+    for (_, raft_group) in replayed {
         log.adopt(&raft_group.log);
         raft_groups.push(raft_group.finish());
     }
@@ -158,12 +158,12 @@ pub async fn inspect<B: IoBackend>(
 ) -> Result<Inspected<B>> {
     spec.limits.cache_bytes = usize::MAX;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
-    let ReplayResult { raft_groups: mut replaying, unread, orphans, report, .. } =
+    let ReplayResult { raft_groups: mut replayed, unread, orphans, report, .. } =
         replay_journal(backend, &spec, &open_files, replay).await?;
-    for (&id, raft_group) in &mut replaying {
+    for (&id, raft_group) in &mut replayed {
         raft_group.apply_durable(id, replay)?;
     }
-    let raft_groups = replaying.into_values().map(|raft_group| raft_group.log).collect();
+    let raft_groups = replayed.into_values().map(|raft_group| raft_group.log).collect();
     Ok(Inspected { raft_groups, unread, orphans, report })
 }
 

@@ -130,8 +130,8 @@ impl Drop for Permit {
 mod tests {
     use super::*;
 
-    fn poll(enter: &mut Acquire) -> Option<Permit> {
-        match Pin::new(enter).poll(&mut Context::from_waker(Waker::noop())) {
+    fn poll(acquire: &mut Acquire) -> Option<Permit> {
+        match Pin::new(acquire).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(permit) => Some(permit),
             Poll::Pending => None,
         }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn permits_are_granted_in_fifo_order() {
         let semaphore = Semaphore::new(4);
-        let held = poll(&mut semaphore.acquire(3)).expect("room");
+        let held = poll(&mut semaphore.acquire(3)).expect("permits are free");
         let mut large = semaphore.acquire(4);
         let mut small = semaphore.acquire(1);
         assert!(poll(&mut large).is_none());
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn dropping_a_waiter_unblocks_the_next() {
         let semaphore = Semaphore::new(2);
-        let held = poll(&mut semaphore.acquire(1)).expect("room");
+        let held = poll(&mut semaphore.acquire(1)).expect("permits are free");
         let mut large = semaphore.acquire(2);
         let mut small = semaphore.acquire(1);
         assert!(poll(&mut large).is_none());

@@ -204,7 +204,8 @@ impl Superblock {
         }
         backend.sync_dir(dir).await.map_err(|error| failed(dir, "fsync", &error))?;
         for name in corrupt {
-            tracing::warn!(copy = name, dir = %dir.display(), "a superblock copy is corrupt; restoring it from the other copy");
+            tracing::warn!(copy = name, dir = %dir.display(),
+                "a superblock copy is corrupt; restoring it from the other copy");
             newest.write(backend, dir, name).await?;
         }
         Ok(Some(newest))

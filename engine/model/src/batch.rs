@@ -128,7 +128,7 @@ impl<'a> BatchView<'a> {
     /// if the batch is truncated or its framing is invalid: magic, length, codec, or a negative offset or
     /// count.
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>> {
-        BatchView::peek(bytes)?.ok_or_else(|| cut(bytes.len()))
+        BatchView::peek(bytes)?.ok_or_else(|| truncated(bytes.len()))
     }
 
     /// Like [`BatchView::parse`], but `None` when more bytes are needed.
@@ -207,9 +207,13 @@ impl<'a> BatchView<'a> {
     /// The largest record timestamp according to the header. Some producers leave the max timestamp at -1
     /// (sarama before 1.45.1), so the base timestamp is taken into account too.
     pub fn max_timestamp(&self) -> UnixMillis {
-        let told = self.header.max_timestamp.get();
+        let declared = self.header.max_timestamp.get();
         // With `LogAppendTime` the base timestamp is still the producer's, and is ignored.
-        UnixMillis(if self.is_append_time() { told } else { told.max(self.header.base_timestamp.get()) })
+        UnixMillis(if self.is_append_time() {
+            declared
+        } else {
+            declared.max(self.header.base_timestamp.get())
+        })
     }
 
     /// The id of the idempotent producer; `None` for a producer without idempotence.
@@ -360,6 +364,6 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 #[cold]
-fn cut(have: usize) -> Error {
+fn truncated(have: usize) -> Error {
     invalid(format!("the batch is truncated after {have} bytes; send exactly one complete batch"))
 }

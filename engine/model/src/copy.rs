@@ -44,8 +44,8 @@ pub fn append(to: &mut BytesMut, from: &[u8]) {
 }
 
 fn is_slow(to: *const u8, from: &[u8]) -> bool {
-    let behind = to.addr().wrapping_sub(from.as_ptr().addr()) % PAGE_BYTES;
-    from.len() > 4 * PIECE_BYTES && SLOW.contains(&behind)
+    let distance = to.addr().wrapping_sub(from.as_ptr().addr()) % PAGE_BYTES;
+    from.len() > 4 * PIECE_BYTES && SLOW.contains(&distance)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ fn term(text: &str) -> (&str, &str, &str) {
 
 /// Multiplies a decimal number by `factor`. Three decimal places are rejected, because in many locales 1.000
 /// means a thousand.
-fn times(number: &str, factor: u64) -> Option<u64> {
+fn scale(number: &str, factor: u64) -> Option<u64> {
     let number = number.replace('_', "");
     let (whole, part) = number.split_once('.').unwrap_or((&number, ""));
     let digits: u64 = format!("{whole}{part}")
@@ -36,7 +36,7 @@ pub fn bytes(text: &str) -> Option<u64> {
     let (number, unit, "") = term(text.trim()) else { return None };
     let unit = unit.to_ascii_lowercase();
     let power = |letter: &u8| b"kmgt".iter().position(|one| one == letter).map(|at| at as u32 + 1);
-    times(
+    scale(
         number,
         match unit.as_bytes() {
             [] | [b'b'] => 1,
@@ -56,15 +56,15 @@ pub fn mib(text: &str) -> Option<u64> {
 pub fn millis(text: &str) -> Option<u64> {
     let (mut rest, mut sum) = (text.trim(), 0_u64);
     if let (number, "", "") = term(rest) {
-        return times(number, 1);
+        return scale(number, 1);
     }
     while !rest.is_empty() {
-        let (number, unit, behind) = term(rest);
+        let (number, unit, after) = term(rest);
         let is_word =
             ["sec", "second", "min", "minute", "hour", "day", "week"].contains(&unit.trim_end_matches('s'));
         let unit = if is_word { &unit[..1] } else { unit };
         let (_, factor) = DURATIONS_MS.iter().find(|(name, _)| *name == unit)?;
-        (sum, rest) = (sum.checked_add(times(number, *factor)?)?, behind);
+        (sum, rest) = (sum.checked_add(scale(number, *factor)?)?, after);
     }
     Some(sum)
 }
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn human_readable_sizes_and_durations_are_parsed() {
-        for (text, wanted) in [
+        for (text, expected) in [
             ("10GB", 10_000_000_000),
             ("10 gb", 10_000_000_000),
             ("1.5KiB", 1536),
@@ -84,16 +84,16 @@ mod tests {
             ("1G", 1 << 30),
             ("1_000", 1000),
         ] {
-            assert_eq!(bytes(text), Some(wanted), "{text}");
+            assert_eq!(bytes(text), Some(expected), "{text}");
         }
-        for (text, wanted) in [
+        for (text, expected) in [
             ("1h30m", 5_400_000),
             ("1.5h", 5_400_000),
             ("7 days", 604_800_000),
             ("2min 1s", 121_000),
             ("5", 5),
         ] {
-            assert_eq!(millis(text), Some(wanted), "{text}");
+            assert_eq!(millis(text), Some(expected), "{text}");
         }
     }
 

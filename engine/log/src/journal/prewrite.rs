@@ -51,7 +51,8 @@ pub async fn format_all<B: IoBackend>(
         }
     }
     let total = files.iter().map(|(spec, ..)| spec.file_bytes).sum();
-    let missing = files.iter().map(|(spec, _, there)| spec.file_bytes.saturating_sub(*there)).sum();
+    let missing =
+        files.iter().map(|(spec, _, existing_bytes)| spec.file_bytes.saturating_sub(*existing_bytes)).sum();
     if let Some(spec) = specs.first() {
         ensure_free_space(backend, &spec.dir, missing).await?;
     }
@@ -63,8 +64,9 @@ pub async fn format_all<B: IoBackend>(
     let failed = Cell::new(false);
     let writer = async || {
         while !failed.get() {
-            let Some((spec, slot, there)) = files.borrow_mut().next() else { break };
-            let written = make(backend, spec, slot, there, |bytes| progress.borrow_mut()(bytes)).await;
+            let Some((spec, slot, existing_bytes)) = files.borrow_mut().next() else { break };
+            let written =
+                create_file(backend, spec, slot, existing_bytes, |bytes| progress.borrow_mut()(bytes)).await;
             failed.set(failed.get() || written.is_err());
             written?;
         }
@@ -142,15 +144,15 @@ pub(super) async fn unused_bytes<B: IoBackend>(backend: &B, spec: &JournalSpec, 
 }
 
 /// Creates one file of a new journal.
-async fn make<B: IoBackend>(
+async fn create_file<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
     slot: usize,
-    there: u64,
+    existing_bytes: u64,
     progress: impl FnMut(u64),
 ) -> Result<()> {
     let file = open(backend, spec, slot).await.map_err(|error| failed(spec, slot, "create", &error))?;
-    fill(backend, spec, slot, &file, there, progress).await
+    fill(backend, spec, slot, &file, existing_bytes, progress).await
 }
 
 /// Opens or creates one file and allocates its space. This writes no data, so it can be retried.
@@ -161,14 +163,14 @@ pub(super) async fn open<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: us
     Ok(file)
 }
 
-/// Fills an open file with random data and fsyncs it. Within the first `there` bytes, it skips the parts that
+/// Fills an open file with random data and fsyncs it. Within the first `existing_bytes` bytes, it skips the parts that
 /// are already written. It does not fsync the directory.
 pub(super) async fn fill<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
     slot: usize,
     file: &B::File,
-    there: u64,
+    existing_bytes: u64,
     mut progress: impl FnMut(u64),
 ) -> Result<()> {
     let written = |error| failed(spec, slot, "write", &error);
@@ -177,7 +179,7 @@ pub(super) async fn fill<B: IoBackend>(
     let mut done = 0;
     while done < spec.file_bytes {
         let bytes = WRITE_BYTES.min(spec.file_bytes - done);
-        if done + bytes > there || !is_written_before(file, done + bytes).await {
+        if done + bytes > existing_bytes || !is_written_before(file, done + bytes).await {
             if bytes < buf.bytes().len() as u64 {
                 buf = backend.buf(bytes as usize);
             }
@@ -243,9 +245,9 @@ mod tests {
     fn format(world: &MemWorld, machine: MemMachine) -> Option<(Result<()>, (u64, u64))> {
         let (tx, rx) = mpsc::channel();
         let main = move |backend: MemBackend| async move {
-            let mut told = (0, 0);
-            let result = format_all(&backend, &journals(), |done, total| told = (done, total)).await;
-            tx.send((result, told)).expect("the test waits");
+            let mut reported = (0, 0);
+            let result = format_all(&backend, &journals(), |done, total| reported = (done, total)).await;
+            tx.send((result, reported)).expect("the test waits");
         };
         machine.run(vec![main]).expect("the run ends");
         assert!(world.last_run().is_some());

@@ -144,7 +144,7 @@ mod tests {
         add(1400, 1450, Some(24));
         add(1470, 1480, None);
         add(1500, 1700, Some(25));
-        let told = region.corruption(Lsn(1600)).into_iter().map(|corruption| {
+        let reported = region.corruption(Lsn(1600)).into_iter().map(|corruption| {
             let raft_group = match corruption.owners {
                 AffectedRaftGroups::Known(owners) => Some(owners[0].raft_group.0),
                 AffectedRaftGroups::Unknown => None,
@@ -158,7 +158,7 @@ mod tests {
             (1450, 1500, 550, None),
             (1500, 1600, 600, Some(25)),
         ];
-        assert_eq!(told.collect::<Vec<_>>(), expected);
+        assert_eq!(reported.collect::<Vec<_>>(), expected);
         let torn = region.torn(Lsn(1450)).expect("a write left a remnant there");
         assert_eq!((torn.from, torn.to, torn.position), (Lsn(1470), Lsn(1480), 570));
     }

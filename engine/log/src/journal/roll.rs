@@ -91,7 +91,8 @@ impl<B: IoBackend> Journal<B> {
         {
             return Ok(());
         }
-        tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free; creating an additional one");
+        tracing::warn!(path = %self.spec.file_path(slot).display(),
+            "no journal file is free; creating an additional one");
         let failed = |error| scan::failed(&self.spec, slot, "create", &error);
         // If no file descriptor is available, all appends wait and none is lost.
         let file =

@@ -97,7 +97,8 @@ pub(crate) async fn read_or_zeros<B: IoBackend>(file: B::File, position: u64, le
                     Ok(bytes) => joined.extend_from_slice(&bytes),
                     Err(error) => {
                         recovery_paths::record(recovery_paths::BLOCK_UNREADABLE);
-                        tracing::warn!(position = position + at as u64, %error, "failed to read a journal block; treating it as corrupt")
+                        tracing::warn!(position = position + at as u64, %error,
+                            "failed to read a journal block; treating it as corrupt")
                     }
                 }
                 joined.resize(at + block, 0);

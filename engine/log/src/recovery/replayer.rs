@@ -228,8 +228,8 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
     fn apply_committed(&mut self, id: RaftGroupId) -> Result<()> {
         let raft_group = self.raft_groups.get_mut(&id).expect("the caller looked it up");
         // A configuration change and all later entries are left to the Raft driver, which alone can apply it.
-        let ours = |entry: &Entry, commit: u64| entry.index.0 <= commit && entry.kind != EntryKind::Conf;
-        while raft_group.pending.front().is_some_and(|entry| ours(entry, raft_group.commit)) {
+        let can_apply = |entry: &Entry, commit: u64| entry.index.0 <= commit && entry.kind != EntryKind::Conf;
+        while raft_group.pending.front().is_some_and(|entry| can_apply(entry, raft_group.commit)) {
             let entry = raft_group.pending.pop_front().expect("the front was just checked");
             if !raft_group.follows_on(&entry) {
                 continue;

@@ -130,7 +130,7 @@ impl<B: IoBackend> ShardLog<B> {
 /// Splits buffers into batches, and checks that they are complete, match their checksums, and are in order
 /// within a range.
 pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
-    let refuse = |what: &str| Error::new(Code::Corrupt, format!("records from another replica {what}"));
+    let invalid = |what: &str| Error::new(Code::Corrupt, format!("records from another replica {what}"));
     let (mut batches, mut next) = (Vec::new(), from);
     for run in runs {
         let mut of_run = Batches::new(run);
@@ -140,7 +140,7 @@ pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> 
             // The first batch may start below `from`, if the log start offset is inside it.
             let follows = batch.base_offset() >= next || (batches.is_empty() && batch.next_offset() > from);
             if !follows || batch.next_offset() > to {
-                return Err(refuse("are outside the requested offset range"));
+                return Err(invalid("are outside the requested offset range"));
             }
             next = batch.next_offset();
             batches.push(BatchRef {
@@ -155,7 +155,7 @@ pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> 
             at = of_run.position();
         }
         if of_run.stop() != Some(&Stop::End) {
-            return Err(refuse("end within a batch"));
+            return Err(invalid("end within a batch"));
         }
     }
     Ok(batches)

@@ -89,12 +89,12 @@ impl<B: IoBackend> ShardLog<B> {
         &self,
         raft_group: RaftGroupId,
         state: &RaftGroupState,
-        behind: Vec<Frame>,
+        following: Vec<Frame>,
         also: Option<AppendPurpose>,
     ) {
         let last = self.append_parts(raft_group, state);
         let reset = frames::of_reset(raft_group, last.base_offset);
-        let frames = [reset, last].into_iter().chain(behind).collect();
+        let frames = [reset, last].into_iter().chain(following).collect();
         let purpose = AppendPurpose::Reset { raft_group, index: state.start.index.0 };
         self.append(Append { also, ..Append::new(frames, purpose) });
     }

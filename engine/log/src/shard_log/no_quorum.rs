@@ -57,8 +57,13 @@ impl<B: IoBackend> ShardLog<B> {
         state.hard_state = log.state().hard_state;
         let write = Write { hard_state: Some(state.hard_state), entries: uncommitted, ..Write::default() };
         log.next_incarnation();
-        let again = AppendPurpose::Rewritten { raft_group: log.raft_group(), indexes: indexes(&write) };
-        self.append_reset(log.raft_group(), &state, frames::of_write(log.raft_group(), &write), Some(again));
+        let rewritten = AppendPurpose::Rewritten { raft_group: log.raft_group(), indexes: indexes(&write) };
+        self.append_reset(
+            log.raft_group(),
+            &state,
+            frames::of_write(log.raft_group(), &write),
+            Some(rewritten),
+        );
         partition_event!(
             info,
             log.label(),

@@ -134,7 +134,7 @@ impl Superblock {
         change: impl Fn(&mut Superblock) -> Result<()>,
     ) -> Result<bool> {
         let path = dir.join(COPIES[0]);
-        let _turn = loop {
+        let _lock = loop {
             match backend.lock(&path).await {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     backend.sleep(LOCK_RETRY_INTERVAL).await

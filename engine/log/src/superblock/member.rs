@@ -66,7 +66,7 @@ impl Superblock {
     /// or if an initial member is listed with a different directory id than before. Otherwise an I/O error.
     pub async fn join<B: IoBackend>(backend: &B, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
         let joined = Superblock::update(backend, dir, |block| {
-            block.refuse_other(dir, cluster, member)?;
+            block.check_identity(dir, cluster, member)?;
             block.features |= Feature::Cluster as u64;
             (block.cluster_id, block.member) = (cluster, Some(member.clone()));
             Ok(())
@@ -78,21 +78,21 @@ impl Superblock {
         Ok(())
     }
 
-    fn refuse_other(&self, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
-        let refused =
+    fn check_identity(&self, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
+        let mismatch =
             |what: String| Err(Error::new(Code::InvalidRequest, format!("{} {what}", dir.display())));
         if let Some(known) = &self.member {
             if self.cluster_id != cluster {
-                return refused(format!(
+                return mismatch(format!(
                     "belongs to cluster {}, not {cluster}; start it with the nodes of its own cluster, \
                      or give this node an empty directory",
                     self.cluster_id
                 ));
             }
             if known.node != member.node {
-                let (is, asked) = (known.node, member.node);
-                return refused(format!(
-                    "is node {is} of its cluster, not node {asked}; start it with its own node id"
+                let (is, requested) = (known.node, member.node);
+                return mismatch(format!(
+                    "is node {is} of its cluster, not node {requested}; start it with its own node id"
                 ));
             }
         }
@@ -100,7 +100,7 @@ impl Superblock {
         for (node, directory) in [(member.node, self.directory_id)].iter().chain(known) {
             let other = member.known.iter().find(|(named, other)| named == node && other != directory);
             if let Some((_, other)) = other {
-                return refused(format!(
+                return mismatch(format!(
                     "knows node {node} with directory id {directory}, not {other}: a node id cannot be \
                      reused with another data directory; restore the original directory"
                 ));
@@ -109,7 +109,7 @@ impl Superblock {
         if self.member.is_some() && known != member.known {
             let names: Vec<_> = known.iter().map(|(node, _)| node.to_string()).collect();
             let names = names.join(", ");
-            return refused(format!(
+            return mismatch(format!(
                 "belongs to a cluster whose initial members are nodes {names}; list the same initial \
                  members"
             ));

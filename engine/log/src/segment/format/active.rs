@@ -164,8 +164,8 @@ impl ActiveSegment {
 
     fn advance(&mut self, seed: SegmentSeed, mut blocks: &[u8]) {
         while !blocks.is_empty() {
-            let room = (CHUNK - self.flushed_bytes % CHUNK) as usize;
-            let (now, later) = blocks.split_at(room.min(blocks.len()));
+            let chunk_left = (CHUNK - self.flushed_bytes % CHUNK) as usize;
+            let (now, later) = blocks.split_at(chunk_left.min(blocks.len()));
             self.chunk_crc = crc32c_append(self.chunk_crc, now);
             self.flushed_bytes += now.len() as u64;
             if self.flushed_bytes.is_multiple_of(CHUNK) {

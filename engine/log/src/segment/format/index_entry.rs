@@ -119,8 +119,8 @@ impl IndexEntry {
     pub(crate) fn parse(bytes: &[u8], seed: SegmentSeed, chunk: u32) -> Option<IndexEntry> {
         let entry = *IndexEntry::ref_from_bytes(bytes).ok()?;
         let intact = entry.crc.get() == seed.of_meta(&bytes[..CRC_AT]);
-        let sound = entry.chunk.get() == chunk && (1..=CHUNK_BYTES as u32).contains(&entry.bytes.get());
-        (intact && sound).then_some(entry)
+        let is_valid = entry.chunk.get() == chunk && (1..=CHUNK_BYTES as u32).contains(&entry.bytes.get());
+        (intact && is_valid).then_some(entry)
     }
 
     /// The first offset of the first batch that starts in the chunk, or of the one that spans it.

@@ -90,8 +90,8 @@ pub(crate) fn check_header(block: &[u8], seed: SegmentSeed, base_offset: u64) ->
         return Err("the index belongs to another directory, partition or segment".into());
     }
     let layout = (usize::from(header.entry_bytes.get()), header.chunk_bytes.get() as usize);
-    let sound = layout == (ENTRY_BYTES, CHUNK_BYTES) && header.base_offset.get() == base_offset;
-    if !sound || header.crc.get() != meta_crc(seed, header.as_bytes()) || !is_zero(rest) {
+    let is_valid = layout == (ENTRY_BYTES, CHUNK_BYTES) && header.base_offset.get() == base_offset;
+    if !is_valid || header.crc.get() != meta_crc(seed, header.as_bytes()) || !is_zero(rest) {
         return Err("the index header does not match its checksum".into());
     }
     Ok(())

@@ -11,8 +11,8 @@ impl LostRanges {
     /// Validates the ranges from a checkpoint; `None` if any is empty, or if they are adjacent or unsorted.
     pub(crate) fn from_ranges(ranges: Vec<(u64, u64)>) -> Option<LostRanges> {
         let apart = ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
-        let sound = apart && ranges.iter().all(|&(from, to)| from < to && to <= i64::MAX as u64);
-        sound.then_some(LostRanges { ranges })
+        let is_valid = apart && ranges.iter().all(|&(from, to)| from < to && to <= i64::MAX as u64);
+        is_valid.then_some(LostRanges { ranges })
     }
 
     /// All ranges, ascending.
@@ -24,12 +24,12 @@ impl LostRanges {
     pub(crate) fn add(&mut self, mut from: u64, mut to: u64) {
         assert!(from < to, "a lost range is not empty");
         let first = self.ranges.partition_point(|range| range.1 < from);
-        let behind = self.ranges.partition_point(|range| range.0 <= to);
-        if let Some(touched) = self.ranges.get(first..behind).filter(|touched| !touched.is_empty()) {
+        let end = self.ranges.partition_point(|range| range.0 <= to);
+        if let Some(touched) = self.ranges.get(first..end).filter(|touched| !touched.is_empty()) {
             from = from.min(touched[0].0);
             to = to.max(touched[touched.len() - 1].1);
         }
-        self.ranges.splice(first..behind, [(from, to)]);
+        self.ranges.splice(first..end, [(from, to)]);
     }
 
     /// Drops the ranges that are entirely below an offset.
@@ -69,10 +69,10 @@ mod tests {
 
     #[test]
     fn only_sorted_non_empty_non_adjacent_ranges_are_accepted() {
-        let believed = |ranges: &[(u64, u64)]| LostRanges::from_ranges(ranges.to_vec()).is_some();
-        assert!(believed(&[]) && believed(&[(0, 1)]) && believed(&[(3, 5), (6, 9)]));
+        let is_accepted = |ranges: &[(u64, u64)]| LostRanges::from_ranges(ranges.to_vec()).is_some();
+        assert!(is_accepted(&[]) && is_accepted(&[(0, 1)]) && is_accepted(&[(3, 5), (6, 9)]));
         for wrong in [&[(3, 3)][..], &[(5, 3)], &[(3, 5), (5, 9)], &[(6, 9), (3, 5)], &[(1, u64::MAX)]] {
-            assert!(!believed(wrong), "{wrong:?}");
+            assert!(!is_accepted(wrong), "{wrong:?}");
         }
     }
 

@@ -7,7 +7,7 @@ use crate::semaphore::{Permit, Semaphore};
 /// A FIFO limiter of read bytes in flight.
 #[derive(Clone)]
 pub struct ReadBudget {
-    gate: Semaphore,
+    semaphore: Semaphore,
     bytes_in_flight_max: usize,
     request_bytes: usize,
     pub(in crate::segment) is_idle: bool,
@@ -17,7 +17,7 @@ impl ReadBudget {
     /// A budget of `bytes_in_flight_max` bytes, read in requests of `request_bytes`.
     pub fn new(bytes_in_flight_max: usize, request_bytes: usize) -> ReadBudget {
         ReadBudget {
-            gate: Semaphore::new(bytes_in_flight_max),
+            semaphore: Semaphore::new(bytes_in_flight_max),
             bytes_in_flight_max,
             request_bytes,
             is_idle: false,
@@ -44,6 +44,6 @@ impl ReadBudget {
 
     /// Waits until `bytes` more may be in flight.
     pub(crate) async fn take(&self, bytes: usize) -> Permit {
-        self.gate.acquire(bytes).await
+        self.semaphore.acquire(bytes).await
     }
 }

@@ -93,7 +93,7 @@ impl IndexRebuild {
         let mut before = BatchPosition::default();
         for chunk in 0..segment.chunks() {
             let kept = self.entry(chunk).copied();
-            let entry = kept.unwrap_or_else(|| self.made(seed, segment, chunk, before));
+            let entry = kept.unwrap_or_else(|| self.derive_entry(seed, segment, chunk, before));
             before = BatchPosition {
                 first_offset: entry.first_offset(),
                 last_offset: entry.last_offset(),
@@ -111,7 +111,7 @@ impl IndexRebuild {
     }
 
     /// Derives the entry of a chunk from its batches. `before` is the position in the preceding entry.
-    fn made(
+    fn derive_entry(
         &self,
         seed: SegmentSeed,
         segment: &SealedSegment,

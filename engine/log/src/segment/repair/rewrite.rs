@@ -173,8 +173,8 @@ impl<B: IoBackend> Segments<B> {
             // If more of the range follows, this block may be unreadable too.
             let shared = read_retry::read_at(&file, at, BLOCK_BYTES).await.unwrap_or_default();
             let kept = end % BLOCK_BYTES;
-            if let Some(behind) = shared.get(kept..) {
-                bytes[end..end + behind.len()].copy_from_slice(behind);
+            if let Some(following) = shared.get(kept..) {
+                bytes[end..end + following.len()].copy_from_slice(following);
             }
         }
         let mut buf = backend.buf_unzeroed(bytes.len());

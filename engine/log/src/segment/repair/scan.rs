@@ -39,7 +39,7 @@ pub(in crate::segment) struct SegmentScan<'a, B: IoBackend, V> {
     batches: Option<u64>,
     /// The current corrupt range, after which no intact batch was found yet: its first offset and its
     /// findings.
-    stretch: Option<(u64, Vec<SegmentCorruption>)>,
+    corrupt_range: Option<(u64, Vec<SegmentCorruption>)>,
     /// The information needed to rebuild corrupt index entries.
     rebuild: IndexRebuild,
 }
@@ -62,7 +62,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             visitor,
             next_offset,
             batches: Some(0),
-            stretch: None,
+            corrupt_range: None,
             rebuild,
         }
     }
@@ -80,7 +80,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             Ok(file) => self.batches(&file).await,
             Err(fault) if self.view.disk_bytes() > 0 => {
                 self.report_corruption(fault);
-                self.end_stretch(self.view.end_offset());
+                self.end_corrupt_range(self.view.end_offset());
             }
             Err(_) => {
                 let tail = self.view.tail();
@@ -113,7 +113,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             let what = format!("the segment ends at offset {}, not {end_offset}", self.next_offset);
             self.report_corruption(self.fault(self.view.bytes(), what));
         }
-        self.end_stretch(end_offset);
+        self.end_corrupt_range(end_offset);
     }
 
     fn fault(&self, position: u64, what: impl std::fmt::Display) -> ReadFault {
@@ -127,29 +127,29 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         self.batches = None;
         let corruption =
             SegmentCorruption { file, position, from: Offset(self.next_offset), in_index: false, what };
-        self.stretch.get_or_insert((self.next_offset, Vec::new())).1.push(corruption);
+        self.corrupt_range.get_or_insert((self.next_offset, Vec::new())).1.push(corruption);
     }
 
     /// Reports corruption that affects only the index.
     fn report_index_corruption(&mut self, fault: ReadFault) {
         let ReadFault { file, position, what, .. } = fault;
-        if !self.is_gone() {
+        if !self.is_trimmed() {
             let from = Offset(self.view.base_offset());
             self.visitor.on_corruption(SegmentCorruption { file, position, from, in_index: true, what });
         }
     }
 
     /// Whether the segment was trimmed during the scan, in which case errors are not corruption.
-    fn is_gone(&self) -> bool {
+    fn is_trimmed(&self) -> bool {
         self.segments.inner().trimmed_below >= self.view.end_offset()
     }
 
     /// Ends the current corrupt range, if any, at an offset. If its loss was already accepted, it is reported
     /// as a gap.
-    fn end_stretch(&mut self, to: u64) {
-        let Some((from, corruptions)) = self.stretch.take() else { return };
+    fn end_corrupt_range(&mut self, to: u64) {
+        let Some((from, corruptions)) = self.corrupt_range.take() else { return };
         self.rebuild.has_losses = true;
-        if self.is_gone() {
+        if self.is_trimmed() {
             return;
         }
         let newly_lost = self.segments.inner().lost.newly_lost(from, to);
@@ -287,7 +287,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let mut piece = bytes;
         if splitter.is_none() {
             let Some((position, offset)) = self.next_known(start, piece.len()) else { return };
-            self.end_stretch(offset);
+            self.end_corrupt_range(offset);
             self.next_offset = offset;
             piece = piece.split_off((position - start) as usize);
             *splitter = Some(BatchSplitter::new(position));
@@ -333,8 +333,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let entry = self.rebuild.entry((start / CHUNK) as u32)?;
         let offset = self.view.base_offset() + u64::from(entry.first_offset());
         let here = start..start + len as u64;
-        let is_behind = self.stretch.as_ref().is_none_or(|&(from, _)| offset > from);
-        (entry.batches() > 0 && here.contains(&entry.position()) && is_behind)
+        let is_after_loss = self.corrupt_range.as_ref().is_none_or(|&(from, _)| offset > from);
+        (entry.batches() > 0 && here.contains(&entry.position()) && is_after_loss)
             .then_some((entry.position(), offset))
     }
 

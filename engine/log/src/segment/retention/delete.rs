@@ -139,7 +139,8 @@ pub async fn move_to_trash<B: IoBackend>(
 /// directory while there is space for it, so that a deletion can still free a completely full disk.
 pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash: &Path) -> Result<()> {
     if let Err(error) = files.with_descriptor(backend, || backend.create_dir_all(trash)).await {
-        tracing::warn!(dir = %trash.display(), %error, "failed to create the trash directory; the next deletion will retry");
+        tracing::warn!(dir = %trash.display(), %error,
+            "failed to create the trash directory; the next deletion will retry");
     }
     for entry in list(backend, files, trash).await? {
         remove_tree(backend, files, &entry).await?;

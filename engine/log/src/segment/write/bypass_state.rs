@@ -123,7 +123,7 @@ impl BypassState {
     }
 
     /// The index that a checkpoint must cover to end all current references into the selected segments.
-    pub(in crate::segment) fn last_into(&self, is_meant: impl Fn(u64) -> bool) -> Option<u64> {
-        self.referenced.values().filter(|one| is_meant(one.location.segment)).map(|one| one.index).max()
+    pub(in crate::segment) fn last_into(&self, is_selected: impl Fn(u64) -> bool) -> Option<u64> {
+        self.referenced.values().filter(|one| is_selected(one.location.segment)).map(|one| one.index).max()
     }
 }

@@ -130,13 +130,14 @@ impl<B: IoBackend> Segments<B> {
         }
         let (position, end) = (next.flushed_bytes, next.flushed_bytes + next.whole_blocks() as u64);
         let mut blocks = Vec::new();
-        for there in written.into_iter().chain(std::iter::once(end..end)) {
-            if next.flushed_bytes < there.start {
-                let (at, buf) = (next.flushed_bytes, stream.fill(backend, there.start - next.flushed_bytes));
+        for skipped in written.into_iter().chain(std::iter::once(end..end)) {
+            if next.flushed_bytes < skipped.start {
+                let (at, buf) =
+                    (next.flushed_bytes, stream.fill(backend, skipped.start - next.flushed_bytes));
                 next.take(self.spec.seed, buf.bytes());
                 blocks.push((at, buf));
             }
-            stream.consume(there.end - there.start, |part| next.take(self.spec.seed, part));
+            stream.consume(skipped.end - skipped.start, |part| next.take(self.spec.seed, part));
         }
         next.take_tail(stream.rest());
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
@@ -262,7 +263,7 @@ impl<B: IoBackend> Segments<B> {
         let index_end = seal.index.position + seal.index.blocks.len() as u64;
         match self.write_index(backend, base_offset, seal.index).await? {
             OpenOutcome::Open(index) => {
-                self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?
+                self.truncate(backend, &index, base_offset, FileKind::Index, index_end).await?
             }
             // A reader will rebuild the missing index from the batches.
             OpenOutcome::Broken(what) => {
@@ -281,7 +282,8 @@ impl<B: IoBackend> Segments<B> {
             done.bytes += block.len() as u64;
         }
         let kept = self.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
-        self.cut(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept)).await?;
+        self.truncate(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept))
+            .await?;
         done.sealed += 1;
         let inner = &mut *self.inner_mut();
         inner.sealed.push(seal.segment);
@@ -450,7 +452,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Truncates a file, which releases preallocated space and leftovers of a crash.
-    async fn cut(
+    async fn truncate(
         &self,
         backend: &B,
         file: &B::File,

@@ -16,7 +16,7 @@ impl<B: IoBackend> Segments<B> {
         let dirs = &mut self.inner_mut().dirty_dirs;
         let now = self.spec.open_files.dir_syncs.now();
         match dirs.iter_mut().find(|(known, _)| known == dir) {
-            Some((_, named)) => *named = now,
+            Some((_, created)) => *created = now,
             None if dir.as_os_str().is_empty() => {}
             None => dirs.push((dir.to_owned(), now)),
         }
@@ -81,8 +81,8 @@ impl<B: IoBackend> Segments<B> {
             file.sync_data().await.map_err(|error| failed(&path, &error))?;
         }
         let files = &self.spec.open_files;
-        for (dir, named) in dirs {
-            if !files.dir_syncs.covers(dir, *named) {
+        for (dir, created) in dirs {
+            if !files.dir_syncs.covers(dir, *created) {
                 files.sync_dir(backend, dir).await.map_err(|error| failed(dir, &error))?;
             }
         }

@@ -81,9 +81,9 @@ impl TopicSettings {
         let (&count, mut rest) =
             bytes.split_first().filter(|(count, _)| **count > 0).ok_or_else(malformed)?;
         for _ in 0..count {
-            let [number, low, high, behind @ ..] = rest else { return Err(malformed()) };
+            let [number, low, high, after @ ..] = rest else { return Err(malformed()) };
             let len = usize::from(u16::from_le_bytes([*low, *high]));
-            let (text, behind) = behind.split_at_checked(len).ok_or_else(malformed)?;
+            let (text, after) = after.split_at_checked(len).ok_or_else(malformed)?;
             let text = std::str::from_utf8(text).map_err(|_| malformed())?;
             if self.texts.last_key_value().is_some_and(|(last, _)| last >= number) {
                 return Err(malformed());
@@ -92,7 +92,7 @@ impl TopicSettings {
                 return Err(newer(format!("setting number {number}")));
             }
             self.texts.insert(*number, text.into());
-            rest = behind;
+            rest = after;
         }
         Ok(rest)
     }

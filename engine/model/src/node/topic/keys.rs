@@ -314,11 +314,11 @@ impl Setting {
                 number.ok_or_else(|| self.invalid_value(text, format!("a whole number from {min} to {max}")))
             }
             Values::Policies if items(text).any(|policy| policy == "compact") => {
-                Err(advice("compaction is not available; use cleanup.policy=delete"))
+                Err(invalid_setting("compaction is not available; use cleanup.policy=delete"))
             }
-            Values::Policies if items(text).next().is_none() => {
-                Err(advice("cleanup.policy cannot be empty; set retention.ms=-1 to keep records forever"))
-            }
+            Values::Policies if items(text).next().is_none() => Err(invalid_setting(
+                "cleanup.policy cannot be empty; set retention.ms=-1 to keep records forever",
+            )),
             Values::Policies if items(text).all(|policy| policy == "delete") => Ok(0),
             Values::Policies => Err(self.invalid_value(text, "delete".to_string())),
             Values::Replicas => self.parse_list(text).map(|_| 0),
@@ -419,8 +419,8 @@ impl Setting {
     }
 }
 
-fn advice(sentence: &str) -> Error {
-    Error::new(Code::InvalidSetting, sentence)
+fn invalid_setting(message: &str) -> Error {
+    Error::new(Code::InvalidSetting, message)
 }
 
 /// The items of a comma-separated list.
