@@ -135,7 +135,7 @@ impl<B: IoBackend> BackupShard<B> {
         raft_group: RaftGroupId,
         snapshot: &RaftGroupState,
     ) -> Result<()> {
-        for id in [RaftGroupId::METADATA, RaftGroupId::POSITIONS] {
+        for id in [RaftGroupId::METADATA, RaftGroupId::OFFSETS] {
             self.create_replica(
                 id,
                 (TopicId::INTERNAL, PartitionNumber(id.0 as u32)),

@@ -15,7 +15,7 @@ use crate::subject::native::NativeNode;
 use crate::subject::{IdleConnections, Load, Node, Reader};
 use crate::sys;
 use flumen_model::NodeId;
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 use flumen_model::error::{Code, Error, Result};
 use flumen_model::node::limits::Limits;
 use flumen_wire::{MetadataRequest, ReplicasRequest};
@@ -173,8 +173,8 @@ impl ThreeNodes {
                 growth::call_any_node(&nodes, &ReplicasRequest { topic })?.partitions.remove(0).wanted;
             let free = (1..).map(NodeId).find(|node| placed.iter().all(|(has, _)| has != node));
             let to = placed[..NODES - 1].iter().map(|(node, _)| *node).chain(free).map(|node| (node, None));
-            growth::admin_operation(&nodes, Order::Move(raft_group, to.collect()))?;
-            let left = || Ok(growth::admin_operation(&nodes, Order::Look)?.bytes_left);
+            growth::admin_operation(&nodes, AdminOperation::Move(raft_group, to.collect()))?;
+            let left = || Ok(growth::admin_operation(&nodes, AdminOperation::Look)?.bytes_left);
             // The controller updates its count a few times per second, so a value is current right after it
             // changes.
             let fresh = || {
@@ -183,9 +183,9 @@ impl ThreeNodes {
                 Ok((left()?, Instant::now()))
             };
             let ((before, began), sample, (after, ended)) = (fresh()?, part.run(length)?, fresh()?);
-            growth::admin_operation(&nodes, Order::Move(raft_group, Vec::new()))?;
+            growth::admin_operation(&nodes, AdminOperation::Move(raft_group, Vec::new()))?;
             wait_until("the reassignment is cancelled", || {
-                Ok(growth::admin_operation(&nodes, Order::Look)?.moving.is_empty())
+                Ok(growth::admin_operation(&nodes, AdminOperation::Look)?.moving.is_empty())
             })?;
             std::thread::sleep(DELETED_WITHIN);
             match (after, counts_moved) {

@@ -57,7 +57,7 @@ impl Offsets {
     /// Applies a committed command. A rejected command changes only the applied index.
     ///
     /// # Errors
-    /// Those of [`Command::decode`]; [`Code::UnknownSubscription`]; [`Code::LimitReached`] with the count and
+    /// Those of [`Command::decode`]; [`Code::UnknownGroup`]; [`Code::LimitReached`] with the count and
     /// the limit. [`Code::Unsupported`] means that a newer release wrote the command: this replica must stop,
     /// or it would diverge.
     ///
@@ -216,7 +216,7 @@ fn unknown(name: &SubscriptionName) -> Error {
     let message = format!(
         "consumer group or subscription {name} does not exist; it was deleted, or never committed an offset"
     );
-    Error::new(Code::UnknownSubscription, message)
+    Error::new(Code::UnknownGroup, message)
 }
 
 fn too_many(name: &SubscriptionName, max: u32) -> Error {

@@ -8,7 +8,7 @@ use flumen_engine::metadata::{
     TopologyChange,
 };
 use flumen_io::IoBackend;
-use flumen_model::cluster::{Order, Progress, Target};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress, Target};
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use flumen_rpc::Reassign;
@@ -22,8 +22,8 @@ const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_POLLS_MAX: usize = 500;
 
 impl<B: IoBackend> ControllerService<B> {
-    /// Handles [`Order`].
-    pub async fn admin_operation(self: Rc<Self>, operation: Order) -> Result<Progress> {
+    /// Handles [`AdminOperation`].
+    pub async fn admin_operation(self: Rc<Self>, operation: AdminOperation) -> Result<ReassignmentProgress> {
         let view = self.latest_metadata()?;
         if !view.is_cluster() {
             return Err(invalid(
@@ -31,12 +31,12 @@ impl<B: IoBackend> ControllerService<B> {
                     .to_owned(),
             ));
         }
-        if operation != Order::Look {
+        if operation != AdminOperation::Look {
             tracing::info!(order = ?operation, "admin operation requested");
         }
         match operation {
-            Order::Finalize => self.shard.finalize_all().await?,
-            Order::Move(raft_group, to) => self
+            AdminOperation::Finalize => self.shard.finalize_all().await?,
+            AdminOperation::Move(raft_group, to) => self
                 .clone()
                 .reassign(Reassign(vec![(raft_group, to)]))
                 .await?
@@ -71,30 +71,30 @@ impl<B: IoBackend> ControllerService<B> {
         self.shard.require_controller()?.metadata.read(Metadata::view)
     }
 
-    fn commands(&self, view: &MetadataView, operation: Order) -> Result<Vec<Command>> {
+    fn commands(&self, view: &MetadataView, operation: AdminOperation) -> Result<Vec<Command>> {
         let set = |node, state| Command::SetNodeState { node, state };
         let state = |node| view.node(node).map(|node| node.state);
         Ok(match operation {
-            Order::Look | Order::Finalize | Order::Move(..) => Vec::new(),
-            Order::Balance if view.balance_ticket().is_some() => Vec::new(),
-            Order::Balance => vec![TopologyChange::Balance.into()],
-            Order::StopBalance => view
+            AdminOperation::Look | AdminOperation::Finalize | AdminOperation::Move(..) => Vec::new(),
+            AdminOperation::Balance if view.balance_ticket().is_some() => Vec::new(),
+            AdminOperation::Balance => vec![TopologyChange::Balance.into()],
+            AdminOperation::StopBalance => view
                 .balance_ticket()
                 .map(|ticket| TopologyChange::EndBalance(ticket).into())
                 .into_iter()
                 .collect(),
-            Order::Drain(node) => vec![set(node, NodeState::Draining)],
-            Order::Undrain(node) if self.shard.limits().auto_balance => {
+            AdminOperation::Drain(node) => vec![set(node, NodeState::Draining)],
+            AdminOperation::Undrain(node) if self.shard.limits().auto_balance => {
                 vec![set(node, NodeState::Active), TopologyChange::Balance.into()]
             }
-            Order::Undrain(node) => vec![set(node, NodeState::Active)],
-            Order::Remove(node, _)
+            AdminOperation::Undrain(node) => vec![set(node, NodeState::Active)],
+            AdminOperation::Remove(node, _)
                 if view.is_removed(node)
                     || matches!(state(node), Some(NodeState::Leaving | NodeState::Lost)) =>
             {
                 Vec::new()
             }
-            Order::Remove(node, false)
+            AdminOperation::Remove(node, false)
                 if view.node(node).is_some_and(Node::is_eligible)
                     && (2..=REPLICAS_MAX).contains(&view.size()) =>
             {
@@ -103,8 +103,8 @@ impl<B: IoBackend> ControllerService<B> {
                      cluster; add another node first, or pass --shrink"
                 )));
             }
-            Order::Remove(node, _) => vec![set(node, NodeState::Leaving)],
-            Order::Replicate(topic, replicas) => vec![
+            AdminOperation::Remove(node, _) => vec![set(node, NodeState::Leaving)],
+            AdminOperation::Replicate(topic, replicas) => vec![
                 TopologyChange::SetReplication(
                     self.shard.topic(&topic)?.id,
                     ReplicationFactor::new(replicas, view.size())?,
@@ -116,10 +116,10 @@ impl<B: IoBackend> ControllerService<B> {
 
     /// The progress of reassignments, once the reassignment manager has seen everything that is committed
     /// now.
-    async fn progress(&self) -> Result<Progress> {
+    async fn progress(&self) -> Result<ReassignmentProgress> {
         let (view, router) = (self.latest_metadata()?, self.router()?);
         if !view.has_reassignments() {
-            return Ok(Progress::default());
+            return Ok(ReassignmentProgress::default());
         }
         for _ in 0..PROGRESS_POLLS_MAX {
             let view_now = self.latest_metadata()?;
@@ -134,7 +134,7 @@ impl<B: IoBackend> ControllerService<B> {
                     leader.is_some_and(|leader| leader != first.place())
                         && view_now.node(first.node).is_some_and(|node| !node.offline)
                 };
-                return Ok(Progress {
+                return Ok(ReassignmentProgress {
                     leaders_astray: view_now.partitions().filter(is_not_preferred).count() as u32,
                     ..progress.clone()
                 });

@@ -11,7 +11,7 @@ use crate::replica_reports::ReplicaReports;
 use budget::Budget;
 use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, TopologyChange};
 use flumen_io::{IoBackend, Mono};
-use flumen_model::cluster::{Progress, Survey};
+use flumen_model::cluster::{ReassignmentProgress, ReplicaReportScope};
 use flumen_model::{NodeId, RaftGroupId, Result};
 use flumen_rpc::Router;
 use progress::{bytes_left, is_complete, obstacles};
@@ -100,7 +100,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
 
     /// Collects replica reports from all online nodes. Steps that copy to a disk that has filled up are
     /// replanned.
-    async fn collect_reports(&mut self, view: &MetadataView, scope: Survey) -> ReplicaReports {
+    async fn collect_reports(&mut self, view: &MetadataView, scope: ReplicaReportScope) -> ReplicaReports {
         let reports =
             ReplicaReports::collect(&self.router, view.nodes().iter().filter(|node| !node.offline), scope)
                 .await;
@@ -131,7 +131,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let reports = if is_idle {
             ReplicaReports::default()
         } else {
-            self.collect_reports(view, Survey::Moving).await
+            self.collect_reports(view, ReplicaReportScope::Moving).await
         };
         self.publish_progress(view, &reassigning, &reports);
         let PlanState { steps, shape, has_balance, leaderless, full, .. } = &self.state;
@@ -226,7 +226,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         if needed.is_empty() && !balances && input.full.is_empty() {
             return;
         }
-        let reports = self.collect_reports(view, Survey::Led).await;
+        let reports = self.collect_reports(view, ReplicaReportScope::Led).await;
         let leaders = view.partitions().filter_map(|partition| reports.leader(partition.raft_group));
         let led: BTreeMap<_, _> = leaders
             .map(|one| (one.group, Weight { bytes: one.bytes, bytes_per_second: one.bytes_per_second }))
@@ -279,7 +279,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
     }
 
     async fn remove_nodes(&self, view: &MetadataView, reports: &ReplicaReports) -> Result<()> {
-        let are_voters_settled = [RaftGroupId::METADATA, RaftGroupId::POSITIONS]
+        let are_voters_settled = [RaftGroupId::METADATA, RaftGroupId::OFFSETS]
             .iter()
             .all(|raft_group| reports.fence(*raft_group, view.voters_ticket()).is_some());
         for node in view.nodes().iter().filter(|node| are_voters_settled && !node.stays() && !node.votes) {
@@ -293,7 +293,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
 
     fn publish_progress(&self, view: &MetadataView, reassigning: &[&Partition], reports: &ReplicaReports) {
         let steps = &self.state.steps;
-        let progress = Progress {
+        let progress = ReassignmentProgress {
             moving: reassigning.iter().map(|partition| partition.raft_group).collect(),
             waiting: steps
                 .iter()

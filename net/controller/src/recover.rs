@@ -7,7 +7,7 @@ use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, TopologyChange};
 use flumen_io::IoBackend;
-use flumen_model::cluster::{Holding, Loss, Survey};
+use flumen_model::cluster::{QuorumLoss, ReplicaReport, ReplicaReportScope};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{CONTROLLER, ChangeMetadata, ForceReconfigure, MetadataVersion, Router};
 use rangemap::RangeSet;
@@ -21,7 +21,7 @@ const PRODUCER_IDS_SKIPPED: u32 = 1 << 24;
 const FENCING_DELAY: Duration = Duration::from_secs(2);
 
 /// A loss, the location of the surviving replica, and the older offset ranges that no replica has.
-type LossPlan = (Loss, Option<Place>, Vec<(Offset, Offset)>);
+type LossPlan = (QuorumLoss, Option<Place>, Vec<(Offset, Offset)>);
 
 /// Reports what the cluster loses by continuing without the `lost` nodes and, if `is_confirmed`, forces
 /// the reconfiguration. Runs on the first core.
@@ -32,7 +32,7 @@ pub async fn recover<B: IoBackend>(
     router: &Rc<Router<B>>,
     lost: &[NodeId],
     is_confirmed: bool,
-) -> Result<Vec<Loss>> {
+) -> Result<Vec<QuorumLoss>> {
     let shard = router.local_shard(CONTROLLER)?;
     let control = shard.require_controller()?;
     let mut found = plan_losses(router, &control.view(), lost).await?;
@@ -67,7 +67,7 @@ async fn plan_losses<B: IoBackend>(
         return refused(format!("node {node} is not in this cluster; see `flumen cluster status`"));
     }
     let nodes = || view.nodes().iter().filter(|node| node.state != NodeState::Lost);
-    let found = ReplicaReports::collect(router, nodes(), Survey::All).await;
+    let found = ReplicaReports::collect(router, nodes(), ReplicaReportScope::All).await;
     match nodes().map(|node| node.id).find(|node| lost.contains(node) != found.unresponsive.contains(node)) {
         Some(node) if lost.contains(&node) => {
             return refused(format!(
@@ -83,7 +83,7 @@ async fn plan_losses<B: IoBackend>(
         }
         None => {}
     }
-    let state = [RaftGroupId::METADATA, RaftGroupId::POSITIONS].into_iter();
+    let state = [RaftGroupId::METADATA, RaftGroupId::OFFSETS].into_iter();
     let is_lost = |node| {
         lost.contains(&node)
             || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
@@ -145,7 +145,7 @@ async fn force_reconfigurations<B: IoBackend>(
 /// group whose only remaining replica is corrupt is left unchanged, since an operator may want its files.
 fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports) -> Option<LossPlan> {
     let placed = view.partition(raft_group);
-    let counts = |one: &Holding| {
+    let counts = |one: &ReplicaReport| {
         placed.is_none_or(|(_, placed)| placed.replicas.iter().any(|replica| replica.id.0 == one.replica))
     };
     let left = || found.of(raft_group).iter().filter(|(_, one)| counts(one) && one.last.1 > 0);
@@ -169,7 +169,7 @@ fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports)
     let records_missing = gone.iter().map(|(from, to)| to.0 - from.0).sum();
     let survivor = best.map(|(place, _)| *place);
     Some((
-        Loss {
+        QuorumLoss {
             group: raft_group,
             topic,
             partition,
@@ -184,10 +184,10 @@ fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports)
 
 /// The offset ranges that a replica has yet to backfill and that no other replica has.
 fn missing_everywhere<'a>(
-    survivor: &Holding,
-    left: impl Iterator<Item = &'a Holding>,
+    survivor: &ReplicaReport,
+    left: impl Iterator<Item = &'a ReplicaReport>,
 ) -> Vec<(Offset, Offset)> {
-    let missing = |one: &Holding| {
+    let missing = |one: &ReplicaReport| {
         one.missing
             .iter()
             .filter(|(from, to)| from < to)

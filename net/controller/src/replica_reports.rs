@@ -3,7 +3,7 @@
 use flumen_engine::metadata::{Node, Place};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_model::cluster::{Holding, Survey};
+use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 use flumen_rpc::Router;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +15,18 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The replica reports of a cluster's shards.
 #[derive(Default)]
 pub(crate) struct ReplicaReports {
-    replicas: BTreeMap<RaftGroupId, Vec<(Place, Holding)>>,
+    replicas: BTreeMap<RaftGroupId, Vec<(Place, ReplicaReport)>>,
     /// Nodes with a shard that did not respond.
     pub(crate) unresponsive: BTreeSet<NodeId>,
 }
 
 impl ReplicaReports {
     /// The replicas of a Raft group that reported, with their locations.
-    pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(Place, Holding)] {
+    pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(Place, ReplicaReport)] {
         self.replicas.get(&raft_group).map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn leader(&self, raft_group: RaftGroupId) -> Option<&Holding> {
+    pub(crate) fn leader(&self, raft_group: RaftGroupId) -> Option<&ReplicaReport> {
         self.of(raft_group)
             .iter()
             .map(|(_, report)| report)
@@ -48,7 +48,7 @@ impl ReplicaReports {
     pub(crate) async fn collect<B: IoBackend>(
         router: &Router<B>,
         nodes: impl Iterator<Item = &Node>,
-        scope: Survey,
+        scope: ReplicaReportScope,
     ) -> ReplicaReports {
         let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
         let send = |(node, shard): Place| {

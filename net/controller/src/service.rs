@@ -4,7 +4,7 @@ use crate::readers::Readers;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_model::Result;
-use flumen_model::cluster::Progress;
+use flumen_model::cluster::ReassignmentProgress;
 use flumen_rpc::{Router, shutting_down};
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -17,7 +17,7 @@ pub struct ControllerService<B: IoBackend> {
     pub(crate) readers: RefCell<Readers>,
     /// The progress of reassignments, and the metadata version that it refers to. Set by the reassignment
     /// manager.
-    pub(crate) progress: RefCell<Option<(u64, Progress)>>,
+    pub(crate) progress: RefCell<Option<(u64, ReassignmentProgress)>>,
 }
 
 impl<B: IoBackend> ControllerService<B> {

@@ -92,7 +92,7 @@ impl<'a> Brokers<'a> {
 
     /// The broker that runs the group coordinator.
     pub(crate) fn coordinator(&self) -> Option<&Broker> {
-        self.internal_leader(RaftGroupId::POSITIONS)
+        self.internal_leader(RaftGroupId::OFFSETS)
     }
 
     /// The leader, replicas and ISR of a partition.

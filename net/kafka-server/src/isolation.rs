@@ -43,7 +43,7 @@ fn required_raft_group(api: Api) -> Option<RaftGroupId> {
         | Api::ConsumerGroupHeartbeat
         | Api::ShareGroupHeartbeat
         | Api::OffsetCommit
-        | Api::OffsetFetch => Some(RaftGroupId::POSITIONS),
+        | Api::OffsetFetch => Some(RaftGroupId::OFFSETS),
         _ => Some(RaftGroupId::METADATA),
     }
 }

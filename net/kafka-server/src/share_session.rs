@@ -161,7 +161,7 @@ impl ShareSession {
                     4 if self.group.may_renew() => AcknowledgeType::Renew,
                     4 => {
                         return Err(Error::new(
-                            Code::NotLent,
+                            Code::NotAcquired,
                             "the group's share.renew.acknowledge.enable is false",
                         ));
                     }

@@ -55,7 +55,7 @@ impl<B: IoBackend> Connection<B> {
             let describe = DescribeGroups { groups: vec![name.clone()] };
             single_result(self.router.call_coordinator(describe).await?).map_err(|error| {
                 match error.code {
-                    Code::UnknownSubscription => {
+                    Code::UnknownGroup => {
                         let message =
                             format!("subscription {name} does not exist; its first commit creates it");
                         Error::new(error.code, message)

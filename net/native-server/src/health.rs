@@ -85,7 +85,7 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
     json!({
         "id": view.identity().map(|birth| birth.cluster.to_string()),
         "controller": shard.leader_of(RaftGroupId::METADATA).map(|node| node.0),
-        "coordinator": shard.leader_of(RaftGroupId::POSITIONS).map(|node| node.0),
+        "coordinator": shard.leader_of(RaftGroupId::OFFSETS).map(|node| node.0),
         "nodes": view.nodes().iter().map(|node| node_status(node, held.get(&node.id).copied().unwrap_or(0))).collect::<Vec<_>>(),
         "partitions": view.partition_count(),
         "stopped": status.unavailable,

@@ -67,7 +67,7 @@ pub async fn back_up<B: IoBackend>(
 ) -> Result<BackupOutcome> {
     let _lock = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
-    let offsets = snapshot(source, RaftGroupId::POSITIONS).await?;
+    let offsets = snapshot(source, RaftGroupId::OFFSETS).await?;
     let committed = Offsets::restore(&offsets.machine)?;
     let metadata = snapshot(source, RaftGroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
@@ -123,7 +123,7 @@ pub async fn back_up<B: IoBackend>(
             shard.write(copy(number, &mut ends)).await?;
         }
         let machine = committed.to_standalone(moment, &ends).snapshot();
-        first.store_state_machine(RaftGroupId::POSITIONS, &RaftGroupState { machine, ..offsets }).await
+        first.store_state_machine(RaftGroupId::OFFSETS, &RaftGroupState { machine, ..offsets }).await
     };
     first.write(Box::pin(all)).await?;
     for journal in journal_specs(config, &superblock) {

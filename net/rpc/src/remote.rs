@@ -174,7 +174,7 @@ impl<B: IoBackend> Router<B> {
         self: &Rc<Self>,
         request: Q,
     ) -> impl Future<Output = Result<Q::Response>> + use<Q, B> {
-        let call = self.call_leader(RaftGroupId::POSITIONS, request.into());
+        let call = self.call_leader(RaftGroupId::OFFSETS, request.into());
         async move { call.await.map(Q::from_response) }
     }
 

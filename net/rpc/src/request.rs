@@ -14,7 +14,7 @@ use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::{Acks, Appended, Records, groups};
 use flumen_io::Mono;
-use flumen_model::cluster::{Holding, Order, Progress, Survey};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::topic::Change;
 use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -301,7 +301,7 @@ requests! {
     AcknowledgeShared(AcknowledgeShared) -> ();
     CountShared(CountShared) -> Vec<Result<Option<QueueStatus>>>;
     ResetShared(ResetShared) -> Vec<Result<()>>;
-    ReplicaReport(Survey) -> Vec<Holding>;
+    ReplicaReport(ReplicaReportScope) -> Vec<ReplicaReport>;
     ElectPreferred(ElectPreferred) -> Vec<Result<()>>;
     ForceReconfigure(ForceReconfigure) -> ();
     PollLeaderships(PollLeaderships) -> NodeLeaderships;
@@ -310,7 +310,7 @@ requests! {
     // Handled by shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.
-    AdminOperation(Order) -> Progress;
+    AdminOperation(AdminOperation) -> ReassignmentProgress;
     Reassign(Reassign) -> Vec<Result<()>>;
     ReaderHeartbeat(ReaderHeartbeat) -> u64;
     CreateTopic(CreateTopic) -> ();

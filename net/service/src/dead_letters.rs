@@ -9,7 +9,7 @@ use flumen_engine::{Acks, DeadLetterRange};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicSettings};
+use flumen_model::node::topic::{Change, DEAD_LETTER_PREFIX, TopicSettings};
 use flumen_model::records::{self, Record};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_rpc::{AlterTopic, Append, CreateTopic, Router};
@@ -140,7 +140,7 @@ impl<B: IoBackend> ShardService<B> {
         if dead_letter.len() > bytes_max {
             let message = format!(
                 "the dead-letter record for offset {} is {} bytes, over the limit of {bytes_max}; \
-                 raise max.message.bytes of {DEAD_LETTERS_BEFORE}{}",
+                 raise max.message.bytes of {DEAD_LETTER_PREFIX}{}",
                 record.offset,
                 dead_letter.len(),
                 dead.share
@@ -161,7 +161,7 @@ impl<B: IoBackend> ShardService<B> {
         router: &Rc<Router<B>>,
         dead: &DeadLetterRange<B>,
     ) -> Result<DeadLetterTopic> {
-        let name = format!("{DEAD_LETTERS_BEFORE}{}", dead.share);
+        let name = format!("{DEAD_LETTER_PREFIX}{}", dead.share);
         let bytes_max = dead.partition.settings().batch_bytes_max(self.shard.limits());
         let bytes_max = bytes_max.max(ORDINARY_BATCH_BYTES_MAX).to_string();
         let presets = [("retention.ms", "-1"), ("retention.bytes", "-1"), ("max.message.bytes", &bytes_max)];

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::{Records, groups};
 use flumen_io::IoBackend;
-use flumen_model::cluster::{Holding, Survey};
+use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Offset, Result, UnixMillis};
 use flumen_rpc::{
     DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot,
@@ -129,7 +129,10 @@ impl<B: IoBackend> ShardService<B> {
         Ok(())
     }
 
-    pub(crate) async fn replica_report(self: Rc<Self>, request: Survey) -> Result<Vec<Holding>> {
+    pub(crate) async fn replica_report(
+        self: Rc<Self>,
+        request: ReplicaReportScope,
+    ) -> Result<Vec<ReplicaReport>> {
         self.shard.replica_report(request).await
     }
 

@@ -3,20 +3,20 @@
 use crate::fields::{Field, Reader, malformed};
 use crate::message::message;
 use bytes::BytesMut;
-use flumen_model::cluster::{Loss, Order, Progress};
+use flumen_model::cluster::{AdminOperation, QuorumLoss, ReassignmentProgress};
 use flumen_model::{NodeId, Result, ShardId};
 
 message! {
     /// Requests an admin operation.
     struct OrderRequest {
         /// The operation.
-        order: Order,
+        order: AdminOperation,
     }
 
     /// The controller has accepted the operation.
     struct OrderReply {
         /// The cluster's progress.
-        progress: Progress,
+        progress: ReassignmentProgress,
     }
 
     /// Requests a forced reconfiguration without some nodes.
@@ -30,7 +30,7 @@ message! {
     /// The data loss of a forced reconfiguration.
     struct RecoverReply {
         /// The Raft groups that have lost a majority of their voters.
-        losses: Vec<Loss>,
+        losses: Vec<QuorumLoss>,
     }
 
     /// Adds partitions to a topic.
@@ -82,38 +82,38 @@ macro_rules! in_order {
 }
 
 in_order! {
-    Progress, at least 29 { moving, waiting, bytes_left, leaders_astray, is_balancing, leaving, obstacles }
-    Loss, at least 36 { group, topic, partition, keeper, end, records_missing }
+    ReassignmentProgress, at least 29 { moving, waiting, bytes_left, leaders_astray, is_balancing, leaving, obstacles }
+    QuorumLoss, at least 36 { group, topic, partition, keeper, end, records_missing }
 }
 
-impl Field for Order {
+impl Field for AdminOperation {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut BytesMut) {
         match self.clone() {
-            Order::Look => 0u8.put(out),
-            Order::Balance => 1u8.put(out),
-            Order::StopBalance => 2u8.put(out),
-            Order::Drain(node) => (3u8, node).put(out),
-            Order::Undrain(node) => (4u8, node).put(out),
-            Order::Remove(node, may_shrink) => (5u8, (node, may_shrink)).put(out),
-            Order::Move(group, to) => (6u8, (group, to)).put(out),
-            Order::Replicate(topic, replicas) => (7u8, (topic, replicas)).put(out),
-            Order::Finalize => 8u8.put(out),
+            AdminOperation::Look => 0u8.put(out),
+            AdminOperation::Balance => 1u8.put(out),
+            AdminOperation::StopBalance => 2u8.put(out),
+            AdminOperation::Drain(node) => (3u8, node).put(out),
+            AdminOperation::Undrain(node) => (4u8, node).put(out),
+            AdminOperation::Remove(node, may_shrink) => (5u8, (node, may_shrink)).put(out),
+            AdminOperation::Move(group, to) => (6u8, (group, to)).put(out),
+            AdminOperation::Replicate(topic, replicas) => (7u8, (topic, replicas)).put(out),
+            AdminOperation::Finalize => 8u8.put(out),
         }
     }
 
-    fn get(reader: &mut Reader<'_>) -> Result<Order> {
+    fn get(reader: &mut Reader<'_>) -> Result<AdminOperation> {
         Ok(match reader.read::<u8>()? {
-            0 => Order::Look,
-            1 => Order::Balance,
-            2 => Order::StopBalance,
-            3 => Order::Drain(reader.read()?),
-            4 => Order::Undrain(reader.read()?),
-            5 => Order::Remove(reader.read()?, reader.read()?),
-            6 => Order::Move(reader.read()?, reader.read()?),
-            7 => Order::Replicate(reader.read()?, reader.read()?),
-            8 => Order::Finalize,
+            0 => AdminOperation::Look,
+            1 => AdminOperation::Balance,
+            2 => AdminOperation::StopBalance,
+            3 => AdminOperation::Drain(reader.read()?),
+            4 => AdminOperation::Undrain(reader.read()?),
+            5 => AdminOperation::Remove(reader.read()?, reader.read()?),
+            6 => AdminOperation::Move(reader.read()?, reader.read()?),
+            7 => AdminOperation::Replicate(reader.read()?, reader.read()?),
+            8 => AdminOperation::Finalize,
             other => {
                 return Err(malformed(format!(
                     "admin operation {other} is unknown in this protocol version"

@@ -221,7 +221,7 @@ async fn kept(rpc: &mut NativeClient, subscription: &str) -> Result<Vec<(u64, u6
     let request = FetchPositionsRequest { subscription: subscription.to_string() };
     match rpc.request_with_retry(ShardId(0), &request, WITHIN).await {
         Response::Ok(reply) => Ok(reply.positions.iter().map(|one| (one.group.0, one.offset.0)).collect()),
-        Response::Refused(error) if error.code == Code::UnknownSubscription => Ok(Vec::new()),
+        Response::Refused(error) if error.code == Code::UnknownGroup => Ok(Vec::new()),
         other => Err(unanswered("failed to fetch committed offsets", &other)),
     }
 }

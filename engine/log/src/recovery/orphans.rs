@@ -129,13 +129,13 @@ mod tests {
         let mut orphans = OrphanFrames::default();
         orphans.found(RaftGroupId::METADATA, ReplicaId(1));
         assert_eq!(
-            orphans.lost(RaftGroupId::POSITIONS, ReplicaId(1), true),
+            orphans.lost(RaftGroupId::OFFSETS, ReplicaId(1), true),
             None,
             "a crash came between the two creations"
         );
-        orphans.found(RaftGroupId::POSITIONS, ReplicaId(1));
+        orphans.found(RaftGroupId::OFFSETS, ReplicaId(1));
         assert_eq!(orphans.lost(RaftGroupId::METADATA, ReplicaId(1), true), Some(LostState::default()));
-        orphans.found(RaftGroupId::POSITIONS, ReplicaId(u64::MAX));
+        orphans.found(RaftGroupId::OFFSETS, ReplicaId(u64::MAX));
         assert_eq!(
             orphans.lost(RaftGroupId(16), ReplicaId(16), true),
             None,

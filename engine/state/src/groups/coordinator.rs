@@ -409,7 +409,7 @@ impl Coordinator {
     /// Checks whether offsets may be committed. `is_known` says whether the group has any durable state.
     ///
     /// # Errors
-    /// The same as Kafka's. An unknown group yields [`Code::UnknownSubscription`], which OffsetCommit before
+    /// The same as Kafka's. An unknown group yields [`Code::UnknownGroup`], which OffsetCommit before
     /// v9 reports as [`Code::IllegalGeneration`].
     pub fn check_commit(&mut self, now: Now, request: &CommitOffsets, is_known: bool) -> Result<()> {
         if let Some(entry) = self.groups.get_mut(request.group.as_str()) {
@@ -526,7 +526,7 @@ fn upgraded(
     let group = group.ok_or_else(|| {
         let message = "cannot upgrade the group to the consumer protocol: its members use a custom protocol or \
              assignor; stop them first";
-        Error::new(Code::UnknownSubscription, message)
+        Error::new(Code::UnknownGroup, message)
     })?;
     // A rejected member must not trigger a rebalance.
     group.check_join(context, request)?;
@@ -567,7 +567,7 @@ pub fn check_named(id: &str) -> Result<()> {
 
 /// The error for a group that does not exist.
 pub fn unknown_group(group: &str) -> Error {
-    Error::new(Code::UnknownSubscription, format!("group {group} does not exist"))
+    Error::new(Code::UnknownGroup, format!("group {group} does not exist"))
 }
 
 /// Names the group in an error whose message reaches the client. The responses of the classic protocol have

@@ -144,7 +144,7 @@ pub struct LeaveGroup {
 
 /// Commits offsets atomically, unless the member is fenced. The response comes when they are durable. A
 /// commit that names a generation of an unknown group fails with
-/// [`UnknownSubscription`](flumen_model::Code::UnknownSubscription) (69), which OffsetCommit before v9
+/// [`UnknownSubscription`](flumen_model::Code::UnknownGroup) (69), which OffsetCommit before v9
 /// reports as [`IllegalGeneration`](flumen_model::Code::IllegalGeneration) (22).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsets {
@@ -254,7 +254,7 @@ pub struct GroupListing {
     pub status: GroupStatus,
 }
 
-/// Describes groups, in request order. An unknown group yields [`flumen_model::Code::UnknownSubscription`],
+/// Describes groups, in request order. An unknown group yields [`flumen_model::Code::UnknownGroup`],
 /// which DescribeGroups before v6 reports as *Dead* without an error.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DescribeGroups {
@@ -392,7 +392,7 @@ impl ConsumerStatus {
 pub struct ListConsumerGroups;
 
 /// Describes consumer-protocol groups, in request order. Any other group yields
-/// [`flumen_model::Code::UnknownSubscription`].
+/// [`flumen_model::Code::UnknownGroup`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DescribeConsumerGroups {
     /// The groups' ids.

@@ -40,7 +40,7 @@ pub struct ShareHeartbeat {
     pub topics: Option<Vec<String>>,
 }
 
-/// Describes share groups, in request order. Any other group yields [`Code::UnknownSubscription`].
+/// Describes share groups, in request order. Any other group yields [`Code::UnknownGroup`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DescribeShareGroups {
     /// The groups' ids.

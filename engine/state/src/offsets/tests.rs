@@ -162,7 +162,7 @@ fn a_deleted_subscription_is_unknown() {
     group.run(commit("a", 1, vec![entry(1, 0, 1, "")]));
     let delete = Command::DeleteSubscription { subscription: name("a") };
     assert_eq!(group.run(delete.clone()), Outcome::Deleted);
-    assert_eq!(group.refused(delete).code, Code::UnknownSubscription);
+    assert_eq!(group.refused(delete).code, Code::UnknownGroup);
     assert_eq!((group.machine.len(), group.machine.state_bytes()), (0, 0));
 }
 
@@ -195,7 +195,7 @@ fn a_reset_deletes_some_or_all_offsets_of_one_subscription() {
     assert_eq!((group.offset("a", 1, 0), group.offset("a", 1, 1)), (Some(9), None));
     assert_eq!(group.run(reset("a", &[])), Outcome::Forgotten(2));
     assert_eq!(group.offset("b", 1, 1), Some(9));
-    assert_eq!(group.refused(reset("c", &[])).code, Code::UnknownSubscription);
+    assert_eq!(group.refused(reset("c", &[])).code, Code::UnknownGroup);
 }
 
 #[test]

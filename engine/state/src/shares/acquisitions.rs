@@ -242,7 +242,7 @@ impl Acquisitions {
     /// offset are always accepted.
     ///
     /// # Errors
-    /// [`Code::NotLent`].
+    /// [`Code::NotAcquired`].
     pub fn check_held(&self, member: Member, range: &Range<Offset>, bounds: &PartitionBounds) -> Result<()> {
         let open = range.start.max(bounds.start).max(bounds.log_start)..range.end;
         let is_own = |slot: &Slot| matches!(slot, Slot::Acquired { holder, .. } if holder.member == member);
@@ -313,7 +313,7 @@ impl Acquisitions {
     /// acquires it. [`AcknowledgeType::Renew`] takes effect immediately.
     ///
     /// # Errors
-    /// [`Code::NotLent`] if another worker holds one of the records, or one was never acquired.
+    /// [`Code::NotAcquired`] if another worker holds one of the records, or one was never acquired.
     pub fn resolve_acknowledgements(
         &mut self,
         member: Member,
@@ -476,5 +476,5 @@ fn not_acquired(range: &Range<Offset>) -> Error {
         range.start,
         range.end.0 - 1
     );
-    Error::new(Code::NotLent, message)
+    Error::new(Code::NotAcquired, message)
 }

@@ -185,7 +185,7 @@ impl Model {
                             self.answer_accept(first.max(self.log_start)..first + count);
                         }
                     }
-                    Err(error) => assert_eq!(error.code, Code::NotLent),
+                    Err(error) => assert_eq!(error.code, Code::NotAcquired),
                 }
             }
             Step::Wait { ms } => {
@@ -318,7 +318,7 @@ fn an_accept_succeeds_after_lock_expiry_or_failover_unless_another_worker_holds_
     next.acquire(holder(2), run(0, 1), 1, &bounds, &RULES);
     assert_eq!(
         next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap_err().code,
-        Code::NotLent
+        Code::NotAcquired
     );
     model.ms = 50;
     let states = model.acquisitions.expired(None, &RULES, at(50));
@@ -340,7 +340,7 @@ fn a_renewal_extends_the_lock_and_records_never_acquired_cannot_be_acknowledged(
         &RULES,
         at(60),
     );
-    assert_eq!(beyond.unwrap_err().code, Code::NotLent);
+    assert_eq!(beyond.unwrap_err().code, Code::NotAcquired);
 }
 
 #[test]

@@ -5,9 +5,13 @@ use super::PlanState;
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
 use flumen_model::NodeId;
-use flumen_model::cluster::Holding;
+use flumen_model::cluster::ReplicaReport;
 
-fn report<'a>(partition: &Partition, replica: &Replica, reports: &'a ReplicaReports) -> Option<&'a Holding> {
+fn report<'a>(
+    partition: &Partition,
+    replica: &Replica,
+    reports: &'a ReplicaReports,
+) -> Option<&'a ReplicaReport> {
     reports
         .of(partition.raft_group)
         .iter()

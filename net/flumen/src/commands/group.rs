@@ -202,7 +202,7 @@ pub(crate) fn committed_offsets(
         Ok(reply) => {
             Ok(Some(reply.positions.into_iter().map(|position| (position.group, position)).collect()))
         }
-        Err(error) if error.code == Code::UnknownSubscription => Ok(None),
+        Err(error) if error.code == Code::UnknownGroup => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -227,7 +227,7 @@ fn existing_offsets(
     committed_offsets(node_client, name)?.ok_or_else(|| {
         let message =
             format!("there is no group or subscription {name}; `flumen group list` shows all of them");
-        Error::new(Code::UnknownSubscription, message)
+        Error::new(Code::UnknownGroup, message)
     })
 }
 

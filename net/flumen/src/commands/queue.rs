@@ -15,7 +15,7 @@ use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_client::blocking::{Admin, Client};
-use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_wire::{QueueDescription, TopicMetadata, TrimRequest};
 use serde::Serialize;
@@ -137,7 +137,7 @@ fn table(stats: &QueueStatsList) -> String {
 
 /// Prints the dead-letter records, which are stored in an ordinary topic.
 fn dead_letters(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
-    let topic = format!("{DEAD_LETTERS_BEFORE}{name}");
+    let topic = format!("{DEAD_LETTER_PREFIX}{name}");
     let mut node_client = NodeClient::connect(servers)?;
     let is_known = node_client.topics()?.iter().any(|known| known.name == topic);
     if !is_known {

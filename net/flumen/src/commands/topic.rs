@@ -7,7 +7,7 @@ use crate::cli::values::pattern;
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
 use flumen_model::node::topic::{Effective, TopicSettings};
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
@@ -216,7 +216,7 @@ fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) 
     if let Some(replicas) = args.replicas {
         admin_operations::submit_and_wait(
             node_client,
-            &Order::Replicate(args.name.clone(), replicas),
+            &AdminOperation::Replicate(args.name.clone(), replicas),
             args.wait,
         )?;
     }

@@ -292,7 +292,7 @@ fn described_group(described: Result<groups::GroupDescription>, version: i16) ->
         DescribedGroup::default().with_group_state(StrBytes::from_static_str(GroupStatus::Dead.name()));
     let group = match described {
         Ok(group) => group,
-        Err(error) if error.code == Code::UnknownSubscription && version < 6 => return dead,
+        Err(error) if error.code == Code::UnknownGroup && version < 6 => return dead,
         Err(error) if version < 6 => return dead.with_error_code(kafka_code(Api::DescribeGroups, &error)),
         Err(error) => {
             return dead

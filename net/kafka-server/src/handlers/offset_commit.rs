@@ -72,7 +72,7 @@ impl<B: IoBackend> Connection<B> {
         if let Err(error) = committed {
             let code = match error.code {
                 // Older clients do not understand `GROUP_ID_NOT_FOUND` here.
-                Code::UnknownSubscription if version < 9 => Code::IllegalGeneration.kafka(),
+                Code::UnknownGroup if version < 9 => Code::IllegalGeneration.kafka(),
                 _ => kafka_code(Api::OffsetCommit, &error),
             };
             let taken = topics.iter_mut().flat_map(|topic| &mut topic.partitions);

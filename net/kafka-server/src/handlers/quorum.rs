@@ -11,7 +11,7 @@ use flumen_kafka::messages::describe_quorum_response::{
 };
 use flumen_kafka::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
 use flumen_model::RaftGroupId;
-use flumen_model::cluster::{Holding, Survey};
+use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_rpc::CONTROLLER;
 use std::time::Duration;
 
@@ -47,24 +47,25 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Each node with the report of its metadata replica, if it responds in time.
-    async fn metadata_replicas<'a>(&self, nodes: &'a [Node]) -> Vec<(&'a Node, Option<Holding>)> {
+    async fn metadata_replicas<'a>(&self, nodes: &'a [Node]) -> Vec<(&'a Node, Option<ReplicaReport>)> {
         let backend = self.server.backend();
         let deadline = backend.now().plus(REPORT_TIMEOUT);
-        let request =
-            |node: &Node| backend.spawn(self.router().call_node(node.id, CONTROLLER, Survey::Moving));
+        let request = |node: &Node| {
+            backend.spawn(self.router().call_node(node.id, CONTROLLER, ReplicaReportScope::Moving))
+        };
         let mut reports = Vec::new();
         for (node, pending) in nodes.iter().zip(nodes.iter().map(request).collect::<Vec<_>>()) {
             let replicas =
                 timeout(backend, deadline.since(backend.now()), pending).await.ok().and_then(Result::ok);
             let is_metadata =
-                |replica: &Holding| replica.group == RaftGroupId::METADATA && !replica.is_damaged;
+                |replica: &ReplicaReport| replica.group == RaftGroupId::METADATA && !replica.is_damaged;
             reports.push((node, replicas.into_iter().flatten().find(is_metadata)));
         }
         reports
     }
 }
 
-fn quorum(reports: &[(&Node, Option<Holding>)], now_ms: i64, version: i16) -> PartitionData {
+fn quorum(reports: &[(&Node, Option<ReplicaReport>)], now_ms: i64, version: i16) -> PartitionData {
     let leaders = reports.iter().filter_map(|(node, report)| Some((node, report.as_ref()?)));
     let Some((leader, led)) =
         leaders.filter(|(_, report)| report.serves).max_by_key(|(_, report)| report.last)
@@ -76,7 +77,7 @@ fn quorum(reports: &[(&Node, Option<Holding>)], now_ms: i64, version: i16) -> Pa
             .with_leader_epoch(-1)
             .with_high_watermark(-1);
     };
-    let state = |(node, report): &(&Node, Option<Holding>)| {
+    let state = |(node, report): &(&Node, Option<ReplicaReport>)| {
         let end = report.as_ref().map(|report| report.last.1);
         ReplicaState::default()
             .with_replica_id(BrokerId(node.id.0 as i32))

@@ -253,7 +253,7 @@ impl<B: IoBackend> Connection<B> {
 
 fn or_default(group: Result<ShareGroup>) -> Result<ShareGroup> {
     match group {
-        Err(error) if error.code == Code::UnknownSubscription => Ok(ShareGroup::default()),
+        Err(error) if error.code == Code::UnknownGroup => Ok(ShareGroup::default()),
         group => group,
     }
 }

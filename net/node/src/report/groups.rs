@@ -26,7 +26,7 @@ pub(super) async fn add<B: IoBackend>(
     let Some(control) = shard.controller() else { return };
     let view = shard.view();
     // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
-    if view.is_cluster() && shard.leader_of(RaftGroupId::POSITIONS) != Some(shard.node()) {
+    if view.is_cluster() && shard.leader_of(RaftGroupId::OFFSETS) != Some(shard.node()) {
         return;
     }
     // A snapshot: commits go on meanwhile.

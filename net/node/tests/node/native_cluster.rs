@@ -208,10 +208,7 @@ fn any_node_serves_topic_offset_commit_and_producer_requests() {
             let ask = FetchPositionsRequest { subscription: topic.clone() };
             assert_eq!(call_with_retry(&nodes, &other, &ask).await.unwrap().positions[0].offset, Offset(2));
             let unknown = FetchPositionsRequest { subscription: "nobody".into() };
-            assert_eq!(
-                call_with_retry(&nodes, &other, &unknown).await.unwrap_err().code,
-                Code::UnknownSubscription
-            );
+            assert_eq!(call_with_retry(&nodes, &other, &unknown).await.unwrap_err().code, Code::UnknownGroup);
             let names = call_with_retry(&nodes, &one, &ListSubscriptionsRequest {}).await.unwrap().names;
             assert!(names.contains(&topic), "{names:?}");
             for connection in [&one, &other] {

@@ -135,7 +135,7 @@ fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
         let error = two.acknowledge(1, 3, Verdict::Accept).await.unwrap_err();
         assert_eq!(
             error.code,
-            Code::NotLent,
+            Code::NotAcquired,
             "another worker holds the first record, so the whole request fails"
         );
         two.acknowledge(2, 4, Verdict::Accept).await.unwrap();
@@ -182,7 +182,7 @@ fn records_are_released_immediately_on_disconnect_and_otherwise_when_their_lock_
         silent.acknowledge(1, 2, Verdict::Renew).await.unwrap();
         assert_eq!(next.acquire_one(1000).await, None);
         assert_eq!(next.acquire_one(5000).await, Some((1, 2)));
-        assert_eq!(silent.acknowledge(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotLent);
+        assert_eq!(silent.acknowledge(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotAcquired);
     });
 }
 

@@ -29,7 +29,7 @@ use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Acquired;
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
-use flumen_model::cluster::{Holding, Order, Progress, Survey};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::{Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
@@ -81,11 +81,11 @@ archived! {
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
-    Survey, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, Order, Reassign, ReaderHeartbeat,
+    ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Responses.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
-    Vec<Holding>, NodeLeaderships, OutOfSyncReport, Progress,
+    Vec<ReplicaReport>, NodeLeaderships, OutOfSyncReport, ReassignmentProgress,
     Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<PartitionDescription>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,

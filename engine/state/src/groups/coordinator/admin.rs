@@ -71,7 +71,7 @@ impl Coordinator {
     /// Describes a consumer-protocol group. `last` is its durable generation.
     ///
     /// # Errors
-    /// [`Code::UnknownSubscription`] for any other group.
+    /// [`Code::UnknownGroup`] for any other group.
     pub fn describe_consumers(
         &self,
         group: &str,

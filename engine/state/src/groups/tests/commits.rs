@@ -21,8 +21,8 @@ fn commit(node: &mut Node, generation: i32, member: &str, instance: Option<&str>
 fn a_commit_creates_an_unknown_group_unless_it_names_a_generation() {
     let mut node = Node::new();
     assert_eq!(commit(&mut node, -1, "", None), Ok(()));
-    assert_eq!(commit(&mut node, 0, "m", None), Err(Code::UnknownSubscription));
-    assert_eq!(Code::UnknownSubscription.kafka(), 69, "GROUP_ID_NOT_FOUND");
+    assert_eq!(commit(&mut node, 0, "m", None), Err(Code::UnknownGroup));
+    assert_eq!(Code::UnknownGroup.kafka(), 69, "GROUP_ID_NOT_FOUND");
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn an_admin_resets_and_deletes_subscriptions() {
         described.positions.iter().map(|(topic, number, at)| (&topic[..], number.0, at.offset.0)).collect();
     assert_eq!(offsets, [("t", 0, 0), ("t", 1, 2)]);
     admin.delete_subscription("s").unwrap();
-    assert_eq!(admin.describe_subscription("s").unwrap_err().code, Code::UnknownSubscription);
+    assert_eq!(admin.describe_subscription("s").unwrap_err().code, Code::UnknownGroup);
 }
 
 #[test]

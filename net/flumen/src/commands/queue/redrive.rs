@@ -13,7 +13,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::{DECOMPRESSED_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
-use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::records::{self, Record};
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
 use flumen_wire::{
@@ -81,7 +81,7 @@ pub(super) fn run(name: &str, servers: &Servers, output: OutputFormat) -> Result
             format!("{name} is not a queue, so it has no dead letters"),
         ));
     }
-    let records = match node_client.topic(&format!("{DEAD_LETTERS_BEFORE}{name}")) {
+    let records = match node_client.topic(&format!("{DEAD_LETTER_PREFIX}{name}")) {
         Ok(dead_letters) => Redrive::new(node_client, queue, &dead_letters)?.move_all(&dead_letters)?,
         Err(error) if error.code == Code::UnknownTopic => 0,
         Err(error) => return Err(error),
@@ -125,7 +125,7 @@ impl Redrive {
     fn move_all(mut self, dead_letters: &TopicMetadata) -> Result<u64> {
         let fetch = FetchPositionsRequest { subscription: self.subscription.clone() };
         let unfinished = match self.node_client.call(&fetch) {
-            Err(error) if error.code == Code::UnknownSubscription => Vec::new(),
+            Err(error) if error.code == Code::UnknownGroup => Vec::new(),
             reply => reply?.positions,
         };
         for source in &dead_letters.partitions {
@@ -142,7 +142,7 @@ impl Redrive {
             }
         }
         match self.node_client.call(&DeleteSubscriptionRequest { subscription: self.subscription.clone() }) {
-            Err(error) if error.code != Code::UnknownSubscription => Err(error),
+            Err(error) if error.code != Code::UnknownGroup => Err(error),
             _ => Ok(self.records),
         }
     }

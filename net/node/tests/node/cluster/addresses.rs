@@ -3,7 +3,7 @@
 use crate::cluster::each_unstarted;
 use crate::cluster::nodes::{MACHINES, Nodes, PEERS, ms};
 use flumen_io::mem::Link;
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 use flumen_node::{Address, Advertised, NodeConfig};
 
 impl Nodes {
@@ -23,7 +23,7 @@ impl Nodes {
         for node in 0..count {
             self.start_joining(node, PEERS, &[0][..node.min(1)]);
             self.wait_ready().await;
-            self.run_operation(Order::Look).await;
+            self.run_operation(AdminOperation::Look).await;
         }
     }
 

@@ -9,7 +9,7 @@ use flumen_io::local::timeout;
 use flumen_kafka::Api;
 use flumen_kafka::messages::FetchResponse;
 use flumen_model::batch::Batches;
-use flumen_model::cluster::{Order, Progress};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{Kind, NodeId, Result};
 use flumen_wire::{
     HelloRequest, MetadataRequest, OrderRequest, RECOVERY_CLIENT_ID, ReplicasRequest, Request, decode_reply,
@@ -47,29 +47,29 @@ impl Nodes {
         panic!("{:?} is not answered", R::KIND);
     }
 
-    pub async fn admin_operation(&self, order: Order) -> Result<Progress> {
+    pub async fn admin_operation(&self, order: AdminOperation) -> Result<ReassignmentProgress> {
         Ok(self.call_with_retry(&OrderRequest { order }).await?.progress)
     }
 
     /// Submits an admin operation, and waits until no reassignment is in progress.
-    pub async fn run_operation(&self, order: Order) {
+    pub async fn run_operation(&self, order: AdminOperation) {
         let mut progress = self.admin_operation(order).await.unwrap();
         for _ in 0..300 {
             self.backend.sleep(ms(200)).await;
-            if progress == Progress::default() {
+            if progress == ReassignmentProgress::default() {
                 return;
             }
-            progress = self.admin_operation(Order::Look).await.unwrap();
+            progress = self.admin_operation(AdminOperation::Look).await.unwrap();
         }
         panic!("it does not end: {progress:?}");
     }
 
     /// The operation that reassigns a topic's first partition to these nodes.
-    pub async fn reassignment_of(&self, topic: &str, to: &[u32]) -> Order {
+    pub async fn reassignment_of(&self, topic: &str, to: &[u32]) -> AdminOperation {
         self.backend.sleep(ms(100)).await;
         let metadata =
             self.call_with_retry(&MetadataRequest { topics: vec![topic.to_owned()] }).await.unwrap();
-        Order::Move(
+        AdminOperation::Move(
             metadata.topics[0].partitions[0].group,
             to.iter().map(|node| (NodeId(*node), None)).collect(),
         )
@@ -78,7 +78,7 @@ impl Nodes {
     pub async fn let_join(&self, node: usize) {
         self.start(node);
         self.wait_ready().await;
-        self.run_operation(Order::Look).await;
+        self.run_operation(AdminOperation::Look).await;
     }
 
     /// The nodes that hold a topic's first partition, in ascending order.

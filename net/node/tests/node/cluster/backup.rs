@@ -130,12 +130,12 @@ fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
                     raft_group,
                 )?;
                 Ok(match raft_group {
-                    RaftGroupId::POSITIONS => Offsets::restore(&state.machine)?.subscription(&name).is_some(),
+                    RaftGroupId::OFFSETS => Offsets::restore(&state.machine)?.subscription(&name).is_some(),
                     RaftGroupId::METADATA => Metadata::restore(&state.machine)?.view().topic(&name).is_some(),
                     _ => state.next_offset == Offset(1),
                 })
             };
-            let groups = [RaftGroupId::POSITIONS, RaftGroupId::METADATA, raft_group];
+            let groups = [RaftGroupId::OFFSETS, RaftGroupId::METADATA, raft_group];
             for link in [Link::CUT, Link { delay: ms(200), ..Link::default() }] {
                 for other in (0..3).filter(|other| *other != lagging) {
                     nodes.cluster.set_links(nodes.machine(lagging), nodes.machine(other), link);

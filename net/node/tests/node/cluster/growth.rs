@@ -6,7 +6,7 @@ use crate::cluster::nodes::{Nodes, PEERS, ms};
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataResponse, ProduceResponse};
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 use flumen_model::{NodeId, ShardId};
 use flumen_node::{ClusterConfig, NodeConfig, Secret};
 use flumen_wire::{AlterTopicRequest, ReplicasRequest};
@@ -17,7 +17,7 @@ fn cluster(config: &mut NodeConfig) -> &mut ClusterConfig {
 
 impl Nodes {
     async fn remove(&self, node: usize) {
-        self.admin_operation(Order::Remove(NodeId(node as u32 + 1), true)).await.unwrap();
+        self.admin_operation(AdminOperation::Remove(NodeId(node as u32 + 1), true)).await.unwrap();
         assert!(self.final_error(node).await.contains("was removed"));
     }
 }
@@ -43,7 +43,7 @@ fn a_wrong_secret_another_cluster_and_used_directories_or_numbers_are_rejected_w
         is_refused(|_| {}, "is a cluster of its own").await;
         assert!(
             nodes
-                .admin_operation(Order::Remove(NodeId(1), false))
+                .admin_operation(AdminOperation::Remove(NodeId(1), false))
                 .await
                 .unwrap_err()
                 .message
@@ -51,7 +51,7 @@ fn a_wrong_secret_another_cluster_and_used_directories_or_numbers_are_rejected_w
         );
         assert!(
             nodes
-                .admin_operation(Order::Drain(NodeId(4)))
+                .admin_operation(AdminOperation::Drain(NodeId(4)))
                 .await
                 .unwrap_err()
                 .message
@@ -88,11 +88,11 @@ fn a_node_that_returns_at_a_new_address_finds_a_controller_that_joined_while_it_
         nodes.let_join(5).await;
         nodes.remove(0).await;
         nodes.remove(1).await;
-        nodes.admin_operation(Order::Drain(NodeId(3))).await.unwrap();
+        nodes.admin_operation(AdminOperation::Drain(NodeId(3))).await.unwrap();
         nodes.backend.sleep(ms(6_000)).await;
         assert!(nodes.leaders().await.0 > Some(3));
         nodes.start_with(3, |config| cluster(config).listen.set_port(PEERS + 1));
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert_eq!((nodes.replica_nodes("orders").await, nodes.count("orders").await), (vec![4, 5, 6], 3));
     });
 }
@@ -148,9 +148,11 @@ fn two_replicas_on_one_node_are_one_disk_while_a_partition_moves_between_its_cor
         let refused = nodes.admin_operation(nodes.reassignment_of("orders", &[copy.0, voter.0]).await).await;
         assert!(refused.unwrap_err().message.contains("name it first"));
         nodes.kill(copy.0 as usize - 1);
-        let Order::Move(raft_group, _) = nodes.reassignment_of("orders", &[]).await else { unreachable!() };
+        let AdminOperation::Move(raft_group, _) = nodes.reassignment_of("orders", &[]).await else {
+            unreachable!()
+        };
         let to = vec![(voter, Some(ShardId(1 - shard.0))), (copy, Some(its))];
-        nodes.admin_operation(Order::Move(raft_group, to)).await.unwrap();
+        nodes.admin_operation(AdminOperation::Move(raft_group, to)).await.unwrap();
         for _ in 0..100 {
             let response: Option<ProduceResponse> =
                 nodes.call_node(voter.0 as usize - 1, Api::Produce, 9, &produce("orders", 0, "one")).await;

@@ -4,17 +4,17 @@ use crate::cluster::nodes::{Nodes, ms};
 use crate::cluster::{each, each_unstarted};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
-use flumen_model::cluster::{Order, Progress};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{NodeId, ShardId};
 use flumen_wire::{GrowTopicRequest, ReplicasRequest};
 
 impl Nodes {
     /// Waits until the controller reports matching progress.
-    pub async fn progress_when(&self, is_so: impl Fn(&Progress) -> bool) -> Progress {
-        let mut progress = Progress::default();
+    pub async fn progress_when(&self, is_so: impl Fn(&ReassignmentProgress) -> bool) -> ReassignmentProgress {
+        let mut progress = ReassignmentProgress::default();
         for _ in 0..100 {
             self.backend.sleep(ms(200)).await;
-            progress = self.admin_operation(Order::Look).await.unwrap();
+            progress = self.admin_operation(AdminOperation::Look).await.unwrap();
             if is_so(&progress) {
                 return progress;
             }
@@ -41,12 +41,12 @@ fn a_full_node_gets_no_drained_replicas_and_is_named_by_a_reassignment_that_wait
         nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
         nodes.machine(3).world().set_free_space(Some(1 << 20));
         nodes.backend.sleep(ms(3_000)).await;
-        nodes.run_operation(Order::Drain(NodeId(3))).await;
+        nodes.run_operation(AdminOperation::Drain(NodeId(3))).await;
         assert_eq!(nodes.replica_nodes("orders").await, [1, 2, 5]);
         nodes.admin_operation(nodes.reassignment_of("orders", &[1, 4, 5]).await).await.unwrap();
         nodes.wait_blocked_by("node 4 has a full disk").await;
         nodes.machine(3).world().set_free_space(None);
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert_eq!((nodes.replica_nodes("orders").await, nodes.count("orders").await), (vec![1, 4, 5], 20));
     });
 }
@@ -60,8 +60,13 @@ fn replacing_a_dead_node_waits_neither_for_a_large_reassignment_nor_for_a_stale_
             nodes.run_operation(nodes.reassignment_of(topic, on).await).await;
         }
         nodes.throttle(4, Some("1000")).await;
-        let Order::Move(large, _) = nodes.reassignment_of("large", &[]).await else { unreachable!() };
-        nodes.admin_operation(Order::Move(large, vec![(NodeId(4), Some(ShardId(0)))])).await.unwrap();
+        let AdminOperation::Move(large, _) = nodes.reassignment_of("large", &[]).await else {
+            unreachable!()
+        };
+        nodes
+            .admin_operation(AdminOperation::Move(large, vec![(NodeId(4), Some(ShardId(0)))]))
+            .await
+            .unwrap();
         nodes.kill(0);
         nodes.backend.sleep(ms(10_000)).await;
         nodes.progress_when(|progress| progress.moving == [large] && progress.waiting == 0).await;
@@ -85,9 +90,9 @@ fn a_fresh_disk_replaces_its_predecessor_immediately_which_then_blocks_no_featur
         nodes.machine(3).replace_disk();
         start(3);
         nodes.wait_ready().await;
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert!(!nodes.replica_nodes("orders").await.contains(&4));
-        nodes.admin_operation(Order::Finalize).await.unwrap();
+        nodes.admin_operation(AdminOperation::Finalize).await.unwrap();
     });
 }
 
@@ -98,7 +103,7 @@ fn a_node_that_was_drained_as_dead_gets_replicas_back_even_after_a_controller_fa
         nodes.let_join(3).await;
         nodes.kill(3);
         nodes.backend.sleep(ms(10_000)).await;
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 0);
         let controller = nodes.leaders().await.0.unwrap();
         nodes.kill(controller);
@@ -106,7 +111,7 @@ fn a_node_that_was_drained_as_dead_gets_replicas_back_even_after_a_controller_fa
         nodes.backend.sleep(ms(2_500)).await;
         nodes.start(3);
         nodes.backend.sleep(ms(3_000)).await;
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 3);
     });
 }
@@ -118,11 +123,11 @@ fn only_a_node_replacement_enables_reassignments_while_a_nodes_release_is_unknow
         (0..2).for_each(|node| nodes.kill(node));
         (0..2).for_each(|node| nodes.start(node));
         nodes.backend.sleep(ms(6_000)).await;
-        let refused = nodes.admin_operation(Order::Balance).await.unwrap_err().message;
+        let refused = nodes.admin_operation(AdminOperation::Balance).await.unwrap_err().message;
         assert!(refused.contains("node 3 does not answer"), "{refused}");
         nodes.start(3);
         nodes.wait_ready().await;
-        nodes.admin_operation(Order::Balance).await.unwrap();
+        nodes.admin_operation(AdminOperation::Balance).await.unwrap();
     });
 }
 
@@ -142,7 +147,7 @@ fn partitions_are_added_during_a_join_whichever_node_loses_power() {
         let grown = GrowTopicRequest { name: "orders".to_owned(), partitions: 4 };
         let _ = join2(nodes.call_with_retry(&grown), fails).await;
         nodes.wait_ready().await;
-        nodes.run_operation(Order::Balance).await;
+        nodes.run_operation(AdminOperation::Balance).await;
         for partition in 0..4 {
             nodes.produce("orders", partition, "on").await;
         }
@@ -156,7 +161,7 @@ fn a_non_voting_node_learns_that_it_was_removed_while_it_was_cut_off() {
         nodes.let_join(3).await;
         nodes.cut_off(3);
         nodes.backend.sleep(ms(4_000)).await;
-        nodes.run_operation(Order::Remove(NodeId(4), false)).await;
+        nodes.run_operation(AdminOperation::Remove(NodeId(4), false)).await;
         nodes.cluster.heal_links();
         assert!(nodes.final_error(3).await.contains("was removed"));
     });

@@ -11,7 +11,7 @@ use flumen_kafka::messages::{
     FetchResponse, MetadataResponse, ProduceResponse, ShareFetchRequest, ShareFetchResponse,
 };
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 use flumen_model::{Offset, RaftGroupId, UnixMillis};
 use flumen_wire::*;
 use std::rc::Rc;
@@ -241,7 +241,7 @@ fn readers_skip_nothing_after_recovery_from_a_lagging_replica_even_under_a_later
             (1..3).for_each(|node| nodes.lose_power(node));
             nodes.start(0);
             nodes.recover(&[2, 3], true).await.unwrap();
-            nodes.run_operation(Order::Look).await;
+            nodes.run_operation(AdminOperation::Look).await;
             if changes_leader {
                 nodes.let_join(3).await;
                 nodes.let_join(4).await;

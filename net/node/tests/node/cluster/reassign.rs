@@ -13,7 +13,7 @@ use flumen_kafka::messages::elect_leaders_request::TopicPartitions;
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use flumen_kafka::messages::*;
 use flumen_model::NodeId;
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 
 const RATE: &str = "follower.replication.throttled.rate";
 const BROKER: i8 = 4;
@@ -97,7 +97,7 @@ fn a_throttled_reassignment_is_listed_until_it_is_cancelled_or_unthrottled() {
         nodes.create_filled("orders", -1, 60).await;
         nodes.start_with(3, |config| config.cluster.as_mut().unwrap().rack = "east".to_owned());
         nodes.wait_ready().await;
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
         nodes.throttle(4, Some("1000")).await;
         for is_cancelled in [true, false] {
@@ -109,13 +109,13 @@ fn a_throttled_reassignment_is_listed_until_it_is_cancelled_or_unthrottled() {
                 (numbers(&metadata.topics[0].partitions[0].isr_nodes), &metadata.brokers[3].rack),
                 (vec![2, 3, 1], &Some(text("east")))
             );
-            let left = nodes.admin_operation(Order::Look).await.unwrap().bytes_left;
+            let left = nodes.admin_operation(AdminOperation::Look).await.unwrap().bytes_left;
             assert!((500_000..1_300_000).contains(&left), "{left} bytes of 1.2 MB are left");
             match is_cancelled {
                 true => assert_eq!(nodes.reassign(None, true).await, 0),
                 false => nodes.throttle(4, None).await,
             }
-            nodes.run_operation(Order::Look).await;
+            nodes.run_operation(AdminOperation::Look).await;
             assert_eq!(nodes.replica_nodes("orders").await, if is_cancelled { [1, 2, 3] } else { [2, 3, 4] });
         }
         assert_eq!((nodes.listed().await.len(), nodes.count("orders").await), (0, 60));
@@ -157,13 +157,13 @@ fn a_drain_starts_no_more_reassignments_than_its_budget_allows() {
             nodes.create_filled(topic, -1, 90).await;
         }
         nodes.throttle(4, Some("1000")).await;
-        nodes.admin_operation(Order::Drain(NodeId(1))).await.unwrap();
+        nodes.admin_operation(AdminOperation::Drain(NodeId(1))).await.unwrap();
         nodes.backend.sleep(ms(3_000)).await;
-        let progress = nodes.admin_operation(Order::Drain(NodeId(1))).await.unwrap();
+        let progress = nodes.admin_operation(AdminOperation::Drain(NodeId(1))).await.unwrap();
         assert_eq!((progress.moving.len(), progress.waiting), (2, 1));
         nodes.delete("a").await;
         nodes.throttle(4, None).await;
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert_eq!((nodes.ends(0).await.len(), nodes.ends(3).await.len()), (0, 2));
     });
 }

@@ -5,12 +5,12 @@ use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, ms};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
-use flumen_model::cluster::{Loss, Order};
+use flumen_model::cluster::{AdminOperation, QuorumLoss};
 use flumen_model::{NodeId, Result};
 use flumen_wire::RecoverRequest;
 
 impl Nodes {
-    pub async fn recover(&self, lost: &[u32], is_confirmed: bool) -> Result<Vec<Loss>> {
+    pub async fn recover(&self, lost: &[u32], is_confirmed: bool) -> Result<Vec<QuorumLoss>> {
         Ok(self
             .call_with_retry(&RecoverRequest {
                 lost: lost.iter().copied().map(NodeId).collect(),
@@ -26,7 +26,7 @@ impl Nodes {
     }
 }
 
-fn summary(losses: &[Loss]) -> Vec<(&str, Option<u32>, u64)> {
+fn summary(losses: &[QuorumLoss]) -> Vec<(&str, Option<u32>, u64)> {
     let mut summary: Vec<_> =
         losses.iter().map(|loss| (&*loss.topic, loss.keeper.map(|node| node.0), loss.end.0)).collect();
     summary.sort_unstable();
@@ -62,7 +62,7 @@ fn the_last_of_three_nodes_reports_losses_recovers_and_grows_again_despite_a_pow
             nodes.start(0);
         };
         join2(nodes.recover(&[2, 3], true), fails).await.0.unwrap();
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         for (topic, kept) in [("orders", 30), ("scratch", 0)] {
             nodes.produce(topic, 0, "on").await;
             assert_eq!(nodes.count(topic).await, kept + 1);
@@ -100,7 +100,7 @@ fn only_partitions_without_a_majority_are_recovered_and_a_partial_copy_keeps_its
         nodes.backend.sleep(ms(15_000)).await;
         assert!(
             nodes
-                .admin_operation(Order::Look)
+                .admin_operation(AdminOperation::Look)
                 .await
                 .unwrap()
                 .obstacles
@@ -115,7 +115,7 @@ fn only_partitions_without_a_majority_are_recovered_and_a_partial_copy_keeps_its
         };
         let losses = join2(nodes.recover(&[4, 5], true), cut).await.0.unwrap();
         assert_eq!(summary(&losses), [("half", Some(2), 41), ("met", Some(3), 40)]);
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         for topic in ["safe", "met"] {
             assert_eq!((nodes.replica_nodes(topic).await, nodes.count(topic).await), (vec![1, 2, 3], 40));
         }
@@ -143,7 +143,7 @@ fn records_that_only_an_older_replica_has_are_not_discarded() {
         nodes.cluster.heal_links();
         let losses = nodes.recover(&[4, 5], true).await.unwrap();
         assert_eq!((losses[0].keeper, losses[0].records_missing), (Some(NodeId(2)), 0));
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         assert_eq!(nodes.count("orders").await, 41);
     });
 }
@@ -164,7 +164,7 @@ fn an_only_replica_lost_during_its_reassignment_is_reported_and_recovered_on_req
         let losses = nodes.recover(&[], true).await.unwrap();
         assert_eq!(summary(&losses), [("scratch", Some(2), 40)]);
         nodes.throttle(2, None).await;
-        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(AdminOperation::Look).await;
         nodes.produce("scratch", 0, "on").await;
         assert!(nodes.count("scratch").await as u64 >= 41 - losses[0].records_missing);
     });

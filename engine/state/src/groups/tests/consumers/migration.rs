@@ -137,16 +137,13 @@ fn a_group_with_a_custom_assignment_format_is_neither_upgraded_nor_disturbed() {
     let (generation, ids) = node.form(2);
     assert_eq!(
         node.refused(join_of("new")),
-        Code::UnknownSubscription,
+        Code::UnknownGroup,
         "its assignments are not in the consumer format"
     );
     assert_eq!((node.status(), node.heartbeat(&ids[0], generation)), (GroupStatus::Stable, Ok(())));
     let connect = JoinGroup { group: "h".into(), protocol_type: "connect".into(), ..consumer("") };
     node.join(connect);
-    assert_eq!(
-        node.refused(ConsumerHeartbeat { group: "h".into(), ..join_of("new") }),
-        Code::UnknownSubscription
-    );
+    assert_eq!(node.refused(ConsumerHeartbeat { group: "h".into(), ..join_of("new") }), Code::UnknownGroup);
 }
 
 #[test]

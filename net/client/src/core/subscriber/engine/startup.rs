@@ -150,9 +150,7 @@ impl SubscriberEngine {
                 self.committed_offsets = Some(committed_offsets.collect());
             }
             // A subscription is created by its first commit.
-            Err(error) if error.code == Code::UnknownSubscription => {
-                self.committed_offsets = Some(BTreeMap::new())
-            }
+            Err(error) if error.code == Code::UnknownGroup => self.committed_offsets = Some(BTreeMap::new()),
             Err(error) if is_retriable(&error) => {}
             Err(error) => {
                 let waits = |id: &PartId| self.parts[*id].phase == Phase::NeedsOffset;
