@@ -8,7 +8,7 @@ pub(crate) fn main() -> flumen_client::model::Result<()> {
     let client = Client::new(&server, Settings::default());
     client.ping()?;
     client.producer(ProducerSettings::default())?.send_and_wait("orders", 0, None, Some(b"from Rust"))?;
-    let mut member = client.group("shipping", &["orders"], GroupSettings::default())?;
+    let mut member = client.consumer_group("shipping", &["orders"], GroupSettings::default())?;
     println!("{:?}", member.next(None)?);
     member.commit()
 }
