@@ -6,7 +6,7 @@
 pub mod ack;
 pub mod backup;
 pub mod controller;
-pub mod groups;
+pub mod group_coordinator;
 mod leadership;
 pub mod metrics;
 pub mod oneshot;
@@ -19,9 +19,11 @@ pub mod state_machine;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
-pub use flumen_state::{metadata, offsets, producers, shares};
+pub use flumen_state::{groups, metadata, offsets, producers, shares};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
+pub use controller::Controller;
+pub use group_coordinator::GroupCoordinator;
 pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};

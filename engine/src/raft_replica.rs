@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_log::RaftGroupLog;
+use flumen_log::{Pieces, RaftGroupLog};
 use flumen_model::node::limits::Limits;
 use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, Entry, Index, Message, ReplicaId, Term};
@@ -33,6 +33,12 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry>;
     /// All committed entries after this index are in memory.
     fn cached_after(&self) -> Index;
+    /// The serialized state machine, for a checkpoint or a snapshot.
+    fn machine_snapshot(&self) -> Bytes;
+    /// The same bytes in pieces, if the state is too large to serialize without yielding.
+    fn snapshot_in_pieces(&self) -> Option<Pieces> {
+        None
+    }
     /// Decodes the state machine of a snapshot that is about to be installed.
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()>;
     /// Replaces the state machine with the prepared one, once the snapshot is installed.

@@ -10,12 +10,14 @@ mod clock;
 mod compressed;
 mod disk_health;
 mod epoch;
+mod features;
 mod future_timestamps;
 mod housekeeping;
 mod large_batches;
 mod leadership_transfer;
 mod liveness;
 mod membership;
+mod metadata_follower;
 mod min_insync;
 mod preferred_leader;
 mod read;
@@ -24,6 +26,7 @@ mod replica_report;
 mod replicate;
 mod retention;
 mod retire;
+mod roles;
 mod scrub;
 mod share_maintenance;
 mod snapshot;
@@ -31,21 +34,22 @@ mod status;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
-use clock::RaftTimer;
+use clock::RaftClock;
 use disk_health::DiskHealth;
 use liveness::PeerLiveness;
 use membership::Reconfiguration;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};
+use roles::Roles;
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
 use snapshot::CatchUpState;
 pub use status::{ReplicaLag, ShardStatus};
 
 use crate::ack::{Ack, Acks};
-use crate::controller::{Controller, MetadataUpdate};
+use crate::controller::MetadataUpdate;
 use crate::leadership::LeadershipUpdates;
-use crate::metadata::{self, MetadataView};
+use crate::metadata::{self, MetadataView, Topic};
 use crate::metrics::ConnectionMetrics;
 use crate::partition::{Partition, move_log_start_command};
 use crate::raft_replica::{Peers, is_sole_replica};
@@ -80,13 +84,13 @@ pub(crate) const UNFLUSHED_BYTES_MAX: usize = 256 * 1024;
 /// One shard. Lives on one core, behind an `Rc`.
 pub struct Shard<B: IoBackend> {
     pub(crate) backend: B,
-    pub(crate) node: NodeId,
+    node: NodeId,
     id: ShardId,
     pub(crate) limits: Limits,
     pub(crate) topic_defaults: TopicSettings,
     pub(crate) log: Rc<ShardLog<B>>,
     /// What recovery found of Raft groups that it could not restore.
-    traces: OrphanFrames,
+    orphan_frames: OrphanFrames,
     /// Batches that the journal refers to but that were missing. They are reported once the first view shows
     /// which topics still exist.
     missing_batches: RefCell<BTreeMap<RaftGroupId, SegmentCorruption>>,
@@ -96,28 +100,22 @@ pub struct Shard<B: IoBackend> {
     /// untouched.
     unknown_partitions: RefCell<BTreeSet<RaftGroupId>>,
     seed: u64,
-    pub(crate) partitions: RefCell<RaftGroupTable<Rc<Partition<B>>>>,
-    pub(crate) controller: Option<Controller<B>>,
-    pub(crate) view: RefCell<MetadataView>,
+    partitions: RefCell<RaftGroupTable<Rc<Partition<B>>>>,
+    /// The controller and the group coordinator, on shard 0.
+    roles: Option<Box<Roles<B>>>,
+    view: RefCell<MetadataView>,
     /// The queue of newer metadata views.
-    pub(crate) metadata_inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
+    metadata_inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
     /// The transport for Raft messages.
     peers: RefCell<Option<Rc<dyn Peers>>>,
     /// Snapshot installs and backfills.
     catch_up: CatchUpState,
     /// Pending leadership updates.
     leadership_updates: LeadershipUpdates,
-    /// The timers of the Raft groups that are being ticked.
-    timers: RefCell<Vec<RaftTimer>>,
-    timers_changed: Notify,
-    /// All Raft groups with a timer, quiesced or not.
-    ticking: RefCell<BTreeSet<RaftGroupId>>,
+    /// The timers of the Raft groups with remote replicas.
+    clock: RaftClock,
     /// Raft groups led here whose membership must change.
     reconfigurations: RefCell<BTreeMap<RaftGroupId, Reconfiguration>>,
-    /// The time of the last tick, while there are timers.
-    awake_at: Cell<Option<u64>>,
-    /// The timers of quiesced Raft groups.
-    quiesced: RefCell<BTreeMap<RaftGroupId, RaftTimer>>,
     /// The number of heartbeats and heartbeat responses sent.
     heartbeats: Cell<u64>,
     /// Which remote shards are alive.
@@ -133,7 +131,7 @@ pub struct Shard<B: IoBackend> {
     /// listed until the metadata drops them.
     discarded: RefCell<BTreeMap<(RaftGroupId, ReplicaId), bool>>,
     /// Deleted topics that a task of this shard is purging.
-    pub(crate) purging: RefCell<BTreeSet<TopicId>>,
+    purging: RefCell<BTreeSet<TopicId>>,
     /// Notified whenever commits were applied, for tasks that wait for more than one entry.
     pub(crate) progress: Notify,
     pub(crate) closing: Cell<bool>,
@@ -178,9 +176,14 @@ impl<B: IoBackend> Shard<B> {
         &self.metrics
     }
 
-    /// The controller, on shard 0.
-    pub fn controller(&self) -> Option<&Controller<B>> {
-        self.controller.as_ref()
+    /// The node's default topic settings.
+    pub fn topic_defaults(&self) -> &TopicSettings {
+        &self.topic_defaults
+    }
+
+    /// A topic's effective settings: its own, with the node's defaults for the rest.
+    pub fn settings_of(&self, topic: &Topic) -> TopicSettings {
+        topic.settings.over(&self.topic_defaults)
     }
 
     /// The metadata that this shard has applied.
@@ -388,11 +391,11 @@ impl<B: IoBackend> Shard<B> {
     /// Stops the shard's tasks once all queued writes are durable.
     pub fn close(&self) {
         self.closing.set(true);
-        if let Some(controller) = &self.controller {
-            controller.close();
+        if let Some(roles) = &self.roles {
+            roles.close();
         }
         self.log.close();
-        self.timers_changed.notify_one();
+        self.clock.timers_changed.notify_one();
         self.leadership_updates.end();
         self.share_maintenance.close();
         self.progress.notify_all();
@@ -408,22 +411,16 @@ impl<B: IoBackend> LogEvents for Shard<B> {
     }
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        if let Some(coming) = self.catch_up.pending_state_machine(raft_group) {
-            return Some(coming);
-        }
-        match (raft_group, &self.controller) {
-            (RaftGroupId::METADATA, Some(controller)) => Some(controller.metadata.snapshot()),
-            (RaftGroupId::POSITIONS, Some(controller)) => Some(controller.offsets.snapshot()),
-            _ => Some(self.partitions.borrow().get(&raft_group)?.machine_snapshot()),
-        }
+        self.catch_up
+            .pending_state_machine(raft_group)
+            .or_else(|| self.with_replica(raft_group, |replica| replica.machine_snapshot()))
     }
 
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
-        let controller = self.controller.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
-        if self.catch_up.pending_state_machine(raft_group).is_some() {
-            None
-        } else {
-            controller.offsets.snapshot_in_pieces()
+        let replica = self.roles.as_ref()?.replica(raft_group)?;
+        match self.catch_up.pending_state_machine(raft_group) {
+            Some(_) => None,
+            None => replica.snapshot_in_pieces(),
         }
     }
 
@@ -460,4 +457,9 @@ impl<B: IoBackend> LogEvents for Shard<B> {
             None => RollLimits { segment_bytes: self.limits.segment_bytes, segment_ms: u64::MAX },
         }
     }
+}
+
+/// The error for a request that the node's shutdown interrupts.
+pub(crate) fn shutting_down() -> Error {
+    Error::new(Code::Closed, "the node is shutting down")
 }

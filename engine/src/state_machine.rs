@@ -173,14 +173,6 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         proposed.map_err(|_| not_serving(driver))
     }
 
-    pub(crate) fn snapshot(&self) -> Bytes {
-        self.machine.borrow().snapshot()
-    }
-
-    pub(crate) fn snapshot_in_pieces(&self) -> Option<Pieces> {
-        self.machine.borrow().snapshot_in_pieces()
-    }
-
     /// Proposes a command. The receiver yields its outcome once it is committed and applied.
     ///
     /// # Errors
@@ -257,6 +249,14 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
 
     fn cached_after(&self) -> Index {
         self.recent.borrow().after()
+    }
+
+    fn machine_snapshot(&self) -> Bytes {
+        self.machine.borrow().snapshot()
+    }
+
+    fn snapshot_in_pieces(&self) -> Option<Pieces> {
+        self.machine.borrow().snapshot_in_pieces()
     }
 
     fn prepare(&self, machine: &Bytes, _: &Limits) -> Result<()> {

@@ -2,17 +2,13 @@
 //! needs it and all nodes support it. This is irreversible: from then on, the other nodes and the data
 //! directories reject older releases.
 
-use super::{Controller, closing};
-use crate::metadata::{Command, Metadata, MetadataView, Node, NodeState};
-use crate::shard::Shard;
+use super::Controller;
+use crate::metadata::{Command, Metadata, Node, NodeState};
 use flumen_io::IoBackend;
-use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::cell::OnceCell;
 use std::time::Duration;
-
-/// The retry interval after a data directory failed to enable a feature.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Within this time after a feature is finalized, all nodes have disconnected from those that lack it.
 const DISCONNECT_DELAY: Duration = Duration::from_secs(2);
@@ -63,20 +59,17 @@ impl<B: IoBackend> Controller<B> {
         };
         Err(Error::new(Code::Unsupported, message))
     }
-}
 
-impl<B: IoBackend> Shard<B> {
     /// Enables a feature wherever data that needs it will be written: in the directory of a standalone node,
     /// or else in the whole cluster. Call it before proposing such data.
     ///
     /// # Errors
     /// [`Code::Unsupported`], which names the nodes that lack the feature; an I/O error; or as
-    /// [`Shard::commit`].
+    /// [`Controller::commit`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
-        let controller = self.require_controller()?;
-        match controller.metadata.with(Metadata::view).is_cluster() {
+        match self.view().is_cluster() {
             true => self.finalize(feature as u64).await,
-            false => self.log.enable_feature(feature).await,
+            false => self.shard().log.enable_feature(feature).await,
         }
     }
 
@@ -84,35 +77,28 @@ impl<B: IoBackend> Shard<B> {
     /// applied that.
     ///
     /// # Errors
-    /// As [`Shard::enable_feature`].
+    /// As [`Controller::enable_feature`].
     pub async fn finalize(&self, features: u64) -> Result<()> {
         check_known(features)?;
-        let controller = self.require_controller()?;
-        let view = controller.metadata.read(Metadata::view)?;
+        let view = self.metadata.read(Metadata::view)?;
         let features = features & !view.features();
         if features != 0 {
             // An offline node without replicas or a vote is ignored: its disk may be long gone.
             let is_required = |node: &&Node| {
                 !node.offline || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
             };
-            controller.check_nodes_support(view.nodes().iter().filter(is_required), features)?;
+            self.check_nodes_support(view.nodes().iter().filter(is_required), features)?;
             self.commit(&Command::FinalizeFeatures { features }).await?;
         }
-        let version = controller.metadata.with(|metadata| metadata.view().version());
-        controller.wait_until_applied(version, &self.closing).await
+        self.wait_until_applied().await
     }
 
     /// Enables all features of this release.
     ///
     /// # Errors
-    /// As [`Shard::finalize`].
+    /// As [`Controller::finalize`].
     pub async fn finalize_all(&self) -> Result<()> {
         self.finalize(FEATURES_KNOWN & !FEATURES_OF_MEMBERS).await
-    }
-
-    /// The features of this release that the cluster has not enabled.
-    pub fn unfinalized(&self) -> impl Iterator<Item = Feature> {
-        Feature::finalized(!self.view.borrow().features())
     }
 
     /// Enables reassignments. An offline node does not block this if it supported them when it last
@@ -120,10 +106,10 @@ impl<B: IoBackend> Shard<B> {
     /// release, it is told to upgrade.
     ///
     /// # Errors
-    /// As [`Shard::finalize`].
+    /// As [`Controller::finalize`].
     pub async fn enable_reassignments(&self, replaces: bool) -> Result<()> {
-        let (controller, features) = (self.require_controller()?, Feature::Reassignments as u64);
-        let view = controller.metadata.read(Metadata::view)?;
+        let features = Feature::Reassignments as u64;
+        let view = self.metadata.read(Metadata::view)?;
         if !view.is_cluster() {
             return Err(Error::new(
                 Code::InvalidRequest,
@@ -132,43 +118,23 @@ impl<B: IoBackend> Shard<B> {
         }
         if !view.has_reassignments() {
             let is_exempt = |node: &Node| {
-                replaces || controller.features_of(node.id).is_some_and(|known| known & features != 0)
+                replaces || self.features_of(node.id).is_some_and(|known| known & features != 0)
             };
-            controller.check_nodes_support(
+            self.check_nodes_support(
                 view.nodes().iter().filter(|node| !(node.offline && is_exempt(node))),
                 features,
             )?;
             self.commit(&Command::FinalizeFeatures { features }).await?;
             if view.nodes().iter().any(|node| node.offline) {
-                self.backend.sleep(DISCONNECT_DELAY).await;
-            }
-        }
-        Ok(())
-    }
-
-    /// Enables the cluster's finalized features in the data directory, before this shard writes anything that
-    /// needs them.
-    ///
-    /// # Errors
-    /// This release does not support one of them, or the node shuts down.
-    pub(crate) async fn enable_finalized_features(&self, view: &MetadataView) -> Result<()> {
-        let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
-        check_known(new)?;
-        let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
-        for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
-            while let Err(error) = self.log.enable_feature(feature).await {
-                tracing::error!(%error, feature = feature.description(), "failed to enable a cluster feature in the data directory; retrying");
-                self.backend.sleep(RETRY_INTERVAL).await;
-                if self.closing.get() {
-                    return Err(closing());
-                }
+                self.shard().backend.sleep(DISCONNECT_DELAY).await;
             }
         }
         Ok(())
     }
 }
 
-fn check_known(features: u64) -> Result<()> {
+/// Rejects feature bits that this release does not know.
+pub(crate) fn check_known(features: u64) -> Result<()> {
     let unknown = features & !FEATURES_KNOWN;
     if unknown == 0 {
         return Ok(());

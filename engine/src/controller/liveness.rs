@@ -1,8 +1,8 @@
 //! Node liveness. The metadata leader receives responses from all nodes, and commits a command when one goes
 //! offline or returns. A new leader gives every node the full timeout before it marks it offline.
 
-use crate::metadata::{Command, Metadata};
-use crate::shard::Shard;
+use super::Controller;
+use crate::metadata::Command;
 use flumen_io::IoBackend;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,21 +13,21 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// within about the last second.
 const OFFLINE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> Controller<B> {
     /// Keeps the nodes' offline flags in the metadata current, while this node is the active controller.
-    pub(super) async fn monitor_nodes(&self) {
-        let Some(controller) = self.controller() else { return };
+    pub(crate) async fn monitor_nodes(&self) {
+        let shard = self.shard();
         let mut last_response = BTreeMap::new();
-        while !self.closing.get() {
-            let before = self.backend.now();
-            self.backend.sleep(CHECK_INTERVAL).await;
-            let was_paused = self.backend.now().since(before) > OFFLINE_TIMEOUT / 2;
-            if was_paused || !controller.metadata.is_serving() {
+        while !shard.closing.get() {
+            let before = shard.backend.now();
+            shard.backend.sleep(CHECK_INTERVAL).await;
+            let was_paused = shard.backend.now().since(before) > OFFLINE_TIMEOUT / 2;
+            if was_paused || !self.metadata.is_serving() {
                 last_response.clear();
                 continue;
             }
-            let (now, view) = (self.backend.now(), controller.metadata.with(Metadata::view));
-            for (id, is_responding) in controller.metadata.responsive() {
+            let (now, view) = (shard.backend.now(), self.view());
+            for (id, is_responding) in self.metadata.responsive() {
                 let last = last_response.entry(id).or_insert(now);
                 if is_responding {
                     *last = now;

@@ -1,26 +1,14 @@
 //! Topic administration: create, alter, add partitions and delete. Each operation returns once every shard of
 //! this node has applied it.
 
-use crate::metadata::{AlterTopic, Command, CreateTopic, Metadata, Outcome, Topic, topic_exists};
-use crate::offsets;
-use crate::raft_replica::is_sole_replica;
-use crate::shard::Shard;
+use super::Controller;
+use crate::metadata::{AlterTopic, Command, CreateTopic, Outcome, Topic, topic_exists};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
 
-impl<B: IoBackend> Shard<B> {
-    /// The node's default topic settings.
-    pub fn topic_defaults(&self) -> &TopicSettings {
-        &self.topic_defaults
-    }
-
-    /// A topic's effective settings: its own, with the node's defaults for the rest.
-    pub fn settings_of(&self, topic: &Topic) -> TopicSettings {
-        topic.settings.over(&self.topic_defaults)
-    }
-
+impl<B: IoBackend> Controller<B> {
     /// Creates a topic. `replicas` is Kafka's replication factor, where −1 is the cluster's default. The
     /// partitions have leaders when this returns.
     ///
@@ -40,10 +28,10 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Validates the arguments of [`Shard::create_topic`] without creating anything.
+    /// Validates the arguments of [`Controller::create_topic`] without creating anything.
     ///
     /// # Errors
-    /// As [`Shard::create_topic`].
+    /// As [`Controller::create_topic`].
     pub fn validate_new_topic<'a>(
         &self,
         name: &str,
@@ -53,7 +41,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         self.check_new(name)?;
         let command = self.create_command(name, partitions, replicas, pairs)?;
-        self.require_controller()?.metadata.with(|metadata| metadata.validate(&command)).map(|_| ())
+        self.metadata.with(|metadata| metadata.validate(&command)).map(|_| ())
     }
 
     /// Checks the name before the other arguments, as Kafka does: creating an existing topic reports that it
@@ -73,21 +61,17 @@ impl<B: IoBackend> Shard<B> {
         replicas: i16,
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Command> {
-        let name = TopicName::new(name)?;
-        let replicas = if (replicas, self.limits.default_replicas) == (-1, 1) { 1 } else { replicas };
+        let (shard, name) = (self.shard(), TopicName::new(name)?);
+        let replicas = if (replicas, shard.limits.default_replicas) == (-1, 1) { 1 } else { replicas };
         let settings = normalize(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {
             name,
-            id_bits: (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy()),
-            time: UnixMillis(self.backend.wall_ms()),
+            id_bits: (u128::from(shard.backend.entropy()) << 64) | u128::from(shard.backend.entropy()),
+            time: UnixMillis(shard.backend.wall_ms()),
             partitions,
             partitions_per_shard_max: self.partitions_per_shard_max(),
             settings,
-            replication: self
-                .require_controller()?
-                .metadata
-                .with(Metadata::view)
-                .replication_factor(replicas)?,
+            replication: self.view().replication_factor(replicas)?,
         }))
     }
 
@@ -103,15 +87,13 @@ impl<B: IoBackend> Shard<B> {
             partitions_per_shard_max: self.partitions_per_shard_max(),
         };
         match validate_only {
-            true => {
-                self.require_controller()?.metadata.with(|metadata| metadata.validate(&command)).map(|_| ())
-            }
+            true => self.metadata.with(|metadata| metadata.validate(&command)).map(|_| ()),
             false => self.commit_and_wait(&command).await.map(|_| ()),
         }
     }
 
     fn partitions_per_shard_max(&self) -> u32 {
-        u32::try_from(self.limits.partitions_per_shard_max).unwrap_or(u32::MAX)
+        u32::try_from(self.shard().limits.partitions_per_shard_max).unwrap_or(u32::MAX)
     }
 
     /// Looks up a topic in this node's copy of the metadata.
@@ -119,7 +101,7 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// [`Code::UnknownTopic`].
     pub fn topic(&self, name: &str) -> Result<Arc<Topic>> {
-        let view = self.require_controller()?.metadata.with(|metadata| metadata.view());
+        let view = self.view();
         view.topic(name).cloned().ok_or_else(|| {
             Error::new(
                 Code::UnknownTopic,
@@ -131,7 +113,7 @@ impl<B: IoBackend> Shard<B> {
     /// Looks up a topic that is about to be changed. Only the leader knows whether it exists: another node
     /// may not have applied an acknowledged change yet.
     fn current_topic(&self, name: &str) -> Result<Arc<Topic>> {
-        self.require_controller()?.metadata.check_serving()?;
+        self.metadata.check_serving()?;
         self.topic(name)
     }
 
@@ -167,7 +149,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
-        let new = normalize(&topic.name, old.changed(&self.topic_defaults, changes)?)?;
+        let new = normalize(&topic.name, old.changed(&self.shard().topic_defaults, changes)?)?;
         if !validate_only {
             let alter = AlterTopic::between(topic.id, &topic.settings, &new);
             self.commit_and_wait(&Command::AlterTopic(alter)).await?;
@@ -183,19 +165,13 @@ impl<B: IoBackend> Shard<B> {
         self.delete_topic_by_id(self.current_topic(name)?.id).await
     }
 
-    /// As [`Shard::delete_topic`], but never deletes a newer topic of the same name.
+    /// As [`Controller::delete_topic`], but never deletes a newer topic of the same name.
     ///
     /// # Errors
     /// An unknown topic.
     pub async fn delete_topic_by_id(&self, topic: TopicId) -> Result<()> {
         self.commit_and_wait(&Command::DeleteTopic { topic }).await?;
-        // Corrupt offsets are never served, so stale entries in them are harmless. In a cluster, the group
-        // coordinator notices the deletion itself.
-        let positions = &self.require_controller()?.offsets;
-        if is_sole_replica(&positions.log) && !positions.is_corrupt() {
-            self.commit_offsets_command(&offsets::Command::DeleteTopic { topic }).await?;
-        }
-        Ok(())
+        self.shard().require_group_coordinator()?.on_topic_deleted(topic).await
     }
 }
 

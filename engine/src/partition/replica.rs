@@ -153,6 +153,10 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.recent.borrow().after().max(Index(cached))
     }
 
+    fn machine_snapshot(&self) -> Bytes {
+        self.encode_state()
+    }
+
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()> {
         *self.prepared.borrow_mut() =
             Some(PartitionState::restore(machine, limits.producers_per_partition_max)?);

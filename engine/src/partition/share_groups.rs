@@ -99,7 +99,7 @@ impl AckSink for CommitNotifier {
 
 impl<B: IoBackend> Partition<B> {
     /// The serialized state machine for a checkpoint; empty if there is no state.
-    pub(crate) fn machine_snapshot(&self) -> Bytes {
+    pub(super) fn encode_state(&self) -> Bytes {
         let producers = self.producers.borrow();
         let mut out = BytesMut::new();
         if !producers.is_empty() {

@@ -2,7 +2,7 @@
 //! those of deleted topics. Applying a view is idempotent. A replica is never removed unless the metadata
 //! explicitly deletes it.
 
-use super::{Shard, UNFLUSHED_BYTES_MAX};
+use super::{Shard, UNFLUSHED_BYTES_MAX, shutting_down};
 use crate::leadership::Leadership;
 use crate::metadata::{MetadataView, Replicas, Topic};
 use crate::partition::{Partition, PartitionState};
@@ -141,8 +141,10 @@ impl<B: IoBackend> Shard<B> {
                     // If the Raft group exists here, or returns while the shard runs, the traces belong to
                     // its previous replica.
                     let are_its_own = known.is_none() && (is_first || !self.has_view.get());
-                    let lost =
-                        self.traces.lost(raft_group, replica, !self.has_view.get()).filter(|_| are_its_own);
+                    let lost = self
+                        .orphan_frames
+                        .lost(raft_group, replica, !self.has_view.get())
+                        .filter(|_| are_its_own);
                     fresh.push(NewReplica {
                         raft_group,
                         topic: topic.id,
@@ -208,7 +210,7 @@ impl<B: IoBackend> Shard<B> {
         for partition in partitions {
             while !partition.is_serving() && partition.corruption().is_none() {
                 if self.closing.get() {
-                    return Err(Error::new(Code::Closed, "the node is shutting down"));
+                    return Err(shutting_down());
                 }
                 if is_sole_replica(&partition.log) {
                     self.progress.notified().await;

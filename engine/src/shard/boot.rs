@@ -2,13 +2,16 @@
 //! the first elections.
 
 use super::apply_metadata::initial_point;
+use super::clock::RaftClock;
 use super::disk_health::DiskHealth;
 use super::liveness::PeerLiveness;
 use super::retention::RetentionState;
+use super::roles::Roles;
 use super::share_maintenance::ShareMaintenance;
 use super::snapshot::CatchUpState;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::controller::Controller;
+use crate::group_coordinator::GroupCoordinator;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
@@ -29,7 +32,7 @@ use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Re
 use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// The configuration of a shard.
 #[derive(Clone, Debug)]
@@ -180,24 +183,21 @@ impl<B: IoBackend> Shard<B> {
             limits,
             topic_defaults: config.topic_defaults,
             log: recovered.log,
-            traces: recovered.orphans,
+            orphan_frames: recovered.orphans,
             missing_batches: RefCell::new(recovered.unread),
             has_view: Cell::new(false),
             unknown_partitions: RefCell::default(),
             seed: config.seed,
             partitions: RefCell::new(RaftGroupTable::default()),
-            controller: None,
+            roles: None,
             view: RefCell::new(MetadataView::default()),
             metadata_inbox: RefCell::default(),
             peers: RefCell::default(),
             catch_up: CatchUpState::default(),
             leadership_updates: LeadershipUpdates::default(),
-            timers: RefCell::default(),
-            ticking: RefCell::default(),
+            clock: RaftClock::default(),
             reconfigurations: RefCell::default(),
-            awake_at: Cell::new(None),
-            timers_changed: Notify::new(),
-            quiesced: RefCell::default(),
+
             heartbeats: Cell::new(0),
             liveness: PeerLiveness::default(),
             dirty: RefCell::default(),
@@ -224,19 +224,28 @@ impl<B: IoBackend> Shard<B> {
                 shard.adopt(raft_group, &mut machines);
             }
         }
-        if is_shard_zero {
-            if !internal_raft_groups.contains_key(&RaftGroupId::METADATA)
-                && shard.traces.lost(RaftGroupId::METADATA, own, true).is_some()
-            {
-                return Err(Error::new(
-                    Code::Corrupt,
-                    "the node's metadata is lost, and nothing else lists its topics; restore the \
+        if is_shard_zero
+            && !internal_raft_groups.contains_key(&RaftGroupId::METADATA)
+            && shard.orphan_frames.lost(RaftGroupId::METADATA, own, true).is_some()
+        {
+            return Err(Error::new(
+                Code::Corrupt,
+                "the node's metadata is lost, and nothing else lists its topics; restore the \
                      directory from a backup (docs/operate.md)",
-                ));
-            }
-            shard.controller = Some(shard.control_of(internal_raft_groups, machines, own, &config.members));
+            ));
         }
-        let shard = Rc::new(shard);
+        let shard = Rc::new_cyclic(|weak| {
+            if is_shard_zero {
+                shard.roles = Some(Box::new(shard.create_roles(
+                    weak,
+                    internal_raft_groups,
+                    machines,
+                    own,
+                    &config.members,
+                )));
+            }
+            shard
+        });
         shard.resume();
         Ok((shard, recovered.report))
     }
@@ -255,13 +264,15 @@ impl<B: IoBackend> Shard<B> {
         self.partitions.borrow_mut().insert(id, Rc::new(partition));
     }
 
-    fn control_of(
+    /// Creates the roles of shard 0, from their recovered Raft groups or with new ones.
+    fn create_roles(
         &self,
+        shard: &Weak<Shard<B>>,
         mut found: BTreeMap<RaftGroupId, RecoveredRaftGroup<B>>,
         machines: StateMachines,
         own: ReplicaId,
         members: &[NodeId],
-    ) -> Controller<B> {
+    ) -> Roles<B> {
         let point = match members {
             [] => SnapshotPoint::default(),
             _ => initial_point(members.iter().map(|node| state_replica(*node, None)), 0),
@@ -272,7 +283,7 @@ impl<B: IoBackend> Shard<B> {
                 let driver = raft_group.restored.map(|restored| self.new_driver(id, replica, restored));
                 (raft_group.log, driver)
             }
-            None if let Some(lost) = self.traces.lost(id, own, true) => {
+            None if let Some(lost) = self.orphan_frames.lost(id, own, true) => {
                 let (topic, number) = (TopicId::INTERNAL, PartitionNumber(id.0 as u32));
                 (self.log.create_lost_raft_group(id, topic, number, own, point.clone(), lost), None)
             }
@@ -286,22 +297,18 @@ impl<B: IoBackend> Shard<B> {
         let (log, driver) = parts(RaftGroupId::METADATA);
         let metadata = ReplicatedStateMachine::new(log, driver, machines.metadata);
         let (log, driver) = parts(RaftGroupId::POSITIONS);
-        Controller::new(
-            metadata,
-            ReplicatedStateMachine::new(log, driver, machines.offsets),
-            self.node,
-            &self.limits,
-        )
+        let offsets = ReplicatedStateMachine::new(log, driver, machines.offsets);
+        Roles {
+            controller: Controller::new(shard.clone(), metadata, self.node),
+            group_coordinator: GroupCoordinator::new(shard.clone(), offsets, &self.limits),
+        }
     }
 
     /// Applies the entries that are already known to be committed, and passes the first Readys to the
     /// journal.
     fn resume(&self) {
         self.partitions().iter().for_each(|partition| self.advance(&**partition, None));
-        if let Some(controller) = &self.controller {
-            self.advance(&controller.metadata, None);
-            self.advance(&controller.offsets, None);
-        }
+        self.internal_replicas().for_each(|replica| self.advance(replica, None));
         self.flush();
     }
 }

@@ -7,10 +7,12 @@ use super::disk_health::DiskState;
 use super::liveness::{PeerLiveness, Place};
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
-use flumen_io::local::timeout;
+use flumen_io::local::{Notify, timeout};
 use flumen_log::RaftGroupLog;
 use flumen_model::{NodeId, RaftGroupId};
 use flumen_replication::{Candidacy, Driver, Index, ReplicaId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -36,6 +38,20 @@ const CAMPAIGN_STAGGER_TICKS: u64 = 10;
 const INCOMPLETE_CAMPAIGN_DELAY_TICKS: u64 = 400;
 /// The interval at which a leader that should not lead tries to transfer its leadership.
 const TRANSFER_INTERVAL_TICKS: u64 = 100;
+
+/// The Raft timers of one shard.
+#[derive(Default)]
+pub(super) struct RaftClock {
+    /// The timers of the Raft groups that are being ticked.
+    pub(super) timers: RefCell<Vec<RaftTimer>>,
+    /// The timers of quiesced Raft groups.
+    quiesced: RefCell<BTreeMap<RaftGroupId, RaftTimer>>,
+    /// All Raft groups with a timer, quiesced or not.
+    ticking: RefCell<BTreeSet<RaftGroupId>>,
+    pub(super) timers_changed: Notify,
+    /// The time of the last tick, while there are timers.
+    awake_at: Cell<Option<u64>>,
+}
 
 /// The timer state of one Raft group.
 #[derive(Clone, Copy)]
@@ -65,13 +81,13 @@ struct CampaignSchedule {
 impl<B: IoBackend> Shard<B> {
     /// Starts ticking a Raft group. With `campaign`, this replica should be its first leader.
     pub(super) fn start_timer(&self, raft_group: RaftGroupId, campaign: bool) {
-        if !self.ticking.borrow_mut().insert(raft_group) {
+        if !self.clock.ticking.borrow_mut().insert(raft_group) {
             return;
         }
         let now = self.now_ticks();
         let campaign = campaign
             .then_some(CampaignSchedule { at: now + CAMPAIGN_RETRY_TICKS, backoff: CAMPAIGN_RETRY_TICKS });
-        self.timers.borrow_mut().push(RaftTimer {
+        self.clock.timers.borrow_mut().push(RaftTimer {
             raft_group,
             next_at: now,
             ticked_at: now,
@@ -81,7 +97,7 @@ impl<B: IoBackend> Shard<B> {
             transfer_at: 0,
             campaign,
         });
-        self.timers_changed.notify_one();
+        self.clock.timers_changed.notify_one();
     }
 
     /// Handles the exit of a node's process: the Raft groups that it led elect new leaders now, without
@@ -89,7 +105,7 @@ impl<B: IoBackend> Shard<B> {
     pub fn on_node_down(&self, node: NodeId) {
         self.wake_all();
         let now = self.now_ticks();
-        let mut timer = self.timers.take();
+        let mut timer = self.clock.timers.take();
         for one in &mut timer {
             if let Some(turn) =
                 self.with_replica(one.raft_group, |replica| forget_leader_on(replica, node)).flatten()
@@ -101,23 +117,23 @@ impl<B: IoBackend> Shard<B> {
                 one.next_at = now;
             }
         }
-        self.timers.borrow_mut().append(&mut timer);
-        self.timers_changed.notify_one();
+        self.clock.timers.borrow_mut().append(&mut timer);
+        self.clock.timers_changed.notify_one();
     }
 
     /// Removes a Raft group's timer. It may return with a new replica.
     pub(super) fn stop_timer(&self, raft_group: RaftGroupId) {
-        self.ticking.borrow_mut().remove(&raft_group);
-        self.quiesced.borrow_mut().remove(&raft_group);
-        self.timers.borrow_mut().retain(|timer| timer.raft_group != raft_group);
+        self.clock.ticking.borrow_mut().remove(&raft_group);
+        self.clock.quiesced.borrow_mut().remove(&raft_group);
+        self.clock.timers.borrow_mut().retain(|timer| timer.raft_group != raft_group);
     }
 
     /// Resumes the timer of a quiesced Raft group.
     pub(super) fn wake(&self, replica: &dyn RaftReplica<B>) {
         replica.quiesced().set(false);
-        let timer = self.quiesced.borrow_mut().remove(&replica.log().raft_group());
+        let timer = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group());
         let now = self.now_ticks();
-        self.timers.borrow_mut().extend(timer.map(|timer| RaftTimer {
+        self.clock.timers.borrow_mut().extend(timer.map(|timer| RaftTimer {
             led_at: now,
             ticked_at: now,
             ..timer
@@ -132,9 +148,9 @@ impl<B: IoBackend> Shard<B> {
 
     fn wake_all_as_of(&self, ticked_at: u64) {
         let led_at = self.now_ticks();
-        for (raft_group, timer) in self.quiesced.take() {
+        for (raft_group, timer) in self.clock.quiesced.take() {
             self.with_replica(raft_group, |replica| replica.quiesced().set(false));
-            self.timers.borrow_mut().push(RaftTimer { led_at, ticked_at, ..timer });
+            self.clock.timers.borrow_mut().push(RaftTimer { led_at, ticked_at, ..timer });
         }
     }
 
@@ -145,16 +161,16 @@ impl<B: IoBackend> Shard<B> {
     /// Ticks the Raft groups with remote replicas. A shard without any sleeps.
     pub(super) async fn run_clock(self: &Rc<Self>) {
         while !self.closing.get() {
-            if self.timers.borrow().is_empty() && self.quiesced.borrow().is_empty() {
-                self.awake_at.set(None);
-                self.timers_changed.notified().await;
+            if self.clock.timers.borrow().is_empty() && self.clock.quiesced.borrow().is_empty() {
+                self.clock.awake_at.set(None);
+                self.clock.timers_changed.notified().await;
                 continue;
             }
             let (now, next_at) =
-                (self.now_ticks(), self.timers.borrow().iter().map(|timer| timer.next_at).min());
+                (self.now_ticks(), self.clock.timers.borrow().iter().map(|timer| timer.next_at).min());
             let pause =
                 TICK * next_at.map_or(IDLE_TICKS, |at| at.saturating_sub(now).clamp(1, IDLE_TICKS)) as u32;
-            let _ = timeout(&self.backend, pause, self.timers_changed.notified()).await;
+            let _ = timeout(&self.backend, pause, self.clock.timers_changed.notified()).await;
             self.tick();
             self.start_backfills();
         }
@@ -164,16 +180,16 @@ impl<B: IoBackend> Shard<B> {
     /// next tick: a leader must not serve it on a lease that expired during the pause.
     pub fn detect_pause(&self) {
         let now_ticks = self.now_ticks();
-        let missed = self.awake_at.get().map_or(0, |at| now_ticks - at);
+        let missed = self.clock.awake_at.get().map_or(0, |at| now_ticks - at);
         if missed <= IDLE_TICKS + 1 {
             return;
         }
-        self.awake_at.set(Some(now_ticks));
+        self.clock.awake_at.set(Some(now_ticks));
         if missed >= PAUSE_TICKS {
             // The pause counts for quiesced Raft groups too.
             self.wake_all_as_of(now_ticks - missed);
         }
-        for timer in self.timers.borrow_mut().iter_mut() {
+        for timer in self.clock.timers.borrow_mut().iter_mut() {
             self.with_replica(timer.raft_group, |replica| timer.count_missed_ticks(replica, now_ticks));
         }
     }
@@ -182,17 +198,17 @@ impl<B: IoBackend> Shard<B> {
         self.detect_pause();
         self.check_disk();
         let now_ticks = self.now_ticks();
-        self.awake_at.set(Some(now_ticks));
+        self.clock.awake_at.set(Some(now_ticks));
         if self.has_disk_changed() | self.liveness.expire(now_ticks) {
             self.wake_all();
         }
-        let mut timer = self.timers.take();
+        let mut timer = self.clock.timers.take();
         timer.retain_mut(|timer| {
             timer.next_at > now_ticks
                 || self.with_replica(timer.raft_group, |one| self.tick_one(one, timer, now_ticks))
                     == Some(true)
         });
-        let mut more = self.timers.borrow_mut();
+        let mut more = self.clock.timers.borrow_mut();
         timer.append(&mut more);
         *more = timer;
         drop(more);
@@ -230,7 +246,7 @@ impl<B: IoBackend> Shard<B> {
             driver.set_candidacy(candidacy);
             if driver.is_quiesced() && self.stays_quiesced(replica, driver, may_quiesce, timer, now_ticks) {
                 replica.quiesced().set(true);
-                self.quiesced.borrow_mut().insert(timer.raft_group, *timer);
+                self.clock.quiesced.borrow_mut().insert(timer.raft_group, *timer);
                 return false;
             }
             (0..ticks).for_each(|_| driver.tick(now_ticks));

@@ -84,7 +84,7 @@ impl Reconfiguration {
 
 impl<B: IoBackend> Shard<B> {
     /// Reconfigures the Raft groups led here until the shard shuts down. For cluster members only.
-    /// `latest_version` calls [`Shard::latest_metadata_version`] on the active controller.
+    /// `latest_version` calls [`crate::Controller::latest_metadata_version`] on the active controller.
     pub async fn run_reconfigurations(self: Rc<Self>, latest_version: impl Fn() -> ResponseFuture<u64>) {
         while !self.closing.get() {
             self.find_reconfigurations().await;
@@ -124,10 +124,7 @@ impl<B: IoBackend> Shard<B> {
             }
             self.backend.yield_now().await;
         }
-        if let Some(controller) = self.controller() {
-            self.find_reconfiguration(&controller.metadata);
-            self.find_reconfiguration(&controller.offsets);
-        }
+        self.internal_replicas().for_each(|replica| self.find_reconfiguration(replica));
     }
 
     fn find_reconfiguration(&self, replica: &dyn RaftReplica<B>) {
@@ -207,10 +204,5 @@ impl<B: IoBackend> Shard<B> {
         let here = view.partitions_of(self.node, self.id).map(|(_, placed, _)| placed.raft_group);
         here.chain(self.internal_raft_groups())
             .find(|raft_group| self.with_replica(*raft_group, counts) != Some(true))
-    }
-
-    /// The internal Raft groups on this shard.
-    pub(super) fn internal_raft_groups(&self) -> impl Iterator<Item = RaftGroupId> {
-        self.controller.iter().flat_map(|_| [RaftGroupId::METADATA, RaftGroupId::POSITIONS])
     }
 }

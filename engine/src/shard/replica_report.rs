@@ -1,7 +1,7 @@
 //! Replica reports for the controller, and forced reconfiguration after an operator has declared the other
 //! replicas lost.
 
-use super::Shard;
+use super::{Shard, shutting_down};
 use crate::raft_replica::{RaftReplica, Role};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Survey};
@@ -46,11 +46,7 @@ impl<B: IoBackend> Shard<B> {
             // back.
             self.log.written().await;
         }
-        if self.closing.get() {
-            Err(Error::new(Code::Closed, "the node is shutting down"))
-        } else {
-            Ok(statuses)
-        }
+        if self.closing.get() { Err(shutting_down()) } else { Ok(statuses) }
     }
 
     fn replica_status(&self, replica: &dyn RaftReplica<B>) -> Holding {

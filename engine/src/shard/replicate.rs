@@ -3,7 +3,6 @@
 //! several.
 
 use super::Shard;
-use crate::controller::Controller;
 use crate::leadership::Leadership;
 use crate::partition::log_start_of;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
@@ -88,7 +87,7 @@ impl<B: IoBackend> Shard<B> {
     pub fn on_link_down(&self, node: NodeId, shard: ShardId) {
         self.wake_all();
         let raft_groups: Vec<RaftGroupId> =
-            self.timers.borrow().iter().map(|timed| timed.raft_group).collect();
+            self.clock.timers.borrow().iter().map(|timer| timer.raft_group).collect();
         for raft_group in raft_groups {
             self.with_replica(raft_group, |replica| {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut() {
@@ -110,8 +109,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Describes a Raft group's driver, for debugging.
     pub fn describe_driver(&self, raft_group: RaftGroupId) -> String {
-        let words = self.with_replica(raft_group, |replica| format!("{:?}", replica.driver().borrow()));
-        words.unwrap_or_else(|| format!("Raft group {raft_group} has no replica here"))
+        let text = self.with_replica(raft_group, |replica| format!("{:?}", replica.driver().borrow()));
+        text.unwrap_or_else(|| format!("Raft group {raft_group} has no replica here"))
     }
 
     /// Accesses a replica of this shard, whether of a partition or of an internal Raft group.
@@ -120,14 +119,11 @@ impl<B: IoBackend> Shard<B> {
         raft_group: RaftGroupId,
         access: impl FnOnce(&dyn RaftReplica<B>) -> T,
     ) -> Option<T> {
-        match (raft_group, &self.controller) {
-            (RaftGroupId::METADATA, Some(controller)) => Some(access(&controller.metadata)),
-            (RaftGroupId::POSITIONS, Some(controller)) => Some(access(&controller.offsets)),
-            _ => {
-                let partition = self.partitions.borrow().get(&raft_group).cloned();
-                partition.map(|partition| access(&*partition))
-            }
+        if let Some(replica) = self.roles.as_ref().and_then(|roles| roles.replica(raft_group)) {
+            return Some(access(replica));
         }
+        let partition = self.partitions.borrow().get(&raft_group).cloned();
+        partition.map(|partition| access(&*partition))
     }
 
     /// Queues a replica for the next flush.
@@ -236,7 +232,7 @@ impl<B: IoBackend> Shard<B> {
             self.log_start_moved(log, to);
         }
         if has_committed && log.raft_group() == RaftGroupId::METADATA {
-            self.controller.iter().for_each(Controller::publish);
+            self.publish_metadata();
         }
     }
 

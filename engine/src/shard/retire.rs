@@ -2,8 +2,8 @@
 //! of applying the metadata, so that no replica is created in between, and it never removes a replica newer
 //! than the retired one.
 
-use super::Shard;
 use super::apply_metadata::NewReplica;
+use super::{Shard, shutting_down};
 use crate::metadata::{Command, MetadataView, TopologyChange};
 use crate::partition::Partition;
 use flumen_io::IoBackend;
@@ -142,6 +142,6 @@ impl<B: IoBackend> Shard<B> {
             }
             self.backend.sleep(RETRY_INTERVAL).await;
         }
-        Err(Error::new(Code::Closed, "the node is shutting down"))
+        Err(shutting_down())
     }
 }

@@ -1,7 +1,7 @@
 //! Background work for share groups: releasing expired locks, finding records for the dead-letter topic, and
 //! moving a queue's log start offset past acknowledged records.
 
-use super::Shard;
+use super::{Shard, shutting_down};
 use crate::groups::Now;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, move_log_start_command};
@@ -69,7 +69,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         self.mark_dirty(&**partition);
         self.flush();
-        let closing = || Err(Error::new(Code::Closed, "the node is shutting down"));
+        let closing = || Err(shutting_down());
         receiver.receive().await.unwrap_or_else(closing)
     }
 

@@ -3,7 +3,6 @@
 //! later.
 
 use super::Shard;
-use crate::controller::Controller;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
@@ -267,7 +266,7 @@ impl<B: IoBackend> Shard<B> {
         tracing::info!(group = raft_group, next, "installed snapshot; older records will be backfilled");
         self.log_start_moved(log, log.log_start());
         if log.raft_group() == RaftGroupId::METADATA {
-            self.controller.iter().for_each(Controller::publish);
+            self.publish_metadata();
         }
         true
     }

@@ -57,13 +57,12 @@ impl<B: IoBackend> Shard<B> {
     pub fn status(&self) -> ShardStatus {
         let mut status = ShardStatus { heartbeats: self.heartbeats.get(), ..ShardStatus::default() };
         self.partitions().iter().for_each(|partition| status.add(&**partition));
-        if let Some(control) = &self.controller {
-            status.add_followers(&control.metadata);
-            status.add_followers(&control.offsets);
-            let controller = self.leader_of(RaftGroupId::METADATA);
-            status.controls = Some(controller == Some(self.node));
-            status.lacks_controller = controller.is_none();
-            control.with_retention_coordinator(|retention| {
+        self.internal_replicas().for_each(|replica| status.add_followers(replica));
+        if let Some(controller) = self.controller() {
+            let active = self.leader_of(RaftGroupId::METADATA);
+            status.controls = Some(active == Some(self.node));
+            status.lacks_controller = active.is_none();
+            controller.with_retention_coordinator(|retention| {
                 let skews = retention.clock_skews(self.backend.now(), UnixMillis(self.backend.wall_ms()));
                 // Without another node's clock there is nothing to compare with.
                 status.clock_skew_ms = skews.get(&self.node).copied().filter(|_| skews.len() > 1);
@@ -94,8 +93,8 @@ impl<B: IoBackend> Shard<B> {
     /// The current voters of the metadata Raft group; empty except on shard 0.
     pub fn voters(&self) -> Vec<NodeId> {
         let voters = self
-            .controller
-            .iter()
+            .controller()
+            .into_iter()
             .flat_map(|controller| controller.metadata.log.state().start.conf.voters.clone());
         let mut nodes: Vec<_> = voters.map(node_of_state_replica).collect();
         nodes.sort_unstable();

@@ -15,7 +15,8 @@ fn old_records_are_kept_until_the_shard_knows_their_topics_retention() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
-        let topic = first.create_topic("kept", 1, -1, [("retention.ms", "-1")]).await.unwrap();
+        let topic =
+            first.controller().unwrap().create_topic("kept", 1, -1, [("retention.ms", "-1")]).await.unwrap();
         let partition = first.partition(topic.partitions[0].raft_group).unwrap();
         let mut builder = BatchBuilder::new(1024, Compression::None).unwrap();
         builder.append(UnixMillis(1), None, Some(b"old"), &[]).unwrap();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use flumen_engine::groups::*;
 use flumen_engine::offsets::Entry;
 use flumen_engine::retention::{ClusterTime, RetentionPolicy};
-use flumen_engine::{Shard, ShardConfig};
+use flumen_engine::{GroupCoordinator, Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
@@ -84,10 +84,10 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
     }
     let [first, _]: [Rc<Shard<MemBackend>>; 2] = shards.try_into().ok().unwrap();
     first.require_controller().unwrap().connect(inboxes);
-    let control = first.clone();
+    let shard_zero = first.clone();
     drop(backend.spawn(async move {
         while let Some(report) = reports.pop().await {
-            control.handle_report(report);
+            shard_zero.controller().unwrap().handle_report(report);
         }
     }));
     first.start_standalone(NODE, NODE, 2).await.unwrap();
@@ -101,6 +101,10 @@ pub fn run<F: Future<Output = ()> + 'static>(
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     machine.run(vec![main]).unwrap();
+}
+
+pub fn coordinator(shard: &Shard<MemBackend>) -> &GroupCoordinator<MemBackend> {
+    shard.group_coordinator().unwrap()
 }
 
 pub fn formatted() -> MemWorld {
@@ -126,7 +130,7 @@ pub fn consumer(member: &str) -> JoinGroup {
 }
 
 pub async fn join(shard: &Rc<Shard<MemBackend>>, member: &str) -> Result<Joined> {
-    match shard.request(consumer(member)).await? {
+    match coordinator(shard).request(consumer(member)).await? {
         JoinResponse::Joined(joined) => Ok(joined),
         JoinResponse::MemberIdRequired(id) => panic!("no member id was required: {id}"),
     }
@@ -146,7 +150,7 @@ pub async fn sync(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<Byte
         protocol: None,
         assignments,
     };
-    Ok(shard.request(request).await?.assignment)
+    Ok(coordinator(shard).request(request).await?.assignment)
 }
 
 pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64) -> Result<()> {
@@ -165,11 +169,14 @@ pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64)
         is_native: false,
         offsets: vec![entry],
     };
-    shard.request(request).await
+    coordinator(shard).request(request).await
 }
 
 pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
-    let found = shard.request(FetchOffsets { group: "a group/1".into(), partitions: None }).await.unwrap();
+    let found = coordinator(shard)
+        .request(FetchOffsets { group: "a group/1".into(), partitions: None })
+        .await
+        .unwrap();
     let position = &found.first()?.committed;
     assert_eq!((position.leader_epoch, &*position.metadata), (5, "kept"));
     Some(position.offset.0)
@@ -177,5 +184,7 @@ pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
 
 pub async fn heartbeat(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<()> {
     let (group, member) = ("a group/1".into(), joined.member.to_string());
-    shard.request(Heartbeat { group, generation: joined.generation, member, instance: None }).await
+    coordinator(shard)
+        .request(Heartbeat { group, generation: joined.generation, member, instance: None })
+        .await
 }

@@ -32,8 +32,10 @@ fn everywhere(group: u64, offset: u64) -> CommitOffsets {
 }
 
 async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
-    let found =
-        shard.request(FetchOffsets { group: format!("group {group}"), partitions: None }).await.unwrap();
+    let found = coordinator(shard)
+        .request(FetchOffsets { group: format!("group {group}"), partitions: None })
+        .await
+        .unwrap();
     assert_eq!(found.len(), PARTITIONS as usize);
     for (partition, committed) in (0..).zip(found) {
         let offset = offset + u64::from(partition);
@@ -52,12 +54,12 @@ fn twenty_groups_on_ten_thousand_partitions_survive_journal_wraparound_and_a_cra
                 while !first.admits(1 << 20) {
                     first.wait_for_capacity().await;
                 }
-                first.request(everywhere(group, offset)).await.unwrap();
+                coordinator(&first).request(everywhere(group, offset)).await.unwrap();
             }
             offset += 1;
         }
         for group in 0..GROUPS {
-            first.request(everywhere(group, 77)).await.unwrap();
+            coordinator(&first).request(everywhere(group, 77)).await.unwrap();
         }
     });
     world.crash(1);
@@ -75,7 +77,7 @@ fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
         for group in 0..GROUPS {
-            first.request(everywhere(group, 1)).await.unwrap();
+            coordinator(&first).request(everywhere(group, 1)).await.unwrap();
         }
         let took = |since: Mono| backend.now().since(since);
         let (began, is_done) = (backend.now(), Rc::new(Cell::new(false)));
@@ -94,13 +96,13 @@ fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
             let asked = backend.now();
             let mut small = everywhere(offset % GROUPS, offset);
             small.offsets.truncate(1);
-            first.request(small).await.unwrap();
+            coordinator(&first).request(small).await.unwrap();
             (offset, longest) = (offset + 1, longest.max(took(asked)));
         }
         assert!(offset > 20, "the checkpoint must yield to commits: {offset}");
         assert!(longest * 10 < took(began), "{longest:?} of {:?}", took(began));
         for group in 0..GROUPS {
-            first.request(everywhere(group, 2)).await.unwrap();
+            coordinator(&first).request(everywhere(group, 2)).await.unwrap();
         }
     });
     world.crash(1);
@@ -119,8 +121,8 @@ fn a_commit_too_large_for_the_log_is_rejected_without_side_effects() {
         let mut large = everywhere(0, 0);
         large.offsets.truncate(2_000);
         large.offsets.iter_mut().for_each(|entry| entry.metadata = "m".repeat(4_000).into());
-        assert_eq!(first.request(large).await.unwrap_err().code, Code::LimitReached);
-        first.request(everywhere(0, 0)).await.unwrap();
+        assert_eq!(coordinator(&first).request(large).await.unwrap_err().code, Code::LimitReached);
+        coordinator(&first).request(everywhere(0, 0)).await.unwrap();
         check(&first, 0, 0).await;
     });
 }
@@ -150,7 +152,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_continue_after_a_crash()
         let [first, second] = start(&backend).await;
         let join = |shard: &Rc<Shard<MemBackend>>| {
             let shard = shard.clone();
-            backend.spawn(async move { shard.request(reader_of_many_topics("")).await })
+            backend.spawn(async move { coordinator(&shard).request(reader_of_many_topics("")).await })
         };
         let joins: Vec<_> = (0..1_000).map(|number| join([&first, &second][number % 2])).collect();
         let mut joined = Vec::new();
@@ -172,7 +174,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_continue_after_a_crash()
                 protocol: None,
                 assignments: assignments.collect(),
             };
-            backend.spawn(async move { shard.request(request).await })
+            backend.spawn(async move { coordinator(&shard).request(request).await })
         });
         let syncs: Vec<_> = syncs.collect();
         for sync in syncs {
@@ -189,7 +191,8 @@ fn a_thousand_members_share_ten_thousand_partitions_and_continue_after_a_crash()
         for one in &joined {
             heartbeat(&first, one).await.unwrap();
         }
-        let described = first.request(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
+        let described =
+            coordinator(&first).request(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
         let group = described[0].as_ref().unwrap();
         assert_eq!((group.status, group.members.len()), (GroupStatus::Stable, 1_000));
         assert!(group.members.iter().all(|member| member.metadata.len() > 2_000));

@@ -84,7 +84,7 @@ fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
         let names = || vec!["a group/1".to_string(), "nobody".into()];
-        let delete = || second.request(DeleteGroups { groups: names() });
+        let delete = || coordinator(&second).request(DeleteGroups { groups: names() });
         let codes = |answers: Vec<Result<()>>| {
             answers.into_iter().map(|answer| answer.err().map(|e| e.code)).collect::<Vec<_>>()
         };
@@ -96,7 +96,10 @@ fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
             [Some(Code::GroupNotEmpty), Some(Code::UnknownSubscription)]
         );
         let leave = vec![LeavingMember { member: joined.member.to_string(), instance: None }];
-        let left = second.request(LeaveGroup { group: "a group/1".into(), members: leave }).await.unwrap();
+        let left = coordinator(&second)
+            .request(LeaveGroup { group: "a group/1".into(), members: leave })
+            .await
+            .unwrap();
         assert_eq!(left, [Ok(())]);
         let forget = |group: &str, partitions: &[u32]| DeleteOffsets {
             group: group.into(),
@@ -106,16 +109,19 @@ fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
                 partitions: partitions.iter().copied().map(PartitionNumber).collect(),
             }],
         };
-        assert_eq!(first.request(forget("nobody", &[3])).await.unwrap_err().code, Code::UnknownSubscription);
+        assert_eq!(
+            coordinator(&first).request(forget("nobody", &[3])).await.unwrap_err().code,
+            Code::UnknownSubscription
+        );
         for others in [&[][..], &[2, 4]] {
-            assert_eq!(first.request(forget("a group/1", others)).await.unwrap(), [Ok(())]);
+            assert_eq!(coordinator(&first).request(forget("a group/1", others)).await.unwrap(), [Ok(())]);
             assert_eq!(committed(&first).await, Some(9), "its partition was not named");
         }
-        assert_eq!(first.request(forget("a group/1", &[3])).await.unwrap(), [Ok(())]);
+        assert_eq!(coordinator(&first).request(forget("a group/1", &[3])).await.unwrap(), [Ok(())]);
         assert_eq!(committed(&first).await, None);
         assert_eq!(codes(delete().await.unwrap()), [None, Some(Code::UnknownSubscription)]);
-        assert_eq!(second.request(ListGroups).await.unwrap(), []);
+        assert_eq!(coordinator(&second).request(ListGroups).await.unwrap(), []);
         first.close();
-        assert_eq!(first.request(ListGroups).await.unwrap_err().code, Code::NotReady);
+        assert_eq!(coordinator(&first).request(ListGroups).await.unwrap_err().code, Code::NotReady);
     });
 }

@@ -27,12 +27,13 @@ fn entry(topic: TopicId, offset: u64) -> Entry {
 async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: bool) -> Result<()> {
     let (group, member) = (group.into(), String::new());
     let offsets = vec![entry(TopicId(Uuid::from_u128(1)), 9)];
-    shard.request(CommitOffsets { group, generation: -1, member, instance: None, is_native, offsets }).await
+    coordinator(shard)
+        .request(CommitOffsets { group, generation: -1, member, instance: None, is_native, offsets })
+        .await
 }
 
 fn names(shard: &Shard<MemBackend>) -> BTreeSet<String> {
-    let control = shard.require_controller().unwrap();
-    control.offsets.with(|all| all.subscriptions().map(|(name, _)| name.to_string()).collect())
+    coordinator(shard).offsets.with(|all| all.subscriptions().map(|(name, _)| name.to_string()).collect())
 }
 
 fn set(names: &[&str]) -> BTreeSet<String> {
@@ -51,14 +52,18 @@ fn a_group_expires_one_retention_after_its_last_member_leaves() {
             heartbeat(&second, &joined).await.unwrap();
         }
         assert_eq!(committed(&first).await, Some(9), "it has a member");
-        let listed = second.request(ListGroups).await.unwrap();
+        let listed = coordinator(&second).request(ListGroups).await.unwrap();
         assert_eq!((&*listed[0].group, listed[0].status), ("a group/1", GroupStatus::Stable));
         backend.sleep(Duration::from_secs(150)).await;
-        let described = second.request(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
+        let described =
+            coordinator(&second).request(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
         assert_eq!(described[0].as_ref().unwrap().status, GroupStatus::Empty, "its session is over");
         assert_eq!(committed(&first).await, Some(9), "not yet");
         backend.sleep(Duration::from_secs(200)).await;
-        assert_eq!((committed(&first).await, second.request(ListGroups).await.unwrap()), (None, vec![]));
+        assert_eq!(
+            (committed(&first).await, coordinator(&second).request(ListGroups).await.unwrap()),
+            (None, vec![])
+        );
     });
 }
 
@@ -82,7 +87,7 @@ fn standalone_consumers_expire_after_their_last_commit_and_native_subscriptions_
         );
         backend.sleep(seconds(150)).await;
         assert_eq!(names(&first), set(&["native"]));
-        let listed = second.request(ListGroups).await.unwrap();
+        let listed = coordinator(&second).request(ListGroups).await.unwrap();
         assert_eq!(listed.len(), 1);
     });
 }
@@ -131,13 +136,13 @@ fn groups_that_expired_while_the_node_was_down_get_a_grace_period() {
 fn only_offsets_in_topics_that_a_group_no_longer_subscribes_to_expire() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
-        let read = first.create_topic("read", 1, -1, []).await.unwrap().id;
-        let left = first.create_topic("left", 1, -1, []).await.unwrap().id;
-        let quiet = first.create_topic("quiet", 1, -1, []).await.unwrap().id;
+        let read = first.controller().unwrap().create_topic("read", 1, -1, []).await.unwrap().id;
+        let left = first.controller().unwrap().create_topic("left", 1, -1, []).await.unwrap().id;
+        let quiet = first.controller().unwrap().create_topic("quiet", 1, -1, []).await.unwrap().id;
         let mut request = consumer("");
         // Version 1, two topics, by Kafka's consumer protocol.
         request.protocols[0].metadata = Bytes::from_static(b"\0\x01\0\0\0\x02\0\x04read\0\x05quiet");
-        let JoinResponse::Joined(joined) = second.request(request).await.unwrap() else {
+        let JoinResponse::Joined(joined) = coordinator(&second).request(request).await.unwrap() else {
             panic!("it has joined")
         };
         sync(&second, &joined).await.unwrap();
@@ -149,16 +154,18 @@ fn only_offsets_in_topics_that_a_group_no_longer_subscribes_to_expire() {
             is_native: false,
             offsets: topics.into_iter().map(|topic| entry(topic, 9)).collect(),
         };
-        second.request(commit(vec![read, left, quiet])).await.unwrap();
+        coordinator(&second).request(commit(vec![read, left, quiet])).await.unwrap();
         for round in 0..40 {
             if round % 5 == 0 {
-                second.request(commit(vec![read])).await.unwrap();
+                coordinator(&second).request(commit(vec![read])).await.unwrap();
             }
             backend.sleep(seconds(9)).await;
             heartbeat(&second, &joined).await.unwrap();
         }
-        let found =
-            first.request(FetchOffsets { group: "a group/1".into(), partitions: None }).await.unwrap();
+        let found = coordinator(&first)
+            .request(FetchOffsets { group: "a group/1".into(), partitions: None })
+            .await
+            .unwrap();
         let found: BTreeSet<TopicId> = found.iter().map(|committed| committed.topic).collect();
         assert_eq!(found, BTreeSet::from([read, quiet]));
     });
@@ -188,8 +195,11 @@ fn an_acknowledged_commit_never_expires_with_the_groups_older_state() {
             ack.await.unwrap();
         }
         assert_eq!(names(&first).len(), GROUPS as usize, "their commits were acknowledged");
-        assert_eq!(first.request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap(), [Ok(())]);
-        let refused = first.request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap();
+        assert_eq!(
+            coordinator(&first).request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap(),
+            [Ok(())]
+        );
+        let refused = coordinator(&first).request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap();
         assert_eq!(refused[0].as_ref().unwrap_err().code, Code::UnknownSubscription);
     });
 }

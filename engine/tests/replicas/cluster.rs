@@ -79,8 +79,10 @@ impl Cluster {
     pub async fn command(&self, of: impl Fn(UnixMillis) -> Command) -> Outcome {
         loop {
             for shard in self.network.shards() {
-                let leads = shard.controller().unwrap().metadata.is_serving();
-                if leads && let Ok(outcome) = shard.commit(&of(UnixMillis(1))).await {
+                let controller = shard.controller().unwrap();
+                if controller.metadata.is_serving()
+                    && let Ok(outcome) = controller.commit(&of(UnixMillis(1))).await
+                {
                     return outcome;
                 }
             }

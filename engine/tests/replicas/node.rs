@@ -73,8 +73,14 @@ async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64
     shard.start(|error| panic!("the log failed: {error}"));
     let (inbox, this) = (LocalQueue::unbounded(), shard.clone());
     shard.controller().unwrap().connect(vec![inbox.clone()]);
-    drop(backend.spawn(shard.clone().run_metadata_follower(inbox, move |report| this.handle_report(report))));
-    shard.controller().unwrap().publish();
+    drop(
+        backend.spawn(
+            shard
+                .clone()
+                .run_metadata_follower(inbox, move |report| this.controller().unwrap().handle_report(report)),
+        ),
+    );
+    shard.publish_metadata();
     network.join(number, &shard);
     std::future::pending::<()>().await;
 }

@@ -29,8 +29,8 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
     });
     loop {
         for shard in cluster.network.shards() {
-            let leads = shard.controller().unwrap().offsets.is_serving();
-            if leads && shard.commit_offsets_command(&commit).await.is_ok() {
+            let coordinator = shard.group_coordinator().unwrap();
+            if coordinator.offsets.is_serving() && coordinator.commit(&commit).await.is_ok() {
                 return;
             }
         }
@@ -42,8 +42,11 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
 fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     let of = |shard: &std::rc::Rc<_>| {
         let shard: &std::rc::Rc<flumen_engine::Shard<_>> = shard;
-        let control = shard.controller().unwrap();
-        (control.metadata.with(|state| state.snapshot()), control.offsets.with(|state| state.snapshot()))
+        let (controller, coordinator) = (shard.controller().unwrap(), shard.group_coordinator().unwrap());
+        (
+            controller.metadata.with(|state| state.snapshot()),
+            coordinator.offsets.with(|state| state.snapshot()),
+        )
     };
     cluster.network.shards().iter().map(of).collect()
 }

@@ -35,7 +35,7 @@ impl<B: IoBackend> ControllerService<B> {
             tracing::info!(order = ?operation, "admin operation requested");
         }
         match operation {
-            AdminOperation::Finalize => self.shard.finalize_all().await?,
+            AdminOperation::Finalize => self.shard.require_controller()?.finalize_all().await?,
             AdminOperation::Move(raft_group, to) => self
                 .clone()
                 .reassign(Reassign(vec![(raft_group, to)]))
@@ -63,8 +63,8 @@ impl<B: IoBackend> ControllerService<B> {
             Command::Topology(TopologyChange::Join(_))
                 | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
         );
-        self.shard.enable_reassignments(replaces).await?;
-        self.shard.commit(command).await.map(drop)
+        self.shard.require_controller()?.enable_reassignments(replaces).await?;
+        self.shard.require_controller()?.commit(command).await.map(drop)
     }
 
     fn latest_metadata(&self) -> Result<MetadataView> {
@@ -106,7 +106,7 @@ impl<B: IoBackend> ControllerService<B> {
             AdminOperation::Remove(node, _) => vec![set(node, NodeState::Leaving)],
             AdminOperation::Replicate(topic, replicas) => vec![
                 TopologyChange::SetReplication(
-                    self.shard.topic(&topic)?.id,
+                    self.shard.require_controller()?.topic(&topic)?.id,
                     ReplicationFactor::new(replicas, view.size())?,
                 )
                 .into(),

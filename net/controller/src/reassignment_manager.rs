@@ -95,7 +95,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
     }
 
     async fn commit(&self, change: TopologyChange) -> Result<()> {
-        self.service.shard.commit(&change.into()).await.map(drop)
+        self.service.shard.require_controller()?.commit(&change.into()).await.map(drop)
     }
 
     /// Collects replica reports from all online nodes. Steps that copy to a disk that has filled up are

@@ -118,7 +118,11 @@ impl<B: IoBackend> CoreShards<B> {
                     peers.serve(handoff);
                 }
             }
-            CoreMessage::Report(report) => self.control().handle_report(report),
+            CoreMessage::Report(report) => {
+                if let Some(controller) = self.control().controller() {
+                    controller.handle_report(report);
+                }
+            }
             CoreMessage::Open(_) | CoreMessage::Stop => {}
         }
     }

@@ -252,10 +252,13 @@ async fn propose_bootstrap<B: IoBackend>(
         // The node starts a cluster alone. It may have topics from running standalone.
         let Superblock { directory_id, shards, .. } = *superblock;
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
-        let was_empty = matches!(shard.commit(&init).await?, Outcome::Initialized);
+        let was_empty = matches!(shard.require_controller()?.commit(&init).await?, Outcome::Initialized);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
-        shard.commit(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
+        shard
+            .require_controller()?
+            .commit(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features })
+            .await?;
         if was_empty {
             drop(backend.spawn(finalize_when_grown(
                 backend.clone(),
@@ -294,7 +297,7 @@ async fn propose_bootstrap<B: IoBackend>(
         // Finalizing a feature later needs every node, and a new cluster has no release to go back to.
         init.features |= FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
     }
-    shard.commit(&Command::Init(init)).await.map(|_| ())
+    shard.require_controller()?.commit(&Command::Init(init)).await.map(|_| ())
 }
 
 /// Turns on all features of a cluster that this node started with an empty directory, once it has three nodes. Does nothing if a

@@ -25,16 +25,17 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
     control: Rc<Shard<B>>,
     handle: Arc<Handle>,
 ) {
+    let Some(coordinator) = control.group_coordinator() else { return };
     let mut done: BTreeMap<RaftGroupId, Offset> = BTreeMap::new();
     // The version of the committed offsets for which all deletions are done.
     let mut finished = None;
     while !handle.is_stopped() {
         backend.sleep(POLL_INTERVAL).await;
-        let version = control.consumed_offsets_version();
+        let version = coordinator.consumed_offsets_version();
         if finished == Some(version) {
             continue;
         }
-        let (mut consumed, view) = (control.consumed_offsets(), control.view());
+        let (mut consumed, view) = (coordinator.consumed_offsets(), control.view());
         // Another node is the group coordinator, or there are no queues.
         if consumed.is_empty() {
             done.clear();

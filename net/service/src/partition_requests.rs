@@ -163,7 +163,7 @@ impl<B: IoBackend> ShardService<B> {
                     self.each(request.groups, async |group| Box::pin(self.delete_group(group)).await).await;
                 deleted.map(groups::Answer::DeleteGroups)
             }
-            request => self.shard.handle_request(request).await,
+            request => self.shard.require_group_coordinator()?.handle_request(request).await,
         }
     }
 }

@@ -96,11 +96,11 @@ impl<B: IoBackend> ShardService<B> {
             _ => return Ok(()),
         };
         let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);
-        if view.features() & features != 0 || self.shard.require_controller()?.is_share_group(group) {
+        if view.features() & features != 0 || self.shard.require_group_coordinator()?.is_share_group(group) {
             return Ok(());
         }
         if !view.is_cluster() {
-            return Box::pin(self.shard.enable_feature(Feature::ShareGroups)).await;
+            return Box::pin(self.shard.require_controller()?.enable_feature(Feature::ShareGroups)).await;
         }
         let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
         self.router()?.call_controller(finalize).await
@@ -110,12 +110,15 @@ impl<B: IoBackend> ShardService<B> {
     /// which partitions have any.
     pub(crate) async fn delete_group(&self, group: String) -> Result<()> {
         let groups = vec![group];
-        if let Ok(shared) =
-            single_result(self.shard.request(DescribeShareGroups { groups: groups.clone() }).await?)
-        {
+        if let Ok(shared) = single_result(
+            self.shard
+                .require_group_coordinator()?
+                .request(DescribeShareGroups { groups: groups.clone() })
+                .await?,
+        ) {
             let (router, topics) = (self.router()?, shared.without_members()?.topics);
             router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
         }
-        single_result(self.shard.request(DeleteGroups { groups }).await?)
+        single_result(self.shard.require_group_coordinator()?.request(DeleteGroups { groups }).await?)
     }
 }

@@ -23,14 +23,14 @@ pub(super) async fn add<B: IoBackend>(
     shard: &Shard<B>,
     report: &mut CoreReport,
 ) {
-    let Some(control) = shard.controller() else { return };
+    let Some(coordinator) = shard.group_coordinator() else { return };
     let view = shard.view();
     // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
     if view.is_cluster() && shard.leader_of(RaftGroupId::OFFSETS) != Some(shard.node()) {
         return;
     }
     // A snapshot: commits go on meanwhile.
-    let all = control.offsets.with(Offsets::clone);
+    let all = coordinator.offsets.with(Offsets::clone);
     report.groups_count = all.len();
     let (mut visited, mut topics) = (0, BTreeSet::new());
     for (name, subscription) in all.subscriptions().take(GROUPS_SHOWN_MAX) {

@@ -110,7 +110,11 @@ impl Node {
         while let Some(message) = self.channels.receive().await {
             match message {
                 CoreMessage::Follow(follow) => drop(self.inbox.try_push(follow)),
-                CoreMessage::Report(report) => self.shard.handle_report(report),
+                CoreMessage::Report(report) => {
+                    if let Some(controller) = self.shard.controller() {
+                        controller.handle_report(report);
+                    }
+                }
                 CoreMessage::Request(count) => self.request_unknown_partitions(ShardId(0), count).await,
                 CoreMessage::Stop => break,
                 CoreMessage::Vanish => return,

@@ -1,15 +1,15 @@
 //! The coordinator's rules for queues. The consumer group with a queue's name owns the queue, and the records
 //! that it has committed are consumed. The node then moves the partitions' log start offsets up to them.
 
-use super::{CommitOffsets, CommittedOffset, FetchOffsets, LeaveGroup, LeavingMember};
-use crate::controller::Controller;
-use crate::metadata::{Metadata, MetadataView, Topic};
+use super::GroupCoordinator;
+use crate::groups::{
+    CommitOffsets, CommittedOffset, FetchOffsets, LeaveGroup, LeavingMember, MemberDescription,
+};
+use crate::metadata::{MetadataView, Topic};
 use crate::offsets::{OffsetAndMetadata, Subscription};
-use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// Queue ids by name, and the metadata view that they come from.
@@ -19,12 +19,12 @@ pub(super) struct KnownQueues {
     ids: BTreeMap<Box<str>, TopicId>,
 }
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> GroupCoordinator<B> {
     /// Evicts a group's members when a new queue takes the name of their queue. They would continue at the
     /// old queue's offsets, and their commits would delete unread records.
-    pub(super) fn evict_stale_queue_owners(self: &Rc<Self>, controller: &Controller<B>) {
-        let view = controller.metadata.with(Metadata::view);
-        let mut known = controller.desk.queues.borrow_mut();
+    pub(super) fn evict_stale_queue_owners(&self) {
+        let view = self.latest_view();
+        let mut known = self.queues.borrow_mut();
         if known.view.version() == view.version() {
             return;
         }
@@ -32,7 +32,7 @@ impl<B: IoBackend> Shard<B> {
         let mut evicted = false;
         for queue in view.topics_changed_from(&before).filter(|topic| topic.settings.is_queue()) {
             let name = queue.name.as_str();
-            let since = controller.offsets.with(|offsets| {
+            let since = self.offsets.with(|offsets| {
                 let generation = offsets.subscription(name).and_then(Subscription::generation);
                 generation.map(|generation| generation.since)
             });
@@ -40,9 +40,9 @@ impl<B: IoBackend> Shard<B> {
                 Some(before) => before != queue.id,
                 None => since.is_some_and(|since| since < queue.created),
             };
-            let mut coordinator = controller.desk.coordinator.borrow_mut();
+            let mut coordinator = self.groups.borrow_mut();
             let Some(group) = coordinator.describe(name).filter(|_| is_new) else { continue };
-            let leave = |member: &super::MemberDescription| LeavingMember {
+            let leave = |member: &MemberDescription| LeavingMember {
                 member: member.member.to_string(),
                 instance: member.instance.as_deref().map(str::to_owned),
             };
@@ -52,28 +52,26 @@ impl<B: IoBackend> Shard<B> {
         }
         drop(known);
         if evicted {
-            self.apply_effects(controller);
+            self.apply_effects();
         }
     }
 
-    /// A version that changes whenever [`Shard::consumed_offsets`] may change.
+    /// A version that changes whenever [`GroupCoordinator::consumed_offsets`] may change.
     pub fn consumed_offsets_version(&self) -> Option<(u64, u64)> {
-        let controller = self.controller().filter(|controller| controller.offsets.is_serving())?;
-        Some((
-            controller.offsets.log.state().start.index.0,
-            controller.metadata.with(Metadata::view).version(),
-        ))
+        self.offsets
+            .is_serving()
+            .then(|| (self.offsets.log.state().start.index.0, self.latest_view().version()))
     }
 
     /// The offsets below which queue records are consumed and may be deleted. Empty unless this node is the
     /// active coordinator.
     pub fn consumed_offsets(&self) -> Vec<(RaftGroupId, Offset)> {
-        let Some(controller) = self.controller().filter(|controller| controller.offsets.is_serving()) else {
+        if !self.offsets.is_serving() {
             return Vec::new();
-        };
-        let view = controller.metadata.with(Metadata::view);
+        }
+        let view = self.latest_view();
         let mut consumed_offsets = Vec::new();
-        controller.offsets.with(|offsets| {
+        self.offsets.with(|offsets| {
             for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
                 let Some(owner) = offsets.subscription(topic.name.as_str()) else { continue };
                 consumed_offsets.extend(topic.partitions.iter().filter_map(|partition| {
@@ -83,19 +81,17 @@ impl<B: IoBackend> Shard<B> {
         });
         consumed_offsets
     }
-}
 
-impl<B: IoBackend> Controller<B> {
     /// The queue that a group owns.
     fn queue_of(&self, group: &str) -> Option<Arc<Topic>> {
-        let view = self.metadata.with(Metadata::view);
+        let view = self.latest_view();
         view.topic(group).filter(|topic| topic.settings.is_queue()).cloned()
     }
 
     /// Rejects a request for a topic that this node has not applied yet. Reporting no committed offset would
     /// send a queue's owner to the end of the log.
     pub(super) fn check_topics_known(&self, request: &FetchOffsets) -> Result<()> {
-        let view = self.metadata.with(Metadata::view);
+        let view = self.latest_view();
         let is_known = |topic| view.topic_by_id(topic).is_some() || view.tombstone(topic).is_some();
         match request.partitions.iter().flatten().all(|(topic, _)| is_known(*topic)) {
             true => Ok(()),
@@ -115,9 +111,8 @@ impl<B: IoBackend> Controller<B> {
         for (topic, partition) in wanted.into_iter().filter(|(topic, _)| *topic == queue.id) {
             if listed.insert((topic, partition)) {
                 let (offset, time) = (Offset(0), UnixMillis(0));
-                let committed_offset =
-                    OffsetAndMetadata { offset, leader_epoch: -1, metadata: "".into(), time };
-                found.push(CommittedOffset { topic, partition, committed: committed_offset });
+                let committed = OffsetAndMetadata { offset, leader_epoch: -1, metadata: "".into(), time };
+                found.push(CommittedOffset { topic, partition, committed });
             }
         }
     }

@@ -1,41 +1,36 @@
 //! The coordinator's handlers for groups with server-side assignment (KIP-848): heartbeats and admin
 //! requests.
 
-use super::coordinator::closing;
-use super::{
+use super::GroupCoordinator;
+use crate::groups::{
     Answer, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups, Now,
 };
-use crate::controller::Controller;
 use crate::offsets::Subscription;
-use crate::shard::Shard;
+use crate::shard::shutting_down;
 use flumen_io::IoBackend;
 use flumen_model::Result;
-use std::rc::Rc;
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> GroupCoordinator<B> {
     /// Responds to a heartbeat once its effect is durable. Most heartbeats change nothing and do not wait.
     pub(super) async fn handle_consumer_heartbeat(
-        self: &Rc<Self>,
-        controller: &Controller<B>,
+        &self,
         now: Now,
         request: ConsumerHeartbeat,
     ) -> Result<Answer> {
-        let (call, receiver) = controller.desk.register_call();
-        let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
-        controller.offsets.with(|offsets| {
+        let (call, receiver) = self.register_call();
+        let id_bits = self.random_member_id();
+        self.offsets.with(|offsets| {
             let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
-            let mut coordinator = controller.desk.coordinator.borrow_mut();
+            let mut coordinator = self.groups.borrow_mut();
             coordinator.set_group_settings(offsets.group_settings().clone());
-            coordinator.consumer_heartbeat(now, call, request, chance, stored);
+            coordinator.consumer_heartbeat(now, call, request, id_bits, stored);
         });
-        self.apply_effects(controller);
-        receiver.receive().await.ok_or_else(closing)?
+        self.apply_effects();
+        receiver.receive().await.ok_or_else(shutting_down)?
     }
-}
 
-impl<B: IoBackend> Controller<B> {
     pub(super) fn list_consumer_groups(&self) -> Vec<(Box<str>, ConsumerStatus)> {
-        let live = self.desk.coordinator.borrow();
+        let live = self.groups.borrow();
         // A group that is not durable yet is listed a moment later.
         self.offsets.with(|offsets| {
             let groups = offsets.subscriptions().filter_map(|(name, group)| {
@@ -50,7 +45,7 @@ impl<B: IoBackend> Controller<B> {
         &self,
         request: &DescribeConsumerGroups,
     ) -> Vec<Result<ConsumerGroupDescription>> {
-        let live = self.desk.coordinator.borrow();
+        let live = self.groups.borrow();
         self.offsets.with(|offsets| {
             let describe = |group: &String| {
                 let last = offsets.subscription(group).and_then(Subscription::generation);

@@ -1,13 +1,12 @@
 //! The coordinator's handlers for share groups: heartbeats and changes to their durable state. A name belongs
 //! to a consumer group or a share group, never both.
 
-use super::{
+use super::GroupCoordinator;
+use crate::groups::{
     AlterShareGroup, Ask, HeartbeatResponse, Settings, ShareChange, ShareGroup, ShareGroupDescription,
     ShareHeartbeat, ShareMembers, check_named,
 };
-use crate::controller::Controller;
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
-use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::CONSUMER_HEARTBEAT_MS;
@@ -56,37 +55,29 @@ impl Drop for ChangeGuard<'_> {
     }
 }
 
-impl<B: IoBackend> Shard<B> {
-    pub(super) async fn handle_share_heartbeat(
-        &self,
-        controller: &Controller<B>,
-        request: ShareHeartbeat,
-    ) -> Result<HeartbeatResponse> {
-        let stored = match controller.share_group(&request.group) {
+impl<B: IoBackend> GroupCoordinator<B> {
+    pub(super) async fn handle_share_heartbeat(&self, request: ShareHeartbeat) -> Result<HeartbeatResponse> {
+        let stored = match self.share_group(&request.group) {
             None if request.is_join()? => {
-                let make = AlterShareGroup {
+                let create = AlterShareGroup {
                     group: request.group.clone(),
                     change: ShareChange::AddTopics(Vec::new()),
                 };
-                self.alter_share_group(controller, make).await?
+                self.alter_share_group(create).await?
             }
             stored => stored.unwrap_or_default(),
         };
-        let mut members = controller.desk.shares.members.borrow_mut();
-        members.heartbeat(self.backend.now(), &request, &stored, &self.view(), &Settings::of(&self.limits))
+        let (shard, mut members) = (self.shard(), self.shares.members.borrow_mut());
+        members.heartbeat(shard.backend.now(), &request, &stored, &shard.view(), &Settings::of(&shard.limits))
     }
 
-    pub(super) async fn alter_share_group(
-        &self,
-        controller: &Controller<B>,
-        request: AlterShareGroup,
-    ) -> Result<ShareGroup> {
+    pub(super) async fn alter_share_group(&self, request: AlterShareGroup) -> Result<ShareGroup> {
         check_named(&request.group)?;
         let group = SubscriptionName::of_group(&request.group)?;
-        let _turn = controller.desk.shares.lock_group(&request.group).await;
-        controller.offsets.check_serving()?;
-        let before = controller.share_group(&request.group);
-        if before.is_none() && controller.is_consumer_group(&group) {
+        let _lock = self.shares.lock_group(&request.group).await;
+        self.offsets.check_serving()?;
+        let before = self.share_group(&request.group);
+        if before.is_none() && self.is_consumer_group(&group) {
             let message = format!(
                 "{group} is a consumer group; choose another name for the share group, or delete the \
                  consumer group"
@@ -94,21 +85,19 @@ impl<B: IoBackend> Shard<B> {
             return Err(Error::new(Code::UnknownSubscription, message));
         }
         let mut after = before.clone().unwrap_or_default().altered(&request.change)?;
-        after.update_partition_counts(&self.view(), self.now().wall);
+        after.update_partition_counts(&self.shard().view(), self.now().wall);
         if before.as_ref() == Some(&after) {
-            return self.confirm_leadership(&controller.offsets).await.map(|()| after);
+            return self.confirm_leadership().await.map(|()| after);
         }
         // Deleted topics are dropped with the next change. If this drops a topic that this node has not
         // applied yet, its consumers report it again.
-        let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
+        let (view, old) = (self.shard().view(), before.map(|group| group.topics).unwrap_or_default());
         after.topics.retain(|topic| view.topic_by_id(*topic).is_some() || old.binary_search(topic).is_err());
         let generation = after.generation(self.now().wall);
         let set = SetGeneration { group, bounds: self.bounds(), generation };
-        self.commit_offsets_command(&Command::SetGeneration(set)).await.map(|_| after)
+        self.commit(&Command::SetGeneration(set)).await.map(|_| after)
     }
-}
 
-impl<B: IoBackend> Controller<B> {
     fn share_group(&self, group: &str) -> Option<ShareGroup> {
         self.offsets.with(|offsets| ShareGroup::of(offsets.subscription(group)?.generation()?))
     }
@@ -127,8 +116,8 @@ impl<B: IoBackend> Controller<B> {
     fn is_consumer_group(&self, group: &SubscriptionName) -> bool {
         let name = group.as_str();
         self.offsets.with(|offsets| offsets.subscription(name).is_some_and(|known| known.count() > 0))
-            || self.desk.coordinator.borrow().has(name)
-            || self.desk.has_pending_commit(group)
+            || self.groups.borrow().has(name)
+            || self.pending_commits.contains(group)
     }
 
     /// Rejects consumer group requests that name a share group.
@@ -139,7 +128,7 @@ impl<B: IoBackend> Controller<B> {
             Ask::CommitOffsets(request) => (&request.group, Code::UnknownSubscription),
             _ => return Ok(()),
         };
-        if self.is_share_group(group) || self.desk.shares.changing.borrow().contains(group) {
+        if self.is_share_group(group) || self.shares.changing.borrow().contains(group) {
             return Err(Error::new(
                 code,
                 format!("{group} is a share group; choose another name, or delete the share group"),
@@ -153,8 +142,8 @@ impl<B: IoBackend> Controller<B> {
         let stored = self.share_group(group).ok_or_else(unknown)?;
         Ok(ShareGroupDescription {
             stored,
-            live: self.desk.shares.members.borrow().describe(group),
-            is_partial: now < self.desk.shares.partial_until.get(),
+            live: self.shares.members.borrow().describe(group),
+            is_partial: now < self.shares.partial_until.get(),
         })
     }
 }

@@ -1,35 +1,28 @@
 //! The coordinator's handlers for the settings of consumer groups.
 
-use super::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, check_named};
-use crate::controller::Controller;
+use super::GroupCoordinator;
+use crate::groups::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, check_named};
 use crate::offsets::{Command, SubscriptionName, UpdateSettings};
-use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
 use flumen_model::{Code, Error, Result};
 
-impl<B: IoBackend> Shard<B> {
-    pub(super) async fn alter_group_settings(
-        &self,
-        controller: &Controller<B>,
-        request: AlterGroupSettings,
-    ) -> Result<()> {
+impl<B: IoBackend> GroupCoordinator<B> {
+    pub(super) async fn alter_group_settings(&self, request: AlterGroupSettings) -> Result<()> {
         check_named(&request.group)?;
         let group = SubscriptionName::of_group(&request.group)?;
-        let view = self.view();
+        let view = self.shard().view();
         if !view.is_cluster() {
-            Box::pin(self.enable_feature(Feature::GroupSettings)).await?;
+            Box::pin(self.shard().require_controller()?.enable_feature(Feature::GroupSettings)).await?;
         } else if view.features() & Feature::GroupSettings as u64 == 0 {
             let message = "the coordinator's metadata does not show group settings as enabled yet; retry";
             return Err(Error::new(Code::NotReady, message));
         }
-        controller.offsets.check_serving()?;
+        self.offsets.check_serving()?;
         let update = UpdateSettings { group, bounds: self.bounds(), updates: request.updates };
-        self.commit_offsets_command(&Command::UpdateSettings(update)).await.map(drop)
+        self.commit(&Command::UpdateSettings(update)).await.map(drop)
     }
-}
 
-impl<B: IoBackend> Controller<B> {
     pub(super) fn list_group_settings(&self, request: &ListGroupSettings) -> Vec<(String, ConsumerSettings)> {
         let all = self.offsets.with(|offsets| offsets.group_settings().clone());
         let entry = |(group, settings): (&SubscriptionName, &ConsumerSettings)| {

@@ -1,0 +1,216 @@
+//! The group coordinator: consumer groups, share groups and their committed offsets.
+//!
+//! It exists on shard 0 of every node, and is active on the node that leads the offsets Raft group. The group
+//! state machine of `flumen-state` makes the decisions. This module gives it a clock, and commits the changes
+//! that it wants durable to the offsets log before any client gets a response.
+
+mod admin;
+mod consumers;
+mod leadership;
+mod offsets;
+mod queues;
+mod requests;
+mod settings;
+mod share_groups;
+
+use crate::groups::{Answer, CallId, Coordinator, Effect, Now, Settings, StoreReason};
+use crate::metadata::MetadataView;
+use crate::offsets::{Bounds, Command, Generation, Offsets, Outcome, SetGeneration, SubscriptionName};
+use crate::oneshot::{Receiver, Sender, oneshot};
+use crate::shard::{Shard, shutting_down};
+use crate::state_machine::{ReplicatedStateMachine, StateMachine};
+use bytes::Bytes;
+use flumen_io::local::Notify;
+use flumen_io::{IoBackend, Mono};
+use flumen_log::Pieces;
+use flumen_model::node::limits::{Limits, OFFSETS_BYTES_MAX, OFFSETS_JOURNAL_DIVISOR};
+use flumen_model::{Error, Result, TopicId};
+use flumen_replication::Term;
+use offsets::PendingCommits;
+use queues::KnownQueues;
+use share_groups::ShareGroups;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+
+impl StateMachine for Offsets {
+    type Outcome = Result<Outcome>;
+
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {
+        Offsets::apply(self, index, command)
+    }
+
+    fn snapshot(&self) -> Bytes {
+        Offsets::snapshot(self)
+    }
+
+    fn restored(snapshot: &[u8]) -> Result<Offsets> {
+        Offsets::restore(snapshot)
+    }
+
+    fn snapshot_in_pieces(&self) -> Option<Pieces> {
+        Offsets::large(self)
+    }
+}
+
+/// The group coordinator of one node. Get it from [`Shard::group_coordinator`].
+pub struct GroupCoordinator<B: IoBackend> {
+    /// Shard 0, which owns the coordinator and runs its Raft group.
+    shard: Weak<Shard<B>>,
+    /// The committed offsets, and the durable state of each group.
+    pub offsets: ReplicatedStateMachine<B, Offsets>,
+    /// The live state of consumer groups.
+    groups: RefCell<Coordinator>,
+    shares: ShareGroups,
+    /// Joins, syncs and heartbeats that wait for the state machine's response.
+    pending_calls: RefCell<BTreeMap<CallId, Sender<Result<Answer>>>>,
+    next_call: Cell<u64>,
+    pending_commits: PendingCommits,
+    /// The term in which this node is the active coordinator and has loaded the durable groups. Membership is
+    /// unknown before that.
+    term: Cell<Option<Term>>,
+    /// Deleted topics whose committed offsets have been deleted too.
+    cleaned_topics: RefCell<BTreeSet<TopicId>>,
+    /// The known queues, so that the members of a queue's group can be evicted when a new queue reuses the
+    /// name.
+    queues: RefCell<KnownQueues>,
+    /// When the timer task wakes up next.
+    asleep_until: Cell<Mono>,
+    wakeup: Notify,
+}
+
+impl<B: IoBackend> GroupCoordinator<B> {
+    pub(crate) fn new(
+        shard: Weak<Shard<B>>,
+        offsets: ReplicatedStateMachine<B, Offsets>,
+        limits: &Limits,
+    ) -> GroupCoordinator<B> {
+        GroupCoordinator {
+            shard,
+            offsets,
+            groups: RefCell::new(Coordinator::new(Settings::of(limits))),
+            shares: ShareGroups::default(),
+            pending_calls: RefCell::default(),
+            next_call: Cell::new(0),
+            pending_commits: PendingCommits::default(),
+            term: Cell::new(None),
+            cleaned_topics: RefCell::default(),
+            queues: RefCell::default(),
+            asleep_until: Cell::new(Mono(0)),
+            wakeup: Notify::new(),
+        }
+    }
+
+    fn shard(&self) -> Rc<Shard<B>> {
+        self.shard.upgrade().expect("the shard owns its group coordinator")
+    }
+
+    /// The latest committed metadata on this node, which may be ahead of the shard's view.
+    fn latest_view(&self) -> MetadataView {
+        self.shard().controller().expect("shard 0 has a controller").view()
+    }
+
+    /// Stops serving, and fails all pending requests with `error`.
+    pub(crate) fn close(&self, error: &Error) {
+        self.term.set(None);
+        self.shares.members.take();
+        let waiting = self.pending_calls.take();
+        waiting.into_values().for_each(|sender| sender.send(Err(error.clone())));
+        self.wakeup.notify_one();
+    }
+
+    /// Wakes the timer task early, because there may be work.
+    pub(crate) fn wake(&self) {
+        if self.term.get().is_some() {
+            self.wakeup.notify_one();
+        }
+    }
+
+    fn register_call(&self) -> (CallId, Receiver<Result<Answer>>) {
+        let call = CallId(self.next_call.get());
+        self.next_call.set(call.0 + 1);
+        let (sender, receiver) = oneshot();
+        self.pending_calls.borrow_mut().insert(call, sender);
+        (call, receiver)
+    }
+
+    fn respond(&self, call: CallId, response: Result<Answer>) {
+        let sender = self.pending_calls.borrow_mut().remove(&call);
+        if let Some(sender) = sender {
+            sender.send(response);
+        }
+    }
+
+    /// Commits a command to the offsets log.
+    ///
+    /// # Errors
+    /// The state machine rejects the command, this node is not the active coordinator, or it is shutting down.
+    pub async fn commit(&self, command: &Command) -> Result<Outcome> {
+        self.propose(command)?.receive().await.ok_or_else(shutting_down)??
+    }
+
+    /// Proposes a command, ordered after all earlier proposals. The receiver yields its outcome.
+    fn propose(&self, command: &Command) -> Result<Receiver<Result<Result<Outcome>>>> {
+        let (shard, receiver) = (self.shard(), self.offsets.propose(command.encode())?);
+        shard.mark_dirty(&self.offsets);
+        shard.flush();
+        Ok(receiver)
+    }
+
+    /// Carries out the effects that the state machine has queued.
+    fn apply_effects(&self) {
+        let effects = self.groups.borrow_mut().take_effects();
+        for effect in effects {
+            match effect {
+                Effect::Joined(call, response) => self.respond(call, response.map(Answer::JoinGroup)),
+                Effect::Synced(call, response) => self.respond(call, response.map(Answer::SyncGroup)),
+                Effect::HeartbeatResponse(call, response) => {
+                    self.respond(call, response.map(Answer::ConsumerHeartbeat))
+                }
+                Effect::Store { group, generation, reason } => {
+                    self.store_generation(group, generation, reason)
+                }
+            }
+        }
+        let wake = self.groups.borrow().next_wake();
+        if wake.is_some_and(|wake| wake < self.asleep_until.get()) {
+            self.wakeup.notify_one();
+        }
+    }
+
+    /// Proposes immediately, so that commits and generations are logged in the order of the decisions.
+    fn store_generation(&self, group: SubscriptionName, generation: Generation, reason: StoreReason) {
+        let set = SetGeneration { group: group.clone(), bounds: self.bounds(), generation };
+        let proposed = self.propose(&Command::SetGeneration(set));
+        let (shard, term) = (self.shard(), self.term.get());
+        drop(self.shard().backend.spawn(async move {
+            let result = match proposed {
+                Ok(receiver) => {
+                    receiver.receive().await.unwrap_or_else(|| Err(shutting_down())).flatten().map(|_| ())
+                }
+                Err(error) => Err(error),
+            };
+            // A coordinator that has taken over since then has loaded the durable state itself.
+            let is_same_term = |this: &&Self| term.is_some() && this.term.get() == term;
+            let Some(this) = shard.group_coordinator().filter(is_same_term) else { return };
+            this.groups.borrow_mut().stored(this.now(), &group, reason, result);
+            this.apply_effects();
+        }));
+    }
+
+    /// The random bits of a new member's id.
+    fn random_member_id(&self) -> u128 {
+        let shard = self.shard();
+        (u128::from(shard.backend.entropy()) << 64) | u128::from(shard.backend.entropy())
+    }
+
+    fn now(&self) -> Now {
+        Now { mono: self.shard().backend.now(), wall: self.shard().timestamp() }
+    }
+
+    fn bounds(&self) -> Bounds {
+        let subscriptions_max = u32::try_from(self.shard().limits.consumer_groups_max).unwrap_or(u32::MAX);
+        let of_journal = self.shard().log.journal_bytes() / OFFSETS_JOURNAL_DIVISOR;
+        Bounds { subscriptions_max, state_bytes_max: OFFSETS_BYTES_MAX.min(of_journal) }
+    }
+}

@@ -1,0 +1,40 @@
+//! The shard's part in feature finalization: it enables the cluster's features in its data directory.
+
+use super::{Shard, shutting_down};
+use crate::controller::check_known;
+use crate::metadata::MetadataView;
+use flumen_io::IoBackend;
+use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_OF_MEMBERS, Feature};
+use flumen_model::Result;
+use std::time::Duration;
+
+/// The retry interval after a data directory failed to enable a feature.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl<B: IoBackend> Shard<B> {
+    /// The features of this release that the cluster has not enabled.
+    pub fn unfinalized(&self) -> impl Iterator<Item = Feature> {
+        Feature::finalized(!self.view.borrow().features())
+    }
+
+    /// Enables the cluster's finalized features in the data directory, before this shard writes anything that
+    /// needs them.
+    ///
+    /// # Errors
+    /// This release does not support one of them, or the node shuts down.
+    pub(super) async fn enable_finalized_features(&self, view: &MetadataView) -> Result<()> {
+        let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
+        check_known(new)?;
+        let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
+        for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
+            while let Err(error) = self.log.enable_feature(feature).await {
+                tracing::error!(%error, feature = feature.description(), "failed to enable a cluster feature in the data directory; retrying");
+                self.backend.sleep(RETRY_INTERVAL).await;
+                if self.closing.get() {
+                    return Err(shutting_down());
+                }
+            }
+        }
+        Ok(())
+    }
+}
