@@ -66,6 +66,9 @@ pub enum ShardReport {
 }
 
 impl StateMachine for Metadata {
+    const CONTENTS: &str = "metadata";
+    const LEADER: &str = "controller";
+
     type Outcome = Result<Outcome>;
 
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {

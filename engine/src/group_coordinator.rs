@@ -34,6 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 
 impl StateMachine for Offsets {
+    const CONTENTS: &str = "committed offsets";
+    const LEADER: &str = "group coordinator";
+
     type Outcome = Result<Outcome>;
 
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {

@@ -11,6 +11,7 @@ mod leadership;
 pub mod metrics;
 pub mod oneshot;
 pub mod partition;
+mod partition_name;
 mod raft_replica;
 mod recent;
 pub mod retention;
@@ -26,6 +27,7 @@ pub use controller::Controller;
 pub use group_coordinator::GroupCoordinator;
 pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
+pub use partition_name::PartitionName;
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
 pub use shard::{
     AcquireLimits, AcquireResult, DeadLetterRange, HoldReason, Inspected, ReplicaLag, RetentionStatus, Shard,

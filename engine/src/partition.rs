@@ -2,6 +2,7 @@
 //! tracks the appends that wait for a commit, and decides what is readable. It does no I/O: the shard passes
 //! its Readys to the log.
 
+mod errors;
 mod load;
 mod offset_gap;
 mod reading;
@@ -13,6 +14,7 @@ mod waiters;
 pub use reading::TailRead;
 pub(crate) use share_groups::{PartitionState, unknown_share_group};
 
+use crate::PartitionName;
 use crate::ack::{Ack, Acks, Appended, Watcher};
 use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
@@ -31,10 +33,10 @@ use flumen_model::{
 use flumen_replication::{Driver, Entry, EntryKind, Index, ProposeError, ReplicaId, Term};
 use load::WriteRate;
 use share_groups::ShareState;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use waiters::{Waiters, lost_leadership, not_leader};
+use waiters::Waiters;
 
 /// Kind and version of the partition command that moves the log start offset. See `engine/state/FORMAT.md`.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
@@ -68,10 +70,12 @@ pub struct Partition<B: IoBackend> {
     pub(crate) log: Rc<RaftGroupLog<B>>,
     pub(crate) topic: TopicId,
     pub(crate) number: PartitionNumber,
+    /// Set from the metadata.
+    name: OnceCell<PartitionName>,
     /// `None` while acknowledged data is missing; the replica then neither leads nor votes.
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
-    sharing: ShareState,
+    shares: ShareState,
     /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<PartitionState>>,
     settings: RefCell<Rc<TopicSettings>>,
@@ -119,9 +123,10 @@ impl<B: IoBackend> Partition<B> {
             log,
             topic,
             number,
+            name: OnceCell::new(),
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
-            sharing: ShareState::new(machine.shares),
+            shares: ShareState::new(machine.shares),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
             next_offset,
@@ -184,11 +189,11 @@ impl<B: IoBackend> Partition<B> {
     /// reads there. Appends in flight are still acknowledged once durable. Returns whether this is new; it
     /// becomes durable with the next checkpoint.
     pub(crate) fn mark_corrupt(&self, from: Offset) -> bool {
-        let is_news = self.log.note_corruption(from);
-        if is_news {
+        let is_new = self.log.note_corruption(from);
+        if is_new {
             self.wake_watchers();
         }
-        is_news
+        is_new
     }
 
     /// The log start offset. Records below it are deleted.
@@ -240,13 +245,10 @@ impl<B: IoBackend> Partition<B> {
 
     fn check_open(&self) -> Result<()> {
         if self.has_left.get() {
-            return not_leader();
+            return Err(self.not_leader());
         }
         if self.closed.get() {
-            return Err(Error::new(
-                Code::UnknownTopic,
-                format!("the topic of group {} was deleted", self.raft_group()),
-            ));
+            return Err(self.topic_deleted());
         }
         Ok(())
     }
@@ -255,9 +257,9 @@ impl<B: IoBackend> Partition<B> {
     fn check_writable(&self, full: bool) -> Result<Term> {
         self.check_open()?;
         if let Some(corruption) = self.corruption() {
-            return Err(Error::new(
+            return Err(self.error(
                 Code::Corrupt,
-                format!(
+                &format!(
                     "acknowledged records from offset {} on are corrupt, so the partition is \
                      read-only; run `flumen check`, then `flumen repair`",
                     corruption.from
@@ -265,7 +267,7 @@ impl<B: IoBackend> Partition<B> {
             ));
         }
         if full {
-            return Err(Error::new(
+            return Err(self.error(
                 Code::DiskFull,
                 "the disk is full; delete topics, shorten retention or add space (reads still work)",
             ));
@@ -273,9 +275,9 @@ impl<B: IoBackend> Partition<B> {
         match self.role.get() {
             Role::Leader(term) => Ok(term),
             // The next offset is known only once the entries of previous leaders are applied.
-            Role::NewLeader(_) => Err(no_leader_yet()),
-            Role::Follower if is_sole_replica(&self.log) => Err(no_leader_yet()),
-            Role::Follower => not_leader(),
+            Role::NewLeader(_) => Err(self.no_leader_yet()),
+            Role::Follower if is_sole_replica(&self.log) => Err(self.no_leader_yet()),
+            Role::Follower => Err(self.not_leader()),
         }
     }
 
@@ -284,12 +286,12 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn has_capacity(&self, bytes: usize, limits: &Limits) -> bool {
         // Just created or just elected: this replica will accept batches in a moment, and no other will.
         // After an error, some Kafka clients would look for another leader and retry only after 5 seconds.
-        let begins = match self.role.get() {
+        let is_starting = match self.role.get() {
             Role::Follower => is_sole_replica(&self.log),
             Role::NewLeader(_) => !self.stalled.get(),
             Role::Leader(_) => false,
         };
-        if begins && self.corruption().is_none() && !self.closed.get() {
+        if is_starting && self.corruption().is_none() && !self.closed.get() {
             return false;
         }
         let in_flight = self.in_flight_bytes.get();
@@ -322,7 +324,7 @@ impl<B: IoBackend> Partition<B> {
         now: UnixMillis,
         limits: &Limits,
         full: bool,
-        share: impl FnOnce(BytesMut) -> Bytes,
+        freeze: impl FnOnce(BytesMut) -> Bytes,
         ack: Option<(Acks, Ack)>,
     ) -> Result<bool> {
         let term = self.check_writable(full)?;
@@ -330,19 +332,20 @@ impl<B: IoBackend> Partition<B> {
         if self.is_full_queue() {
             let message = "the queue is full; its consumers must commit or acknowledge records, or raise its \
                  retention.bytes";
-            return Err(Error::new(Code::DiskFull, message));
+            return Err(self.error(Code::DiskFull, message));
         }
-        let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))?;
+        let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))
+            .map_err(|error| self.named(error))?;
         let count = view.record_count();
         let sequence = sequence_of(&view);
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {
-            return Err(backlogged());
+            return Err(self.backlogged());
         }
         let stamp = (settings.timestamps() == Timestamps::AppendTime).then_some(now);
         let timestamp = stamp.unwrap_or(times.newest);
         if let Some(sequence) = &sequence
             && let Check::Duplicate { base_offset, timestamp, pending } =
-                self.producers.borrow().check(sequence)?
+                self.producers.borrow().check(sequence).map_err(|error| self.named(error))?
         {
             let append_time = stamp.map(|_| timestamp);
             let appended = Appended { base_offset, append_time, log_start: self.log_start() };
@@ -358,10 +361,11 @@ impl<B: IoBackend> Partition<B> {
             return Ok(false);
         }
         if stamp.is_none() {
-            timestamps::check(times, now, &settings)?;
+            timestamps::check(times, now, &settings).map_err(|error| self.named(error))?;
         }
         let mut driver = self.driver.borrow_mut();
-        let driver = driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(no_leader_yet)?;
+        let driver =
+            driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
         if matches!(ack, Some((Acks::Quorum, _))) {
             self.check_min_insync(driver, self.min_insync())?;
         }
@@ -372,7 +376,8 @@ impl<B: IoBackend> Partition<B> {
         }
         batch::assign(&mut batch, base_offset, term.0);
         let bytes = batch.len();
-        let index = driver.propose(EntryKind::Batch, share(batch)).or_else(|why| self.proposal_error(why))?;
+        let index =
+            driver.propose(EntryKind::Batch, freeze(batch)).or_else(|why| self.proposal_error(why))?;
         self.producers_index.set(index);
         self.proposed.set((index, term));
         if let Some(sequence) = &sequence {
@@ -393,7 +398,7 @@ impl<B: IoBackend> Partition<B> {
         self.check_open()?;
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().filter(|_| self.corruption().is_none()).ok_or_else(|| {
-            Error::new(
+            self.error(
                 Code::Corrupt,
                 "acknowledged records are corrupt, so the partition is read-only; run `flumen check`",
             )
@@ -405,9 +410,9 @@ impl<B: IoBackend> Partition<B> {
     /// The error for a proposal that Raft rejected. Nothing was written.
     fn proposal_error<T>(&self, why: ProposeError) -> Result<T> {
         match why {
-            ProposeError::Full => Err(backlogged()),
-            _ if is_sole_replica(&self.log) => Err(no_leader_yet()),
-            _ => not_leader(),
+            ProposeError::Full => Err(self.backlogged()),
+            _ if is_sole_replica(&self.log) => Err(self.no_leader_yet()),
+            _ => Err(self.not_leader()),
         }
     }
 
@@ -453,7 +458,7 @@ impl<B: IoBackend> Partition<B> {
         self.waiters.fail_all(&if error.code == Code::UnknownTopic {
             error.clone()
         } else {
-            lost_leadership()
+            self.lost_leadership()
         });
         self.wake_watchers();
     }
@@ -479,14 +484,6 @@ impl<B: IoBackend> Partition<B> {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
     }
-}
-
-fn backlogged() -> Error {
-    Error::new(Code::Busy, "the partition has too many uncommitted batches; retry after an acknowledgement")
-}
-
-fn no_leader_yet() -> Error {
-    Error::new(Code::NotReady, "the partition has no leader yet; retry")
 }
 
 /// The batch's producer id, epoch and sequence, if its producer is idempotent.

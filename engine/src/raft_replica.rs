@@ -1,6 +1,7 @@
 //! The interface that partitions and replicated state machines share: a log, a Raft driver and the state that
 //! committed entries change. Also the traits through which a shard reaches other nodes.
 
+use crate::PartitionName;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::{Pieces, RaftGroupLog};
@@ -13,6 +14,8 @@ use std::rc::Rc;
 
 /// A replica of one Raft group on this shard.
 pub(crate) trait RaftReplica<B: IoBackend> {
+    /// Its name in logs and errors.
+    fn name(&self) -> PartitionName;
     /// Its log.
     fn log(&self) -> &Rc<RaftGroupLog<B>>;
     /// Its driver; `None` while acknowledged data is missing. The replica then neither leads nor votes.

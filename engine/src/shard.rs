@@ -46,10 +46,11 @@ use share_maintenance::ShareMaintenance;
 use snapshot::CatchUpState;
 pub use status::{ReplicaLag, ShardStatus};
 
+use crate::PartitionName;
 use crate::ack::{Ack, Acks};
 use crate::controller::MetadataUpdate;
 use crate::leadership::LeadershipUpdates;
-use crate::metadata::{self, MetadataView, Topic};
+use crate::metadata::{MetadataView, Topic};
 use crate::metrics::ConnectionMetrics;
 use crate::partition::{Partition, move_log_start_command};
 use crate::raft_replica::{Peers, is_sole_replica};
@@ -67,6 +68,7 @@ use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, To
 use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -200,28 +202,51 @@ impl<B: IoBackend> Shard<B> {
         if let Some(partition) = self.partitions.borrow().get(&raft_group) {
             return Ok(partition.clone());
         }
-        let (view, here) = (self.view.borrow(), (self.node, self.id));
-        let shard_of = |placed: &metadata::Partition| {
-            placed.at(here).or(placed.on(self.node)).map(|replica| replica.shard)
+        Err(self.not_here(raft_group))
+    }
+
+    /// The error for a partition that has no replica on this shard.
+    fn not_here(&self, raft_group: RaftGroupId) -> Error {
+        let view = self.view.borrow();
+        let Some((topic, placed)) = view.partition(raft_group) else {
+            let message = format!(
+                "unknown partition (Raft group {raft_group}); its topic may have been deleted, so refresh metadata"
+            );
+            return Error::new(Code::UnknownTopic, message);
         };
-        Err(match view.partition(raft_group).map(|(_, placed)| shard_of(placed)) {
-            Some(None) => Error::new(
+        let (topic, number) = (topic.name.as_str(), placed.number.0);
+        let replica = placed.at((self.node, self.id)).or(placed.on(self.node));
+        // Clients with stale metadata get these routinely, so avoid growing the buffer.
+        let mut message = String::with_capacity(topic.len() + 96);
+        let (code, _) = match replica.map(|replica| replica.shard) {
+            None => (
                 Code::NotLeader,
-                format!("group {raft_group} lives on other nodes: refresh the metadata"),
+                write!(
+                    message,
+                    "this node has no replica of partition {topic}/{number}; refresh metadata and retry"
+                ),
             ),
-            Some(Some(shard)) if shard != self.id => Error::new(
+            Some(shard) if shard != self.id => (
                 Code::WrongShard,
-                format!("group {raft_group} lives on shard {shard}: connect with that shard wanted"),
+                write!(message, "partition {topic}/{number} is on shard {shard}; connect to that shard"),
             ),
-            Some(_) => Error::new(
-                Code::NotReady,
-                format!("group {raft_group} is being made: try again after a moment"),
-            ),
-            None => Error::new(
-                Code::UnknownTopic,
-                format!("there is no group {raft_group}: refresh the metadata"),
-            ),
-        })
+            Some(_) => {
+                (Code::NotReady, write!(message, "partition {topic}/{number} is being created; retry"))
+            }
+        };
+        Error::new(code, message)
+    }
+
+    /// The name of any Raft group in logs and errors. It does not allocate for a partition on this shard.
+    pub fn partition_name(&self, raft_group: RaftGroupId) -> PartitionName {
+        let (partitions, view) = (self.partitions.borrow(), self.view.borrow());
+        match partitions.get(&raft_group) {
+            // A stored partition that the metadata does not contain is named by its topic's id.
+            Some(partition) if partition.is_named() || view.topic_by_id(partition.topic()).is_none() => {
+                partition.name()
+            }
+            _ => PartitionName::in_view(&view, raft_group),
+        }
     }
 
     /// All partitions, ordered by Raft group id.
@@ -288,9 +313,9 @@ impl<B: IoBackend> Shard<B> {
         ack: Option<Ack>,
     ) -> Result<()> {
         let partition = self.partition(raft_group)?;
-        self.check_size(&partition, batch.len())?;
+        self.check_size(&partition, batch.len()).map_err(|error| partition.named(error))?;
         if !self.admits(batch.len()) {
-            return Err(Error::new(Code::Busy, "the journal is full; retry"));
+            return Err(partition.error(Code::Busy, "the journal is full; retry"));
         }
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
@@ -355,7 +380,7 @@ impl<B: IoBackend> Shard<B> {
         let end = partition.readable_end()?;
         if before > end {
             let message = format!("offset {before} is above the high watermark {end}");
-            return Err(Error::new(Code::OffsetOutOfRange, message));
+            return Err(partition.error(Code::OffsetOutOfRange, &message));
         }
         if before > partition.log_start() {
             partition.propose_command(move_log_start_command(before))?;
@@ -364,10 +389,9 @@ impl<B: IoBackend> Shard<B> {
         }
         while partition.log_start() < before {
             if partition.closed.get() || self.closing.get() {
-                return Err(Error::new(
-                    Code::Closed,
-                    "the partition was closed while its log start offset was being moved",
-                ));
+                return Err(
+                    partition.error(Code::Closed, "closed while its log start offset was being moved")
+                );
             }
             partition.readable_end()?;
             self.progress.notified().await;

@@ -2,7 +2,8 @@
 //! the committed offsets. It uses the same driver and log as a partition, and its checkpoints hold the whole
 //! state.
 
-use crate::metadata::node_of_state_replica;
+use crate::PartitionName;
+use crate::metadata::{MetadataView, node_of_state_replica};
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
 use crate::recent::RecentEntries;
@@ -19,6 +20,11 @@ use std::rc::Rc;
 
 /// A deterministic state machine: the same commands in the same order produce the same state and outcomes.
 pub trait StateMachine {
+    /// What the state is, for error messages.
+    const CONTENTS: &str;
+    /// The role of the node that leads its Raft group, for error messages.
+    const LEADER: &str;
+
     /// The result that a command's proposer receives.
     type Outcome: 'static;
 
@@ -38,14 +44,6 @@ pub trait StateMachine {
     fn snapshot_in_pieces(&self) -> Option<Pieces> {
         None
     }
-}
-
-fn corrupt_error() -> Error {
-    Error::new(
-        Code::Corrupt,
-        "the node's metadata or committed offsets are corrupt; run `flumen check`, then restore the \
-         directory from a backup (docs/operate.md)",
-    )
 }
 
 struct Waiter<T> {
@@ -135,8 +133,8 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     /// stale.
     pub(crate) fn check_serving(&self) -> Result<Term> {
         let driver = self.driver.borrow();
-        let driver = driver.as_ref().ok_or_else(corrupt_error)?;
-        self.serving_term().filter(|_| driver.has_lease()).ok_or_else(|| not_serving(driver))
+        let driver = driver.as_ref().ok_or_else(corrupt_error::<M>)?;
+        self.serving_term().filter(|_| driver.has_lease()).ok_or_else(|| not_serving::<M>(driver))
     }
 
     /// Whether the state is at least as new as before the last restart. A restarted replica may know a lower
@@ -168,9 +166,9 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     /// Proposes a no-op entry.
     pub(crate) fn propose_noop(&self) -> Result<()> {
         let mut driver = self.driver.borrow_mut();
-        let driver = driver.as_mut().ok_or_else(corrupt_error)?;
+        let driver = driver.as_mut().ok_or_else(corrupt_error::<M>)?;
         let proposed = driver.propose_noop().map(|_| ());
-        proposed.map_err(|_| not_serving(driver))
+        proposed.map_err(|_| not_serving::<M>(driver))
     }
 
     /// Proposes a command. The receiver yields its outcome once it is committed and applied.
@@ -187,8 +185,8 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
             return Err(Error::new(Code::LimitReached, message));
         }
         let mut driver = self.driver.borrow_mut();
-        let driver = driver.as_mut().ok_or_else(corrupt_error)?;
-        let index = driver.propose(EntryKind::Command, command).map_err(|_| not_serving(driver))?;
+        let driver = driver.as_mut().ok_or_else(corrupt_error::<M>)?;
+        let index = driver.propose(EntryKind::Command, command).map_err(|_| not_serving::<M>(driver))?;
         let (term, (sender, receiver)) = (driver.term(), oneshot());
         self.waiters.borrow_mut().push_back(Waiter { index, term, sender });
         Ok(receiver)
@@ -196,6 +194,10 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
 }
 
 impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B, M> {
+    fn name(&self) -> PartitionName {
+        PartitionName::in_view(&MetadataView::default(), self.log.raft_group())
+    }
+
     fn log(&self) -> &Rc<RaftGroupLog<B>> {
         &self.log
     }
@@ -228,7 +230,7 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         let waiter = self.waiters.borrow_mut().pop_front_if(|waiter| waiter.index <= entry.index);
         if let Some(waiter) = waiter {
             let is_own = (waiter.index, waiter.term) == (entry.index, entry.term);
-            waiter.sender.send(outcome.filter(|_| is_own).ok_or_else(lost_leadership));
+            waiter.sender.send(outcome.filter(|_| is_own).ok_or_else(lost_leadership::<M>));
         }
     }
 
@@ -236,7 +238,7 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         let old = self.role.replace(role);
         if old.term() != role.term() {
             let waiters = self.waiters.take();
-            waiters.into_iter().for_each(|waiter| waiter.sender.send(Err(lost_leadership())));
+            waiters.into_iter().for_each(|waiter| waiter.sender.send(Err(lost_leadership::<M>())));
         }
         if old != role {
             self.role_changed.notify_all();
@@ -276,19 +278,27 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
     }
 }
 
-fn not_serving(driver: &Driver) -> Error {
-    match driver.leader().filter(|leader| *leader != driver.id()) {
-        Some(leader) => {
-            let leader = node_of_state_replica(leader);
-            Error::new(Code::NotLeader, format!("node {leader} decides this now: ask there, or try again"))
-        }
-        None => Error::new(Code::NotReady, "nobody can decide this at the moment: try again after a while"),
+fn corrupt_error<M: StateMachine>() -> Error {
+    let message = format!(
+        "this node's copy of the {} is corrupt; run `flumen check`, then restore the directory from a backup \
+         (docs/operate.md)",
+        M::CONTENTS
+    );
+    Error::new(Code::Corrupt, message)
+}
+
+fn not_serving<M: StateMachine>(driver: &Driver) -> Error {
+    match driver.leader().filter(|leader| *leader != driver.id()).map(node_of_state_replica) {
+        Some(node) => Error::new(Code::NotLeader, format!("node {node} is the {}; retry there", M::LEADER)),
+        None => Error::new(Code::NotReady, ["there is no active ", M::LEADER, "; retry"].concat()),
     }
 }
 
-fn lost_leadership() -> Error {
-    Error::new(
-        Code::Timeout,
-        "the node stopped leading the metadata while this was being committed: look whether it was done, or ask again",
-    )
+fn lost_leadership<M: StateMachine>() -> Error {
+    let message = format!(
+        "this node stopped being the {} before the change was committed, so it may or may not have been \
+         applied; check, or retry",
+        M::LEADER
+    );
+    Error::new(Code::Timeout, message)
 }

@@ -5,6 +5,7 @@
 //! any leader detects one by comparing its term with that of the last batch. Followers take the offsets from the batch itself.
 
 use super::{Partition, move_log_start_command};
+use crate::partition_name::log_partition;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_replication::{Driver, EntryKind, Term};
@@ -40,8 +41,13 @@ impl<B: IoBackend> Partition<B> {
         if base_offset == end {
             return;
         }
-        tracing::warn!(topic = %self.topic, partition = self.number.0, from = end.0, to = base_offset.0,
-            "skipping offsets that lost records may have used");
+        log_partition!(
+            warn,
+            self.name(),
+            from = end.0,
+            to = base_offset.0,
+            "skipping offsets that lost records may have used"
+        );
         if self.log_start() >= end {
             // If this is rejected, those counts merely include the gap.
             let _ = driver.propose(EntryKind::Command, move_log_start_command(base_offset));

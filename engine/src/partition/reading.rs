@@ -1,7 +1,6 @@
 //! Read checks of a partition, and reads that are served from memory without waiting.
 
 use super::Partition;
-use super::waiters::not_leader;
 use crate::raft_replica::{Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -32,16 +31,16 @@ impl<B: IoBackend> Partition<B> {
         // A consumer that had read past the corruption before it was found gets this error too, not an offset
         // reset.
         if let Some(corruption) = self.corruption().filter(|corruption| from >= corruption.from.max(start)) {
-            return Err(Error::new(
+            return Err(self.error(
                 Code::Corrupt,
-                format!("records from offset {} on are corrupt; run `flumen check`", corruption.from),
+                &format!("records from offset {} on are corrupt; run `flumen check`", corruption.from),
             ));
         }
         if self.is_follower() {
-            return not_leader();
+            return Err(self.not_leader());
         }
         if self.log.has_holes() {
-            return Err(Error::new(
+            return Err(self.error(
                 Code::NotReady,
                 "the leader is missing records and will transfer its leadership; retry",
             ));
@@ -52,12 +51,15 @@ impl<B: IoBackend> Partition<B> {
             from > end && !matches!(self.role.get(), Role::NewLeader(_)) && !self.is_in_pending_gap(from);
         if is_beyond && !is_sole_replica(&self.log) && !self.has_lease() {
             // Another replica may be the leader by now, and have more records.
-            return not_leader();
+            return Err(self.not_leader());
         }
         if self.effective_start(from) < start || is_beyond {
             return Err(Error::new(
                 Code::OffsetOutOfRange,
-                format!("offset {from} is out of range ({start} to {end}); read from the start or the end"),
+                format!(
+                    "partition {}: offset {from} is out of range ({start} to {end}); read from the start or the end",
+                    self.name()
+                ),
             ));
         }
         Ok(())
@@ -81,10 +83,12 @@ impl<B: IoBackend> Partition<B> {
     pub fn readable_end(&self) -> Result<Offset> {
         match self.role.get() {
             Role::NewLeader(_) if !is_sole_replica(&self.log) => {
-                Err(Error::new(Code::NotReady, "the new leader does not know the high watermark yet; retry"))
+                Err(self.error(Code::NotReady, "the new leader does not know the high watermark yet; retry"))
             }
             // A leader without a lease may have been replaced, and the reported end must never go backwards.
-            _ if self.is_follower() || !(is_sole_replica(&self.log) || self.has_lease()) => not_leader(),
+            _ if self.is_follower() || !(is_sole_replica(&self.log) || self.has_lease()) => {
+                Err(self.not_leader())
+            }
             _ => Ok(self.high_watermark()),
         }
     }

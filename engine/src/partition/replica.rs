@@ -1,14 +1,14 @@
 //! A partition as a Raft replica: how commits and leader changes affect it and its waiting appends.
 
-use super::waiters::lost_leadership;
 use super::{Partition, PartitionState};
+use crate::PartitionName;
 use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
 use crate::recent::RecentEntries;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
 use flumen_model::node::limits::{Limits, REASSIGNMENT_REPLICAS_MAX};
-use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_model::{Code, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
@@ -54,7 +54,7 @@ impl<B: IoBackend> Partition<B> {
                 "min.insync.replicas is {replicas_min} but the ISR has {in_sync}; start the other \
                  replicas, check whether their disks are full, or lower min.insync.replicas"
             );
-            return Err(Error::new(Code::NotEnoughReplicas, message));
+            return Err(self.error(Code::NotEnoughReplicas, &message));
         }
         Ok(())
     }
@@ -70,12 +70,16 @@ impl<B: IoBackend> Partition<B> {
             }
             let message = "the batch is stored on fewer replicas than min.insync.replicas; start the other \
                  replicas and retry";
-            (self.nodes_among(driver.in_sync()) < wanted).then(|| Err(Error::new(Code::Timeout, message)))
+            (self.nodes_among(driver.in_sync()) < wanted).then(|| Err(self.error(Code::Timeout, message)))
         });
     }
 }
 
 impl<B: IoBackend> RaftReplica<B> for Partition<B> {
+    fn name(&self) -> PartitionName {
+        Partition::name(self)
+    }
+
     fn log(&self) -> &Rc<RaftGroupLog<B>> {
         &self.log
     }
@@ -114,7 +118,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         if entry.kind == EntryKind::Command {
             self.apply_share_command(entry);
         }
-        self.waiters.committed(entry, || self.wants_more_than_majority());
+        self.waiters.committed(entry, || self.wants_more_than_majority(), || self.lost_leadership());
     }
 
     fn update_role(&self, role: Role, has_committed: bool) {
@@ -123,8 +127,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         if before.term() != role.term() {
             self.stalled.set(false);
             self.in_flight_bytes.set(0);
-            self.sharing.drop_acquisitions();
-            self.waiters.fail_all(&lost_leadership());
+            self.shares.drop_acquisitions();
+            self.waiters.fail_all(&self.lost_leadership());
         }
         // A leader that starts serving continues after the entries of previous leaders. From then on
         // `next_offset` runs ahead of the log.
@@ -166,7 +170,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
     fn install_prepared(&self) {
         let prepared = self.prepared.take().expect("the snapshot was decoded before it was installed");
         *self.producers.borrow_mut() = prepared.producers;
-        self.sharing.install_prepared(prepared.shares);
+        self.shares.install_prepared(prepared.shares);
         let start = self.log.state().start.index;
         self.producers_index.set(start);
         self.proposed.take();

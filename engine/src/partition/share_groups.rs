@@ -2,7 +2,6 @@
 //! The leader also tracks which worker has acquired which records.
 
 use super::Partition;
-use super::waiters::not_leader;
 use crate::ack::{Ack, AckSink, Acks, Appended};
 use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
@@ -58,7 +57,7 @@ impl PartitionState {
 /// The share groups of a partition.
 #[derive(Default)]
 pub(super) struct ShareState {
-    shares: RefCell<Shares>,
+    ledgers: RefCell<Shares>,
     /// The acquired records of each share group, in the current leader term.
     acquisitions: RefCell<BTreeMap<Box<str>, Acquisitions>>,
     /// Each group's non-default settings, as sent by the member that acquired last.
@@ -71,12 +70,12 @@ pub(super) struct ShareState {
 
 impl ShareState {
     pub(super) fn new(shares: Shares) -> ShareState {
-        ShareState { shares: RefCell::new(shares), ..ShareState::default() }
+        ShareState { ledgers: RefCell::new(shares), ..ShareState::default() }
     }
 
     /// Replaces the state with that of a snapshot.
     pub(super) fn install_prepared(&self, shares: Shares) {
-        *self.shares.borrow_mut() = shares;
+        *self.ledgers.borrow_mut() = shares;
         self.drop_acquisitions();
     }
 
@@ -105,7 +104,7 @@ impl<B: IoBackend> Partition<B> {
         if !producers.is_empty() {
             producers.snapshot(&mut out);
         }
-        shares::join(out.freeze(), &self.sharing.shares.borrow())
+        shares::join(out.freeze(), &self.shares.ledgers.borrow())
     }
 
     /// Applies a committed entry if it is a share group command.
@@ -113,7 +112,7 @@ impl<B: IoBackend> Partition<B> {
         // A command that this build cannot decode is rejected earlier: when the directory is opened, or by
         // the leader that would write it.
         let Ok(Some(command)) = Command::decode(&entry.data) else { return };
-        let mut by_group = self.sharing.acquisitions.borrow_mut();
+        let mut by_group = self.shares.acquisitions.borrow_mut();
         match &command {
             // The in-memory state belongs to the group as it was before a reset.
             Command::Acknowledge(settle)
@@ -130,12 +129,12 @@ impl<B: IoBackend> Partition<B> {
             Command::Open { name, deletes_acknowledged: takes, .. } if self.has_share(name, *takes) => {}
             Command::Open { name, .. } => drop(by_group.remove(name)),
             Command::Close { name } => {
-                drop((by_group.remove(name), self.sharing.terms.borrow_mut().remove(name)))
+                drop((by_group.remove(name), self.shares.terms.borrow_mut().remove(name)))
             }
         }
-        self.sharing.shares.borrow_mut().apply(&command);
+        self.shares.ledgers.borrow_mut().apply(&command);
         if let Command::Open { name, .. } | Command::Close { name } = &command {
-            self.sharing.changing.borrow_mut().remove(name);
+            self.shares.changing.borrow_mut().remove(name);
         }
     }
 
@@ -144,7 +143,7 @@ impl<B: IoBackend> Partition<B> {
     /// # Errors
     /// [`Code::LimitReached`] if there are too many share groups, or the errors of a produce.
     pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Receiver<Result<()>>> {
-        let (shares, mut changing) = (self.sharing.shares.borrow(), self.sharing.changing.borrow_mut());
+        let (shares, mut changing) = (self.shares.ledgers.borrow(), self.shares.changing.borrow_mut());
         let readers =
             shares.iter().filter(|(_, ledger)| !ledger.deletes_acknowledged()).map(|(name, _)| name);
         let others = readers.chain(changing.iter().map(|name| &**name)).filter(|other| *other != name);
@@ -155,19 +154,19 @@ impl<B: IoBackend> Partition<B> {
                 "{SHARE_GROUPS_PER_PARTITION_MAX} share groups read this topic, which is the limit; \
                  delete unused ones"
             );
-            return Err(Error::new(Code::LimitReached, message));
+            return Err(self.error(Code::LimitReached, &message));
         }
         self.propose_awaited(command.encode()).inspect(|_| _ = changing.insert(name.into()))
     }
 
     /// Whether the share group exists, and deletes acknowledged records if `takes` requires that.
     pub(crate) fn has_share(&self, name: &str, takes: bool) -> bool {
-        self.sharing.shares.borrow().has(name, takes)
+        self.shares.ledgers.borrow().has(name, takes)
     }
 
     /// Sets a share group's settings.
     pub fn set_share_terms(&self, share: &Share) {
-        let mut terms = self.sharing.terms.borrow_mut();
+        let mut terms = self.shares.terms.borrow_mut();
         if terms.get(&share.name).copied().unwrap_or_default() != share.terms
             && self.has_share(&share.name, false)
         {
@@ -177,13 +176,13 @@ impl<B: IoBackend> Partition<B> {
 
     /// The names of the partition's share groups.
     pub(crate) fn share_names(&self) -> Vec<Box<str>> {
-        self.sharing.shares.borrow().iter().map(|(name, _)| name.into()).collect()
+        self.shares.ledgers.borrow().iter().map(|(name, _)| name.into()).collect()
     }
 
     /// The offset below which the queue's owner has acknowledged everything: the target for the log start
     /// offset.
     pub(crate) fn acknowledged_to(&self) -> Offset {
-        let shares = self.sharing.shares.borrow();
+        let shares = self.shares.ledgers.borrow();
         let takes =
             shares.iter().filter(|(_, ledger)| ledger.deletes_acknowledged() && self.settings().is_queue());
         takes.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
@@ -203,7 +202,7 @@ impl<B: IoBackend> Partition<B> {
         let Some((segments, bytes_max)) = self.log.segments().zip(self.reached_queue_limit()) else {
             return false;
         };
-        segments.retained_bytes(self.log_start(), self.sharing.deleted.get()) >= bytes_max
+        segments.retained_bytes(self.log_start(), self.shares.deleted.get()) >= bytes_max
     }
 
     /// A queue's `retention.bytes`, if its segments are at least that large.
@@ -220,11 +219,11 @@ impl<B: IoBackend> Partition<B> {
     /// Finds the log start in the segments. After a failed read the previous result stays, which overstates the queue's size.
     pub(crate) async fn measure_deleted(&self, backend: &B, budget: &ReadBudget) {
         let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
-        let previous = self.sharing.deleted.get();
+        let previous = self.shares.deleted.get();
         if let Some(deleted) =
             Box::pin(segments.deleted_prefix(backend, budget, self.log_start(), previous)).await
         {
-            self.sharing.deleted.set(deleted);
+            self.shares.deleted.set(deleted);
         }
     }
 
@@ -241,18 +240,18 @@ impl<B: IoBackend> Partition<B> {
         self.check_open()?;
         let end = self.readable_end()?;
         if !matches!(self.role.get(), Role::Leader(_)) {
-            return not_leader();
+            return Err(self.not_leader());
         }
-        let shares = self.sharing.shares.borrow();
+        let shares = self.shares.ledgers.borrow();
         let Some(ledger) = shares.get(share) else { return Ok(None) };
-        let mut by_group = self.sharing.acquisitions.borrow_mut();
+        let mut by_group = self.shares.acquisitions.borrow_mut();
         if !by_group.contains_key(share) {
             by_group.insert(share.into(), Acquisitions::new(ledger));
         }
         let acquisitions = by_group.get_mut(share).expect("it was just inserted");
         let bounds = PartitionBounds { log_start: self.log_start(), end, start: ledger.start(), now };
         let settings = self.settings();
-        let terms = self.sharing.terms.borrow().get(share).copied().unwrap_or_default();
+        let terms = self.shares.terms.borrow().get(share).copied().unwrap_or_default();
         // This applies even if the topic is no longer a queue: it may become one again, and would then delete
         // the discarded records.
         let rules = Rules::of(&terms, ledger.deletes_acknowledged().then_some(&settings));
@@ -266,14 +265,14 @@ impl<B: IoBackend> Partition<B> {
         states: Vec<(Range<Offset>, RecordState)>,
     ) -> Result<Receiver<Result<()>>> {
         // The states were computed for the current group, but would be applied to the one that replaces it.
-        if self.sharing.changing.borrow().contains(share) {
-            return Err(Error::new(
+        if self.shares.changing.borrow().contains(share) {
+            return Err(self.error(
                 Code::NotLent,
-                format!("share group {share} is being reset; its records will be redelivered"),
+                &format!("share group {share} is being reset; its records will be redelivered"),
             ));
         }
-        let mut by_group = self.sharing.acquisitions.borrow_mut();
-        let acquisitions = by_group.get_mut(share).ok_or_else(|| unknown_share_group(share))?;
+        let mut by_group = self.shares.acquisitions.borrow_mut();
+        let acquisitions = by_group.get_mut(share).ok_or_else(|| self.named(unknown_share_group(share)))?;
         let (lent_to, log_start) = (acquisitions.acquired_to(), self.log_start());
         let settle = Acknowledge { name: share.into(), acquired_to: lent_to, log_start, states };
         let command = Command::Acknowledge(settle);

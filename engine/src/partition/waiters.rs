@@ -2,7 +2,7 @@
 //! new leader may have replaced it, and the replacement must never acknowledge the original append.
 
 use crate::ack::{Ack, Acks, Appended};
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Error, Result};
 use flumen_replication::{Entry, Index, Term};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,9 +19,9 @@ struct Waiter {
 
 impl Waiter {
     /// Completes the append, given the entry that was committed at or after its index.
-    fn complete(self, entry: &Entry) {
+    fn complete(self, entry: &Entry, replaced: impl Fn() -> Error) {
         let is_own = (self.index, self.term) == (entry.index, entry.term);
-        self.ack.complete(if is_own { Ok(self.appended) } else { Err(lost_leadership()) });
+        self.ack.complete(if is_own { Ok(self.appended) } else { Err(replaced()) });
     }
 }
 
@@ -59,12 +59,17 @@ impl Waiters {
         !self.appends.borrow().is_empty() || !self.duplicates.borrow().is_empty()
     }
 
-    /// Completes the appends up to a committed entry, or holds them if the topic `wants_more` replicas.
-    pub(super) fn committed(&self, entry: &Entry, wants_more: impl Fn() -> bool) {
+    /// Completes the appends up to a committed entry, or holds them if the topic `wants_more` replicas. An append whose entry was replaced gets the error `replaced`.
+    pub(super) fn committed(
+        &self,
+        entry: &Entry,
+        wants_more: impl Fn() -> bool,
+        replaced: impl Fn() -> Error,
+    ) {
         let complete =
             |waiter: Waiter| match waiter.is_quorum_ack && waiter.term == entry.term && wants_more() {
                 true => self.hold(waiter.index, waiter.appended, waiter.ack),
-                false => waiter.complete(entry),
+                false => waiter.complete(entry, &replaced),
             };
         self.take_while(|waiter| waiter.index <= entry.index, complete);
     }
@@ -119,18 +124,4 @@ impl Waiters {
     fn take(&self) -> (VecDeque<Waiter>, Vec<Waiter>) {
         (self.appends.take(), self.duplicates.take())
     }
-}
-
-/// An unknown outcome: the next leader may commit the batch. Never `NotLeader`, which tells clients that nothing was written.
-pub(super) fn lost_leadership() -> Error {
-    Error::new(
-        Code::Timeout,
-        "this node lost the leadership before the batch was committed, so the batch may or may not be \
-         stored; retry",
-    )
-}
-
-/// The error for a produce or fetch on a follower.
-pub(super) fn not_leader<T>() -> Result<T> {
-    Err(Error::new(Code::NotLeader, "this node does not lead the partition; refresh metadata and retry"))
 }

@@ -61,7 +61,7 @@ impl<B: IoBackend> Shard<B> {
     /// [`Code::InvalidRequest`] if the topic is not a queue.
     pub fn owner_of(&self, partition: &Partition<B>) -> Result<Share> {
         let view = self.view();
-        let gone = || Error::new(Code::UnknownTopic, "the topic was deleted");
+        let gone = || partition.topic_deleted();
         let name = view.topic_by_id(partition.topic()).ok_or_else(gone)?.name.as_str();
         if !partition.settings().is_queue() {
             let message = format!("{name} is not a queue; read it with a consumer, or set queue=true");
@@ -170,7 +170,7 @@ impl<B: IoBackend> Shard<B> {
                     first.ok_or_else(|| acquisitions.next_change(bounds, rules))
                 },
             )?;
-            let first = match look.ok_or_else(|| unknown_share_group(&share.name))? {
+            let first = match look.ok_or_else(|| partition.named(unknown_share_group(&share.name)))? {
                 Err(retry_at) => return Ok(AcquireResult::Nothing(retry_at)),
                 Ok(_) if limits.records_max == 0 => {
                     return Ok(AcquireResult::Records(Vec::new(), Vec::new()));
@@ -259,7 +259,7 @@ impl<B: IoBackend> Shard<B> {
         let held = partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
             acknowledgements.iter().try_for_each(|(range, _)| acquisitions.check_held(member, range, bounds))
         })?;
-        held.ok_or_else(|| unknown_share_group(share))?
+        held.ok_or_else(|| unknown_share_group(share)).flatten().map_err(|error| partition.named(error))
     }
 
     /// Applies a worker's acknowledgements atomically. They are durable when this returns.
@@ -279,7 +279,10 @@ impl<B: IoBackend> Shard<B> {
         let judged = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
             acquisitions.resolve_acknowledgements(member, acknowledgements, rules, now)
         })?;
-        let states = judged.ok_or_else(|| unknown_share_group(share))??;
+        let states = judged
+            .ok_or_else(|| unknown_share_group(share))
+            .flatten()
+            .map_err(|error| partition.named(error))?;
         if acknowledgements.iter().all(|(_, verdict)| *verdict == AcknowledgeType::Renew) {
             return Ok(());
         }

@@ -6,6 +6,7 @@ use super::{Shard, UNFLUSHED_BYTES_MAX, shutting_down};
 use crate::leadership::Leadership;
 use crate::metadata::{MetadataView, Replicas, Topic};
 use crate::partition::{Partition, PartitionState};
+use crate::partition_name::{PartitionName, log_partition};
 use crate::raft_replica::is_sole_replica;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -46,6 +47,7 @@ pub(super) struct NewReplica {
     pub(super) raft_group: RaftGroupId,
     pub(super) topic: TopicId,
     pub(super) number: PartitionNumber,
+    name: PartitionName,
     replica: ReplicaId,
     replicas: Replicas,
     settings: Rc<TopicSettings>,
@@ -93,7 +95,7 @@ impl<B: IoBackend> Shard<B> {
         self.keep_unknown_partitions(&unknown, view.is_cluster())?;
         *self.view.borrow_mut() = view;
         for partition in gone {
-            self.remove_partition(&partition, &Error::new(Code::UnknownTopic, "the topic was deleted"));
+            self.remove_partition(&partition, &partition.topic_deleted());
             self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());
         }
         self.retire(&retired).await?;
@@ -130,6 +132,7 @@ impl<B: IoBackend> Shard<B> {
             let is_first = is_initial && partition.leader_epoch_base == 0;
             match self.partitions.borrow().get(&raft_group) {
                 Some(known) if known.log.state().replica >= replica || is_first => {
+                    known.set_topic_name(topic.name.as_str());
                     known.set_settings(settings);
                     known.set_replicas(replicas);
                 }
@@ -148,6 +151,7 @@ impl<B: IoBackend> Shard<B> {
                     fresh.push(NewReplica {
                         raft_group,
                         topic: topic.id,
+                        name: PartitionName::new(&topic.name, number, raft_group),
                         number,
                         replica,
                         replicas,
@@ -168,9 +172,9 @@ impl<B: IoBackend> Shard<B> {
         let Some(first) = unknown.first() else { return Ok(()) };
         if !is_cluster {
             let message = format!(
-                "group {} is here, and the node's own metadata do not know of it: their newest part is lost; restore the \
-                 directory from a copy (docs/operate.md)",
-                first.raft_group()
+                "partition {} is stored here but is missing from the node's metadata, whose newest part must be \
+                 lost; restore the directory from a backup (docs/operate.md)",
+                first.name()
             );
             return Err(Error::new(Code::Corrupt, message));
         }
@@ -178,9 +182,11 @@ impl<B: IoBackend> Shard<B> {
             TopicSettings::default().altered([("retention.ms", "-1"), ("retention.bytes", "-1")])?;
         let keep_forever = Rc::new(keep_forever);
         for replica in unknown {
-            let (raft_group, topic, partition) =
-                (replica.raft_group().0, replica.topic(), replica.number().0);
-            tracing::warn!(group = raft_group, %topic, partition, "the cluster metadata does not contain a stored partition; keeping its files");
+            log_partition!(
+                warn,
+                replica.name(),
+                "the cluster metadata does not contain a stored partition; keeping its files"
+            );
             replica.set_settings(keep_forever.clone());
             self.unknown_partitions.borrow_mut().insert(replica.raft_group());
         }
@@ -239,12 +245,18 @@ impl<B: IoBackend> Shard<B> {
             }
             Some(lost) => {
                 let end = lost.end.0;
-                tracing::error!(group = raft_group.0, %topic, partition = number.0, end, "the state of a partition is lost; all its records are marked corrupt");
+                log_partition!(
+                    error,
+                    new_replica.name,
+                    end,
+                    "the state of a partition is lost; all its records are marked corrupt"
+                );
                 (self.log.create_lost_raft_group(raft_group, topic, number, replica, start, lost), None)
             }
         };
         let machine = PartitionState::new(self.limits.producers_per_partition_max);
         let partition = Rc::new(Partition::new(log, driver, machine, new_replica.settings.clone()));
+        partition.set_topic_name(new_replica.name.topic());
         partition.set_replicas(new_replica.replicas.clone());
         self.partitions.borrow_mut().insert(new_replica.raft_group, partition.clone());
         self.refresh_role(&*partition, false);
@@ -313,7 +325,7 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             for partition in untimed.iter().filter(|partition| !partition.closed.get()) {
                 if let Err(error) = this.backfill_timestamps_of(partition).await {
-                    tracing::warn!(group = partition.raft_group().0, %error, "failed to read the timestamps of old segments; they will not expire by age \
+                    log_partition!(warn, partition.name(), %error, "failed to read the timestamps of old segments; they will not expire by age \
                          before the next restart");
                 }
             }

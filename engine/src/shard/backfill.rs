@@ -5,6 +5,7 @@ use super::Shard;
 use super::snapshot::REQUEST_TIMEOUT;
 use crate::metadata::{MetadataView, Move, ThrottleSide};
 use crate::partition::Partition;
+use crate::partition_name::log_partition;
 use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -61,7 +62,7 @@ impl<B: IoBackend> Shard<B> {
         (from, to): (Offset, Offset),
     ) -> Result<Records> {
         let partition = self.partition(raft_group)?;
-        let end = readable_end(&partition.log, from, to)?;
+        let end = readable_end(&partition.log, from, to).map_err(|error| partition.named(error))?;
         let segments = partition.log.segments().expect("a partition has segments");
         let read = segments.read(&self.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
         let runs = self.check_read(&partition, read).await?;
@@ -112,7 +113,7 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             if let Err(error) = this.backfill(&partition).await {
-                tracing::warn!(group = next.0, %error, "failed to backfill missing records; retrying");
+                log_partition!(warn, partition.name(), %error, "failed to backfill missing records; retrying");
                 this.backend.sleep(RETRY_INTERVAL).await;
                 // Delete files that were fetched but not attached.
                 let segments = partition.log.segments().expect("a partition has segments");
@@ -181,7 +182,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         self.log.commit_backfill(&progress, &**self).await?;
-        tracing::info!(group = partition.raft_group().0, "backfill finished; the replica has all records");
+        log_partition!(info, partition.name(), "backfill finished; the replica has all records");
         Ok(())
     }
 
@@ -195,8 +196,8 @@ impl<B: IoBackend> Shard<B> {
         if self.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let (end, is_given_up) = self.catch_up.next_chunk(partition.raft_group(), range);
-        let Records { runs, end } = match is_given_up {
+        let (end, is_abandoned) = self.catch_up.next_chunk(partition.raft_group(), range);
+        let Records { runs, end } = match is_abandoned {
             true => Records { runs: Vec::new(), end },
             false => self.fetch_from_replica(partition, (range.0, end), turn).await?,
         };

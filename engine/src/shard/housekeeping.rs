@@ -2,6 +2,7 @@
 //! small and yields; none is on the acknowledgement path.
 
 use super::Shard;
+use crate::partition_name::log_partition;
 use crate::raft_replica::is_sole_replica;
 use flumen_io::IoBackend;
 use flumen_log::segment::RepairReport;
@@ -79,7 +80,7 @@ impl<B: IoBackend> Shard<B> {
         for (raft_group, corruption) in
             self.missing_batches.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
         {
-            tracing::error!(group = raft_group.0, file = %corruption.file.display(), position = corruption.position, what = corruption.what,
+            log_partition!(error, self.partition_name(*raft_group), file = %corruption.file.display(), position = corruption.position, what = corruption.what,
                 "acknowledged records may be lost; the partition is read-only and ends before them");
         }
         let result = self.clean_up_or_fail().await;
@@ -153,13 +154,17 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// An unknown partition, one that is not corrupt, or an I/O error.
     pub async fn accept_loss(self: &Rc<Self>, raft_group: RaftGroupId) -> Result<Vec<(Offset, Offset)>> {
+        let name = self.partition_name(raft_group);
         let log = self.log.raft_group(raft_group).ok_or_else(|| {
-            Error::new(Code::UnknownTopic, format!("shard {} has no group {raft_group}", self.id()))
+            Error::new(
+                Code::UnknownTopic,
+                format!("shard {} has no replica of partition {name} (Raft group {raft_group})", self.id()),
+            )
         })?;
         if !is_sole_replica(&log) {
             let message = "other replicas have the lost records, and this one may have voted; leave the \
                  directory as it is";
-            return Err(Error::new(Code::InvalidRequest, message));
+            return Err(name.error(Code::InvalidRequest, message));
         }
         let repaired = match log.segments() {
             Some(segments) => segments.repair(&self.backend, self.log.budget(), log.log_start()).await?,
@@ -167,13 +172,10 @@ impl<B: IoBackend> Shard<B> {
         };
         let corruption = log.corrupt_range();
         if corruption.is_none() && repaired.is_empty() {
-            return Err(Error::new(
-                Code::InvalidRequest,
-                "the partition is not corrupt; there is no loss to accept",
-            ));
+            return Err(name.error(Code::InvalidRequest, "it is not corrupt; there is no loss to accept"));
         }
         for path in &repaired.indexes {
-            tracing::warn!(group = raft_group.0, path = %path.display(), "rebuilt a corrupt index");
+            log_partition!(warn, name, path = %path.display(), "rebuilt a corrupt index");
         }
         let mut lost = repaired.lost;
         // Records that the journal lost come after the stored ones.
@@ -181,19 +183,10 @@ impl<B: IoBackend> Shard<B> {
         let of_journal = corruption.map(|corruption| (corruption.from.max(behind), corruption.to));
         lost.extend(of_journal.filter(|(from, to)| from < to));
         for (from, to) in &lost {
-            tracing::warn!(
-                group = raft_group.0,
-                from = from.0,
-                to = to.0,
-                "accepted the loss of corrupt records"
-            );
+            log_partition!(warn, name, from = from.0, to = to.0, "accepted the loss of corrupt records");
         }
         if let Some(corruption) = corruption {
-            tracing::warn!(
-                group = raft_group.0,
-                from = corruption.from.0,
-                "the partition is no longer marked corrupt"
-            );
+            log_partition!(warn, name, from = corruption.from.0, "the partition is no longer marked corrupt");
         }
         log.accept_loss();
         self.log.checkpoint(&log, &**self).await?;

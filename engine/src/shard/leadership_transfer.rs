@@ -3,6 +3,7 @@
 
 use super::Shard;
 use crate::partition::Partition;
+use crate::partition_name::log_partition;
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -43,7 +44,7 @@ impl<B: IoBackend> Shard<B> {
     /// not campaign until it is repaired, unless the partition stays leaderless for long.
     pub(super) fn fail_over_corrupt_replica(&self, partition: &Partition<B>, found: &CorruptSegment) {
         let (raft_group, corruption) = (partition.raft_group(), &found.corruption);
-        tracing::error!(group = raft_group.0, from = found.from.0, file = %corruption.file.display(), position = corruption.position,
+        log_partition!(error, partition.name(), from = found.from.0, file = %corruption.file.display(), position = corruption.position,
             what = corruption.what, "stored records are corrupt; other replicas serve them while this one is repaired");
         partition.log.segments().expect("records are stored in segments").mark_for_rewrite(found);
         self.catch_up.mark_incomplete(raft_group);

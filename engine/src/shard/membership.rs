@@ -7,6 +7,7 @@
 
 use super::Shard;
 use crate::metadata::{MetadataView, Node, NodeState, Replica};
+use crate::partition_name::log_partition;
 use crate::raft_replica::{RaftReplica, ResponseFuture, Role};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -178,8 +179,9 @@ impl<B: IoBackend> Shard<B> {
             match self.first_incomplete_replica() {
                 None => report(),
                 Some(raft_group) if scan.is_multiple_of(WARN_EVERY_SCANS) => {
-                    tracing::warn!(
-                        group = raft_group.0,
+                    log_partition!(
+                        warn,
+                        self.partition_name(raft_group),
                         "the replaced disk is still missing a replica; no other disk can be replaced \
                          until it is rebuilt"
                     );

@@ -5,7 +5,7 @@ use super::Shard;
 use crate::metadata::NodeState;
 use crate::partition::Partition;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_model::{Code, RaftGroupId, Result};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -55,15 +55,17 @@ impl<B: IoBackend> Shard<B> {
             self.flush();
             self.backend.sleep(RETRY_INTERVAL).await;
         }
-        let refused = || {
-            Error::new(
+        let failed = |raft_group| {
+            self.partition_name(raft_group).error(
                 Code::NotReady,
                 "the preferred leader is offline or not in sync; see `flumen cluster status`",
             )
         };
         raft_groups
             .iter()
-            .map(|raft_group| self.has_preferred_leader(*raft_group).then_some(()).ok_or_else(refused))
+            .map(|raft_group| {
+                self.has_preferred_leader(*raft_group).then_some(()).ok_or_else(|| failed(*raft_group))
+            })
             .collect()
     }
 

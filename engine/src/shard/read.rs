@@ -4,6 +4,7 @@
 
 use super::Shard;
 use crate::partition::{Partition, TailRead};
+use crate::partition_name::log_partition;
 use crate::raft_replica::is_sole_replica;
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -105,7 +106,7 @@ impl<B: IoBackend> Shard<B> {
                 if !partition.log.is_complete() {
                     let message = "records are corrupt on this node, and another replica has them; refresh \
                          metadata and retry";
-                    return Err(Error::new(Code::NotLeader, message));
+                    return Err(partition.error(Code::NotLeader, message));
                 }
                 let message = format!("a read failed, but the stored data is intact; retry ({error})");
                 Err(Error::new(Code::ReadFailed, message))
@@ -119,13 +120,14 @@ impl<B: IoBackend> Shard<B> {
         // Use a separate task, so that a cancelled read does not leave this half done.
         let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
-            let found = segments.find_corruption(&shard.backend, shard.log.budget(), partition.log_start()).await;
+            let found =
+                segments.find_corruption(&shard.backend, shard.log.budget(), partition.log_start()).await;
             let Some(found) = found.filter(|_| !partition.closed.get()) else { return };
             if !is_sole_replica(&partition.log) {
                 return shard.fail_over_corrupt_replica(&partition, &found);
             }
             let corruption = &found.corruption;
-            tracing::error!(group = partition.raft_group().0, from = found.from.0, file = %corruption.file.display(),
+            log_partition!(error, partition.name(), from = found.from.0, file = %corruption.file.display(),
                 position = corruption.position, what = corruption.what,
                 "acknowledged records are corrupt; the partition is read-only and ends before them");
             if partition.mark_corrupt(found.from) {
@@ -139,7 +141,7 @@ impl<B: IoBackend> Shard<B> {
         if let Err(error) = self.log.checkpoint(&partition.log, &*self).await {
             // The segment flusher uses the same disk and stops the process if necessary. The next read finds
             // the corruption again.
-            tracing::error!(group = partition.raft_group().0, %error, "failed to checkpoint the corruption mark; it will not survive a restart");
+            log_partition!(error, partition.name(), %error, "failed to checkpoint the corruption mark; it will not survive a restart");
         }
     }
 

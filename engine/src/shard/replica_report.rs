@@ -2,10 +2,11 @@
 //! replicas lost.
 
 use super::{Shard, shutting_down};
+use crate::partition_name::log_partition;
 use crate::raft_replica::{RaftReplica, Role};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Survey};
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::time::Duration;
 
@@ -90,8 +91,9 @@ impl<B: IoBackend> Shard<B> {
         let mut raft_groups: Vec<RaftGroupId> = abandoned.iter().map(|(raft_group, _)| *raft_group).collect();
         let until = self.backend.now().plus(FORCE_RECONFIGURE_TIMEOUT);
         raft_groups.iter().for_each(|raft_group| {
-            tracing::warn!(
-                group = raft_group.0,
+            log_partition!(
+                warn,
+                self.partition_name(*raft_group),
                 "forced reconfiguration: this replica continues as the only voter; data that only \
                  other replicas had is lost"
             )
@@ -105,13 +107,9 @@ impl<B: IoBackend> Shard<B> {
             self.backend.sleep(STEP_INTERVAL).await;
         }
         raft_groups.first().map_or(Ok(()), |raft_group| {
-            Err(Error::new(
-                Code::Timeout,
-                format!(
-                    "group {raft_group} does not go on yet: look at the log of node {}, and ask again",
-                    self.node
-                ),
-            ))
+            let message =
+                format!("forced reconfiguration timed out; check the log of node {} and retry", self.node);
+            Err(self.partition_name(*raft_group).error(Code::Timeout, &message))
         })
     }
 

@@ -5,6 +5,7 @@
 use super::Shard;
 use crate::leadership::Leadership;
 use crate::partition::log_start_of;
+use crate::partition_name::log_partition;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -60,7 +61,9 @@ impl<B: IoBackend> Shard<B> {
     fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if largest > self.batch_bytes_max {
-            tracing::error!(
+            log_partition!(
+                error,
+                self.partition_name(raft_group),
                 largest,
                 most = self.batch_bytes_max,
                 "dropped a replicated batch that is too large for this node's journal"
@@ -280,11 +283,11 @@ impl<B: IoBackend> Shard<B> {
 
     /// Deletes the segments below a new log start offset, in the background.
     pub(super) fn log_start_moved(&self, moved: &Rc<RaftGroupLog<B>>, to: Offset) {
-        let (log, moved) = (self.log.clone(), moved.clone());
+        let (log, moved, name) = (self.log.clone(), moved.clone(), self.partition_name(moved.raft_group()));
         // Nothing waits for this: the next start deletes whatever a crash leaves behind.
         drop(self.backend.spawn(async move {
             if let Err(error) = log.trim(&moved, to).await {
-                tracing::warn!(group = moved.raft_group().0, %error, "failed to delete segments below the log start offset");
+                log_partition!(warn, name, %error, "failed to delete segments below the log start offset");
             }
         }));
     }

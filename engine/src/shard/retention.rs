@@ -4,6 +4,7 @@
 use super::Shard;
 use crate::metadata::Topic;
 use crate::partition::{Partition, move_log_start_command};
+use crate::partition_name::log_partition;
 use crate::retention::{AppendTimes, ClusterTime, Retention, RetentionPolicy};
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
@@ -181,11 +182,7 @@ impl<B: IoBackend> Shard<B> {
         if let Some(to) = to.filter(|to| *to > partition.log_start())
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
-            tracing::info!(
-                group = partition.raft_group().0,
-                to = to.0,
-                "retention moved the log start offset"
-            );
+            log_partition!(info, partition.name(), to = to.0, "retention moved the log start offset");
             self.mark_dirty(partition);
         }
     }

@@ -6,8 +6,9 @@ use super::apply_metadata::NewReplica;
 use super::{Shard, shutting_down};
 use crate::metadata::{Command, MetadataView, TopologyChange};
 use crate::partition::Partition;
+use crate::partition_name::log_partition;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, TopicId};
+use flumen_model::{Code, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -97,16 +98,21 @@ impl<B: IoBackend> Shard<B> {
         for (raft_group, ..) in stored {
             let Some(old) = self.partitions.borrow().get(raft_group).cloned() else { continue };
             match old.corruption() {
-                Some(_) => tracing::warn!(
-                    group = raft_group.0,
+                Some(_) => log_partition!(
+                    warn,
+                    self.partition_name(*raft_group),
                     "deleting a corrupt replica; its replacement will be backfilled from the other replicas"
                 ),
-                None => tracing::info!(group = raft_group.0, "deleting a replica that was reassigned"),
+                None => log_partition!(
+                    info,
+                    self.partition_name(*raft_group),
+                    "deleting a replica that was reassigned"
+                ),
             }
             old.has_left.set(true);
             self.remove_partition(
                 &old,
-                &Error::new(
+                &old.error(
                     Code::NotLeader,
                     "the replica was moved off this shard; refresh metadata and retry",
                 ),
@@ -120,8 +126,8 @@ impl<B: IoBackend> Shard<B> {
             }
         }
         let mut has_trash = false;
-        for (_, topic, number) in stored {
-            has_trash |= self.discard(*topic, *number).await?;
+        for key in stored {
+            has_trash |= self.discard(*key).await?;
         }
         if has_trash {
             let log = self.log.clone();
@@ -134,11 +140,13 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    async fn discard(&self, topic: TopicId, number: PartitionNumber) -> Result<bool> {
+    async fn discard(&self, (raft_group, topic, number): PartitionKey) -> Result<bool> {
         while !self.closing.get() {
             match self.log.discard_partition(topic, number).await {
                 Ok(had_files) => return Ok(had_files),
-                Err(error) => tracing::error!(%error, "failed to delete a replica's files; retrying"),
+                Err(error) => {
+                    log_partition!(error, self.partition_name(raft_group), %error, "failed to delete a replica's files; retrying")
+                }
             }
             self.backend.sleep(RETRY_INTERVAL).await;
         }

@@ -9,7 +9,7 @@ use crate::shares::{DeadLetterReason, RecordState};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -210,7 +210,9 @@ impl<B: IoBackend> Shard<B> {
         let first = dead.range.start;
         match dead.partition.gap_end(first).max(dead.partition.log_start()) {
             end if end > first => self.complete_dead_letters(dead, end).await,
-            _ => Err(Error::new(Code::ReadFailed, format!("failed to read the record at offset {first}"))),
+            _ => Err(dead
+                .partition
+                .error(Code::ReadFailed, &format!("failed to read the record at offset {first}"))),
         }
     }
 

@@ -3,6 +3,7 @@
 //! later.
 
 use super::Shard;
+use crate::partition_name::log_partition;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
@@ -116,10 +117,8 @@ impl<B: IoBackend> Shard<B> {
             is_available.then(|| replica.log().clone())
         });
         let log = log.flatten().ok_or_else(|| {
-            Error::new(
-                Code::NotReady,
-                format!("group {raft_group} has no state to give here: ask another replica"),
-            )
+            self.partition_name(raft_group)
+                .error(Code::NotReady, "this shard has no snapshot to send; fetch it from another replica")
         })?;
         // Capture both without yielding: the log state and the state machine must match.
         let mut state = RaftGroupState {
@@ -157,7 +156,7 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             if let Err(error) = this.install_from(place, &*sources, raft_group, message).await {
                 // The leader will send the message again.
-                tracing::warn!(group = raft_group.0, %error, "failed to install a snapshot; the replica stays behind until the leader retries");
+                log_partition!(warn, this.partition_name(raft_group), %error, "failed to install a snapshot; the replica stays behind until the leader retries");
             }
             let mut installs = this.catch_up.installs.borrow_mut();
             if !matches!(installs.get(&raft_group), Some(SnapshotInstall::Queued(..))) {
@@ -233,7 +232,7 @@ impl<B: IoBackend> Shard<B> {
             self.log.install(log, ready.number, &ready.write, snapshot.clone(), &**self).await
         {
             // The driver makes no progress until this write succeeds.
-            tracing::error!(group = raft_group.0, %error, "failed to write a snapshot; retrying");
+            log_partition!(error, self.partition_name(raft_group), %error, "failed to write a snapshot; retrying");
             self.backend.sleep(WRITE_RETRY_INTERVAL).await;
             if self.closing.get() {
                 return Err(error);
@@ -262,8 +261,12 @@ impl<B: IoBackend> Shard<B> {
         self.catch_up.installs.borrow_mut().remove(&log.raft_group());
         self.catch_up.installed.set(self.catch_up.installed.get() + 1);
         replica.install_prepared();
-        let (raft_group, next) = (log.raft_group().0, log.high_watermark().0);
-        tracing::info!(group = raft_group, next, "installed snapshot; older records will be backfilled");
+        log_partition!(
+            info,
+            replica.name(),
+            next = log.high_watermark().0,
+            "installed snapshot; older records will be backfilled"
+        );
         self.log_start_moved(log, log.log_start());
         if log.raft_group() == RaftGroupId::METADATA {
             self.publish_metadata();
