@@ -94,6 +94,8 @@ pub struct Controller<B: IoBackend> {
     /// Each shard's queue of metadata updates, by shard number.
     inboxes: RefCell<Vec<LocalQueue<MetadataUpdate>>>,
     applied_versions: RefCell<Vec<u64>>,
+    /// The view that was last sent to the shards.
+    published: RefCell<MetadataView>,
     /// The shards that have re-replicated everything that the node lost with its disk.
     rebuilt_shards: RefCell<BTreeSet<ShardId>>,
     /// The error with which a shard rejected the metadata.
@@ -122,6 +124,7 @@ impl<B: IoBackend> Controller<B> {
             node,
             inboxes: RefCell::default(),
             applied_versions: RefCell::default(),
+            published: RefCell::default(),
             rebuilt_shards: RefCell::default(),
             rejection: RefCell::default(),
             changed: Notify::new(),
@@ -181,6 +184,7 @@ impl<B: IoBackend> Controller<B> {
     /// Sends the latest metadata to every shard. This is cheap: a view is one pointer.
     pub(crate) fn publish(&self) {
         let view = self.view();
+        self.log_liveness_changes(&view);
         for (shard, inbox) in self.inboxes.borrow().iter().enumerate() {
             let unpurged = view.unpurged_of(self.node, ShardId(shard as u16));
             let mut purge: Vec<TopicId> = unpurged.map(|(topic, _)| topic).collect();

@@ -10,10 +10,12 @@ mod clock;
 mod compressed;
 mod disk_health;
 mod epoch;
+mod event_summary;
 mod features;
 mod future_timestamps;
 mod housekeeping;
 mod large_batches;
+mod leader_events;
 mod leadership_transfer;
 mod liveness;
 mod membership;
@@ -36,6 +38,7 @@ pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
 use disk_health::DiskHealth;
+use event_summary::EventSummaries;
 use liveness::PeerLiveness;
 use membership::Reconfiguration;
 use retention::RetentionState;
@@ -139,6 +142,8 @@ pub struct Shard<B: IoBackend> {
     pub(crate) closing: Cell<bool>,
     ended: Cell<bool>,
     metrics: ConnectionMetrics,
+    /// Log events that wait for their summary.
+    events: Rc<EventSummaries>,
     /// Partitions whose share groups need background work.
     share_maintenance: ShareMaintenance,
     disk_health: DiskHealth,
@@ -415,6 +420,7 @@ impl<B: IoBackend> Shard<B> {
     /// Stops the shard's tasks once all queued writes are durable.
     pub fn close(&self) {
         self.closing.set(true);
+        self.events.flush();
         if let Some(roles) = &self.roles {
             roles.close();
         }

@@ -8,6 +8,7 @@ mod output;
 mod propose;
 mod quiesce;
 
+use crate::cause::LeaderChangeCause;
 use crate::conf::Conf;
 use crate::counters::Counters;
 use crate::entry::Entry;
@@ -113,6 +114,9 @@ pub struct Driver {
     responses: Responses,
     quiesce: Option<Quiescence>,
     counters: Counters,
+    leader_change_cause: LeaderChangeCause,
+    /// The reason for the last leadership transfer that this replica started.
+    transfer_cause: LeaderChangeCause,
 }
 
 impl Driver {
@@ -154,6 +158,8 @@ impl Driver {
             responses: Responses::default(),
             quiesce: None,
             counters: Counters::default(),
+            leader_change_cause: LeaderChangeCause::Startup,
+            transfer_cause: LeaderChangeCause::Transfer,
         }
     }
 
@@ -170,6 +176,11 @@ impl Driver {
     /// The leader, as far as this replica knows.
     pub fn leader(&self) -> Option<ReplicaId> {
         Some(ReplicaId(self.raw.raft.leader_id)).filter(|id| *id != ReplicaId::NONE)
+    }
+
+    /// Why this replica last lost its leader or its own leadership, for logs.
+    pub fn leader_change_cause(&self) -> LeaderChangeCause {
+        self.leader_change_cause
     }
 
     /// The newest term this replica knows.

@@ -36,6 +36,7 @@
 //!   with it, which the controller assigns, so no client can choose a key.
 #![forbid(unsafe_code)]
 
+mod cause;
 mod change;
 mod codec;
 mod conf;
@@ -52,6 +53,7 @@ mod message;
 mod ready;
 mod state;
 
+pub use cause::LeaderChangeCause;
 pub use change::{ConfChange, Leave, ProposeError, Role};
 pub use codec::MessageError;
 pub use conf::{Conf, ConfError};

@@ -2,7 +2,7 @@
 //! offline or returns. A new leader gives every node the full timeout before it marks it offline.
 
 use super::Controller;
-use crate::metadata::Command;
+use crate::metadata::{Command, MetadataView};
 use flumen_io::IoBackend;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,14 +37,25 @@ impl<B: IoBackend> Controller<B> {
                 if offline == known.offline {
                     continue;
                 }
-                match self.commit(&Command::SetOffline { node: id, offline }).await {
-                    Ok(_) if offline => {
-                        tracing::warn!(node = id.0, "node is offline: it does not respond to the controller")
-                    }
-                    Ok(_) => tracing::info!(node = id.0, "node is back online"),
+                if self.commit(&Command::SetOffline { node: id, offline }).await.is_err() {
                     // Leadership was lost; the new controller does its own checks.
-                    Err(_) => break,
+                    break;
                 }
+            }
+        }
+    }
+
+    /// Logs the nodes that have gone offline or come online since the last published view. Every node does this, not only the
+    /// active controller.
+    pub(super) fn log_liveness_changes(&self, view: &MetadataView) {
+        let before = self.published.replace(view.clone());
+        for node in view.nodes() {
+            match (before.node(node.id).map(|before| before.offline), node.offline) {
+                (Some(false), true) => {
+                    tracing::warn!(node = node.id.0, "node is offline: it does not respond to the controller")
+                }
+                (Some(true), false) => tracing::info!(node = node.id.0, "node is online"),
+                _ => {}
             }
         }
     }

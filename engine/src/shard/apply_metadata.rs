@@ -2,6 +2,7 @@
 //! those of deleted topics. Applying a view is idempotent. A replica is never removed unless the metadata
 //! explicitly deletes it.
 
+use super::event_summary::summarize;
 use super::{Shard, UNFLUSHED_BYTES_MAX, shutting_down};
 use crate::leadership::Leadership;
 use crate::metadata::{MetadataView, Replicas, Topic};
@@ -325,8 +326,14 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             for partition in untimed.iter().filter(|partition| !partition.closed.get()) {
                 if let Err(error) = this.backfill_timestamps_of(partition).await {
-                    log_partition!(warn, partition.name(), %error, "failed to read the timestamps of old segments; they will not expire by age \
-                         before the next restart");
+                    summarize!(
+                        this.events,
+                        Warn,
+                        partition.name(),
+                        "failed to read the timestamps of old segments; they will not expire by age \
+                         before the next restart",
+                        error = error
+                    );
                 }
             }
         }));

@@ -2,10 +2,10 @@
 //! snapshot install or corruption. Until it has them all, the replica votes but neither leads nor serves.
 
 use super::Shard;
+use super::event_summary::summarize;
 use super::snapshot::REQUEST_TIMEOUT;
 use crate::metadata::{MetadataView, Move, ThrottleSide};
 use crate::partition::Partition;
-use crate::partition_name::log_partition;
 use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -113,7 +113,13 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             if let Err(error) = this.backfill(&partition).await {
-                log_partition!(warn, partition.name(), %error, "failed to backfill missing records; retrying");
+                summarize!(
+                    this.events,
+                    Warn,
+                    partition.name(),
+                    "failed to backfill missing records; retrying",
+                    error = error
+                );
                 this.backend.sleep(RETRY_INTERVAL).await;
                 // Delete files that were fetched but not attached.
                 let segments = partition.log.segments().expect("a partition has segments");
@@ -182,7 +188,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         self.log.commit_backfill(&progress, &**self).await?;
-        log_partition!(info, partition.name(), "backfill finished; the replica has all records");
+        summarize!(self.events, Info, partition.name(), "backfill finished; the replica has all records");
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 use super::apply_metadata::initial_point;
 use super::clock::RaftClock;
 use super::disk_health::DiskHealth;
+use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
 use super::retention::RetentionState;
 use super::roles::Roles;
@@ -211,6 +212,7 @@ impl<B: IoBackend> Shard<B> {
             closing: Cell::new(false),
             ended: Cell::new(false),
             metrics: ConnectionMetrics::default(),
+            events: Rc::new(EventSummaries::new(id)),
             share_maintenance: ShareMaintenance::default(),
             retention: RetentionState::default(),
             disk_health: DiskHealth::default(),

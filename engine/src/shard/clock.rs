@@ -10,7 +10,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_log::RaftGroupLog;
 use flumen_model::{NodeId, RaftGroupId};
-use flumen_replication::{Candidacy, Driver, Index, ReplicaId};
+use flumen_replication::{Candidacy, Driver, Index, LeaderChangeCause, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -51,6 +51,13 @@ pub(super) struct RaftClock {
     pub(super) timers_changed: Notify,
     /// The time of the last tick, while there are timers.
     awake_at: Cell<Option<u64>>,
+}
+
+impl RaftClock {
+    /// Whether the shard has any Raft timers.
+    pub(super) fn is_running(&self) -> bool {
+        self.awake_at.get().is_some()
+    }
 }
 
 /// The timer state of one Raft group.
@@ -105,8 +112,8 @@ impl<B: IoBackend> Shard<B> {
     pub fn on_node_down(&self, node: NodeId) {
         self.wake_all();
         let now = self.now_ticks();
-        let mut timer = self.clock.timers.take();
-        for one in &mut timer {
+        let mut timers = self.clock.timers.take();
+        for one in &mut timers {
             if let Some(turn) =
                 self.with_replica(one.raft_group, |replica| forget_leader_on(replica, node)).flatten()
             {
@@ -117,7 +124,7 @@ impl<B: IoBackend> Shard<B> {
                 one.next_at = now;
             }
         }
-        self.clock.timers.borrow_mut().append(&mut timer);
+        self.clock.timers.borrow_mut().append(&mut timers);
         self.clock.timers_changed.notify_one();
     }
 
@@ -202,16 +209,17 @@ impl<B: IoBackend> Shard<B> {
         if self.has_disk_changed() | self.liveness.expire(now_ticks) {
             self.wake_all();
         }
-        let mut timer = self.clock.timers.take();
-        timer.retain_mut(|timer| {
+        let mut timers = self.clock.timers.take();
+        timers.retain_mut(|timer| {
             timer.next_at > now_ticks
                 || self.with_replica(timer.raft_group, |one| self.tick_one(one, timer, now_ticks))
                     == Some(true)
         });
         let mut more = self.clock.timers.borrow_mut();
-        timer.append(&mut more);
-        *more = timer;
+        timers.append(&mut more);
+        *more = timers;
         drop(more);
+        self.events.tick(now_ticks);
         self.progress.notify_all();
     }
 
@@ -232,12 +240,12 @@ impl<B: IoBackend> Shard<B> {
 
     /// Ticks one Raft group. Returns false if it has quiesced and its timer was parked.
     fn tick_one(&self, replica: &dyn RaftReplica<B>, timer: &mut RaftTimer, now_ticks: u64) -> bool {
-        let is_whole = replica.log().is_complete();
-        if !is_whole {
+        let is_complete = replica.log().is_complete();
+        if !is_complete {
             self.catch_up.mark_incomplete(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica.log(), now_ticks - timer.led_at);
-        let may_quiesce = is_whole && candidacy == Candidacy::Willing;
+        let may_quiesce = is_complete && candidacy == Candidacy::Willing;
         timer.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timer.ticked_at).clamp(1, IDLE_TICKS);
         (timer.next_at, timer.ticked_at) = (now_ticks + IDLE_TICKS, now_ticks);
@@ -256,7 +264,7 @@ impl<B: IoBackend> Shard<B> {
             }
             timer.campaign_if_due(driver, now_ticks);
             let is_monitored = leads && self.is_monitored(replica, driver, now_ticks);
-            if !timer.is_idle(driver, now_ticks) || !is_whole {
+            if !timer.is_idle(driver, now_ticks) || !is_complete {
                 timer.next_at = now_ticks + 1;
             } else if is_monitored && may_quiesce {
                 driver.quiesce();
@@ -265,7 +273,12 @@ impl<B: IoBackend> Shard<B> {
         }
         if leads && candidacy != Candidacy::Willing && timer.transfer_at <= now_ticks {
             timer.transfer_at = now_ticks + TRANSFER_INTERVAL_TICKS;
-            self.transfer_leadership(replica, false);
+            let cause = match self.disk() {
+                _ if !is_complete => LeaderChangeCause::MissingRecords,
+                DiskState::Healthy => LeaderChangeCause::DiskFull,
+                DiskState::Suspect | DiskState::Hung => LeaderChangeCause::SlowDisk,
+            };
+            self.transfer_leadership(replica, cause);
         }
         self.refresh_role(replica, false);
         true

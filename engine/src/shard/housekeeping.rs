@@ -70,6 +70,9 @@ impl<B: IoBackend> Shard<B> {
                 Ok(free) if was_failing => tracing::info!(free, "free disk space checks work again"),
                 _ => {}
             }
+            if !self.clock.is_running() {
+                self.events.flush();
+            }
             self.backend.sleep(SPACE_CHECK_INTERVAL).await;
         }
     }

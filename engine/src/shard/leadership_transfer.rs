@@ -9,7 +9,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_log::segment::CorruptSegment;
 use flumen_model::RaftGroupId;
-use flumen_replication::ReplicaId;
+use flumen_replication::{LeaderChangeCause, ReplicaId};
 use std::time::Duration;
 
 /// The longest wait for followers to take over at shutdown.
@@ -27,8 +27,9 @@ impl<B: IoBackend> Shard<B> {
         let leaving = async {
             loop {
                 raft_groups.retain(|raft_group| {
-                    self.with_replica(*raft_group, |replica| self.transfer_leadership(replica, true))
-                        == Some(true)
+                    self.with_replica(*raft_group, |replica| {
+                        self.transfer_leadership(replica, LeaderChangeCause::Shutdown)
+                    }) == Some(true)
                 });
                 if raft_groups.is_empty() || self.closing.get() {
                     return;
@@ -49,14 +50,15 @@ impl<B: IoBackend> Shard<B> {
         partition.log.segments().expect("records are stored in segments").mark_for_rewrite(found);
         self.catch_up.mark_incomplete(raft_group);
         self.wake(partition);
-        self.transfer_leadership(partition, false);
+        self.transfer_leadership(partition, LeaderChangeCause::MissingRecords);
         self.flush();
     }
 
     /// Transfers leadership to the most up-to-date follower; false if this replica is not the leader or no
     /// follower can lead. The Raft group accepts no appends while the target catches up, so a lagging
-    /// follower is chosen only if `is_urgent`.
-    pub(super) fn transfer_leadership(&self, replica: &dyn RaftReplica<B>, is_urgent: bool) -> bool {
+    /// follower is chosen only at shutdown.
+    pub(super) fn transfer_leadership(&self, replica: &dyn RaftReplica<B>, cause: LeaderChangeCause) -> bool {
+        let is_urgent = cause == LeaderChangeCause::Shutdown;
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
         let has_all = |id| driver.matched(id) >= Some(driver.commit());
@@ -65,7 +67,7 @@ impl<B: IoBackend> Shard<B> {
         let Some(next) = driver.responsive().filter(others).max_by_key(|id| driver.matched(*id)) else {
             return false;
         };
-        driver.transfer_leader(next);
+        driver.transfer_leader_for(next, cause);
         self.mark_dirty(replica);
         true
     }

@@ -6,6 +6,7 @@ use crate::metadata::NodeState;
 use crate::partition::Partition;
 use flumen_io::IoBackend;
 use flumen_model::{Code, RaftGroupId, Result};
+use flumen_replication::LeaderChangeCause;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -85,7 +86,7 @@ impl<B: IoBackend> Shard<B> {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut()
                     && let Some(next) = active().find(|node| driver.may_lead(node.state_replica()))
                 {
-                    driver.transfer_leader(next.state_replica());
+                    driver.transfer_leader_for(next.state_replica(), LeaderChangeCause::Drain);
                     self.mark_dirty(replica);
                 }
             });
@@ -108,7 +109,7 @@ impl<B: IoBackend> Shard<B> {
         let first = self.view.borrow().partition(raft_group).map(|(_, placed)| placed.replicas[0].id);
         if let (Some(first), Ok(partition)) = (first, self.partition(raft_group)) {
             if let Some(driver) = partition.driver.borrow_mut().as_mut() {
-                driver.transfer_leader(first);
+                driver.transfer_leader_for(first, LeaderChangeCause::PreferredLeader);
             }
             self.mark_dirty(&*partition);
         }

@@ -3,9 +3,9 @@
 //! several.
 
 use super::Shard;
+use super::event_summary::summarize;
 use crate::leadership::Leadership;
 use crate::partition::log_start_of;
-use crate::partition_name::log_partition;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -61,12 +61,13 @@ impl<B: IoBackend> Shard<B> {
     fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if largest > self.batch_bytes_max {
-            log_partition!(
-                error,
+            summarize!(
+                self.events,
+                Error,
                 self.partition_name(raft_group),
-                largest,
-                most = self.batch_bytes_max,
-                "dropped a replicated batch that is too large for this node's journal"
+                "dropped a replicated batch that is too large for this node's journal",
+                largest = largest,
+                most = self.batch_bytes_max
             );
             return false;
         }
@@ -271,7 +272,8 @@ impl<B: IoBackend> Shard<B> {
                 place => place,
             },
         };
-        replica.announced().set((leader, term));
+        let (old, _) = replica.announced().replace((leader, term));
+        self.log_leader_change(replica, old, (leader, term), place.map(|(node, _)| node));
         self.leadership_updates.add(Leadership { raft_group, leader: place, epoch: term.0 });
     }
 
@@ -283,11 +285,18 @@ impl<B: IoBackend> Shard<B> {
 
     /// Deletes the segments below a new log start offset, in the background.
     pub(super) fn log_start_moved(&self, moved: &Rc<RaftGroupLog<B>>, to: Offset) {
-        let (log, moved, name) = (self.log.clone(), moved.clone(), self.partition_name(moved.raft_group()));
+        let (log, moved) = (self.log.clone(), moved.clone());
+        let (events, name) = (self.events.clone(), self.partition_name(moved.raft_group()));
         // Nothing waits for this: the next start deletes whatever a crash leaves behind.
         drop(self.backend.spawn(async move {
             if let Err(error) = log.trim(&moved, to).await {
-                log_partition!(warn, name, %error, "failed to delete segments below the log start offset");
+                summarize!(
+                    events,
+                    Warn,
+                    name,
+                    "failed to delete segments below the log start offset",
+                    error = error
+                );
             }
         }));
     }

@@ -2,9 +2,9 @@
 //! [`RetentionPolicy`] allows, and reports what the policy holds back.
 
 use super::Shard;
+use super::event_summary::summarize;
 use crate::metadata::Topic;
 use crate::partition::{Partition, move_log_start_command};
-use crate::partition_name::log_partition;
 use crate::retention::{AppendTimes, ClusterTime, Retention, RetentionPolicy};
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
@@ -182,7 +182,13 @@ impl<B: IoBackend> Shard<B> {
         if let Some(to) = to.filter(|to| *to > partition.log_start())
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
-            log_partition!(info, partition.name(), to = to.0, "retention moved the log start offset");
+            summarize!(
+                self.events,
+                Info,
+                partition.name(),
+                "retention moved the log start offset",
+                to = to.0
+            );
             self.mark_dirty(partition);
         }
     }

@@ -3,6 +3,7 @@
 //! than the retired one.
 
 use super::apply_metadata::NewReplica;
+use super::event_summary::summarize;
 use super::{Shard, shutting_down};
 use crate::metadata::{Command, MetadataView, TopologyChange};
 use crate::partition::Partition;
@@ -103,8 +104,9 @@ impl<B: IoBackend> Shard<B> {
                     self.partition_name(*raft_group),
                     "deleting a corrupt replica; its replacement will be backfilled from the other replicas"
                 ),
-                None => log_partition!(
-                    info,
+                None => summarize!(
+                    self.events,
+                    Info,
                     self.partition_name(*raft_group),
                     "deleting a replica that was reassigned"
                 ),

@@ -3,7 +3,7 @@
 //! later.
 
 use super::Shard;
-use crate::partition_name::log_partition;
+use super::event_summary::summarize;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
@@ -156,7 +156,13 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             if let Err(error) = this.install_from(place, &*sources, raft_group, message).await {
                 // The leader will send the message again.
-                log_partition!(warn, this.partition_name(raft_group), %error, "failed to install a snapshot; the replica stays behind until the leader retries");
+                summarize!(
+                    this.events,
+                    Warn,
+                    this.partition_name(raft_group),
+                    "failed to install a snapshot; the replica stays behind until the leader retries",
+                    error = error
+                );
             }
             let mut installs = this.catch_up.installs.borrow_mut();
             if !matches!(installs.get(&raft_group), Some(SnapshotInstall::Queued(..))) {
@@ -232,7 +238,13 @@ impl<B: IoBackend> Shard<B> {
             self.log.install(log, ready.number, &ready.write, snapshot.clone(), &**self).await
         {
             // The driver makes no progress until this write succeeds.
-            log_partition!(error, self.partition_name(raft_group), %error, "failed to write a snapshot; retrying");
+            summarize!(
+                self.events,
+                Error,
+                self.partition_name(raft_group),
+                "failed to write a snapshot; retrying",
+                error = error
+            );
             self.backend.sleep(WRITE_RETRY_INTERVAL).await;
             if self.closing.get() {
                 return Err(error);
@@ -261,11 +273,12 @@ impl<B: IoBackend> Shard<B> {
         self.catch_up.installs.borrow_mut().remove(&log.raft_group());
         self.catch_up.installed.set(self.catch_up.installed.get() + 1);
         replica.install_prepared();
-        log_partition!(
-            info,
+        summarize!(
+            self.events,
+            Info,
             replica.name(),
-            next = log.high_watermark().0,
-            "installed snapshot; older records will be backfilled"
+            "installed snapshot; older records will be backfilled",
+            next = log.high_watermark().0
         );
         self.log_start_moved(log, log.log_start());
         if log.raft_group() == RaftGroupId::METADATA {

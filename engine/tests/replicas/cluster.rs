@@ -109,7 +109,7 @@ impl Cluster {
                 id_bits,
                 time,
                 partitions,
-                partitions_per_shard_max: 100,
+                partitions_per_shard_max: 10_000,
                 settings: settings.clone(),
                 replication: ReplicationFactor::Cluster,
             })

@@ -6,6 +6,7 @@ mod catch_up;
 mod cluster;
 mod corruption;
 mod free_space;
+mod log_events;
 mod network;
 mod node;
 mod producer;

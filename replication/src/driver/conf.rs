@@ -2,6 +2,7 @@
 //! configuration.
 
 use super::Driver;
+use crate::cause::LeaderChangeCause;
 use crate::change::{ConfChange, Health, Leave, ProposeError, Role};
 use crate::entry::{EntryKind, proposal};
 use crate::ids::{Index, ReplicaId, Term};
@@ -56,7 +57,7 @@ impl Driver {
         } else if let Some(next) =
             voters.iter().find(|id| self.can_take_over(**id)).filter(|_| !voters.contains(&own))
         {
-            self.transfer_leader(*next);
+            self.transfer_leader_for(*next, LeaderChangeCause::Reassignment);
             return false;
         } else {
             self.new_roles(voters, learners)
@@ -124,8 +125,9 @@ impl Driver {
         m.set_msg_type(MessageType::MsgAppend);
         m.entries.push(entry);
         raft.step(m).expect("Raft accepts an entry that extends its log");
-        raft.msgs.retain(|answer| answer.to != from);
+        raft.msgs.retain(|response| response.to != from);
         self.forget_leader();
+        self.leader_change_cause = LeaderChangeCause::ForcedReconfiguration;
         false
     }
 

@@ -2,13 +2,14 @@
 //! dropped while a pending write makes it unsafe.
 
 use super::{Candidacy, Driver};
+use crate::cause::LeaderChangeCause;
 use crate::entry::Entry;
 use crate::ids::{Index, ReplicaId};
 use crate::jitter::election_timeout;
 use crate::log_view::Fetch;
 use crate::message::Message;
 use raft::eraftpb::MessageType;
-use raft::{ProgressState, SnapshotStatus};
+use raft::{CAMPAIGN_TRANSFER, ProgressState, SnapshotStatus};
 
 impl Driver {
     /// Starts an election now. A sole voter leads once its next Readys are taken; other replicas request
@@ -28,8 +29,31 @@ impl Driver {
     /// Forgets a leader that is known to be down, so that this replica can vote for another at once.
     pub fn forget_leader(&mut self) {
         if !self.is_leader() {
-            let term = self.raw.raft.term;
+            let (leader, term) = (self.leader(), self.raw.raft.term);
             self.raw.raft.become_follower(term, 0);
+            self.record_cause(leader, LeaderChangeCause::LeaderOffline);
+        }
+    }
+
+    /// Records `cause` if the replica has lost the leader that it knew `before`.
+    fn record_cause(&mut self, before: Option<ReplicaId>, cause: LeaderChangeCause) {
+        if before.is_some() && self.leader() != before {
+            self.leader_change_cause = cause;
+        }
+    }
+
+    /// The cause to record if this message ends the current leadership.
+    fn cause_of(&self, message: &Message) -> LeaderChangeCause {
+        match message.kind() {
+            _ if self.raw.raft.lead_transferee.is_some() => self.transfer_cause,
+            MessageType::MsgTimeoutNow => LeaderChangeCause::Transfer,
+            MessageType::MsgRequestVote if message.0.context == CAMPAIGN_TRANSFER => {
+                LeaderChangeCause::Transfer
+            }
+            MessageType::MsgRequestPreVote if Some(message.from()) == self.leader() => {
+                LeaderChangeCause::LeaderRestarted
+            }
+            _ => LeaderChangeCause::NewerTerm,
         }
     }
 
@@ -60,7 +84,7 @@ impl Driver {
             self.counters.ticks_held += 1;
             return;
         }
-        let is_leader = self.is_leader();
+        let (leader, is_leader) = (self.leader(), self.is_leader());
         // Raft draws random timeouts, but reads them only in its tick, so set the deterministic one just
         // before.
         let Driver { config, raw, candidacy, .. } = self;
@@ -74,6 +98,9 @@ impl Driver {
             raw.raft.become_follower(term, 0);
         }
         raw.tick();
+        let cause =
+            if is_leader { LeaderChangeCause::LostQuorum } else { LeaderChangeCause::ElectionTimeout };
+        self.record_cause(leader, cause);
         self.responses.advance(1, self.config.election_ticks, self.commit());
         self.expire_lost_snapshots();
         self.trim();
@@ -93,6 +120,7 @@ impl Driver {
             self.counters.messages_dropped += 1;
             return;
         }
+        let (leader, cause) = (self.leader(), self.cause_of(&message));
         match message.kind() {
             MessageType::MsgAppend
             | MessageType::MsgAppendResponse
@@ -121,14 +149,15 @@ impl Driver {
         if self.raw.raft.prs().get(m.from).is_some() {
             self.responses.record(&message, self.config.election_ticks);
         }
-        let (kind, last_of) = (message.kind(), message.is_quiesce().then(|| message.from()));
+        let (kind, quiesced_by) = (message.kind(), message.is_quiesce().then(|| message.from()));
         if message.is_heartbeat() {
             // Raft would mistake the context for a read index request.
             message.0.context = bytes::Bytes::new();
         }
         // A response from a removed replica is an error to Raft, but harmless.
         let _ = self.raw.step(message.0);
-        self.update_quiescence(kind, last_of);
+        self.record_cause(leader, cause);
+        self.update_quiescence(kind, quiesced_by);
     }
 
     /// Called before a pre-vote for `term`, whose sender is in the preceding term. Raft would respond with
@@ -167,8 +196,14 @@ impl Driver {
     /// Transfers leadership to a voter, if it catches up within an election timeout. Success is not
     /// guaranteed; check [`Driver::leader`] later. Proposals are rejected meanwhile.
     pub fn transfer_leader(&mut self, to: ReplicaId) {
+        self.transfer_leader_for(to, LeaderChangeCause::Transfer);
+    }
+
+    /// Like [`Driver::transfer_leader`], with the reason that [`Driver::leader_change_cause`] reports afterwards.
+    pub fn transfer_leader_for(&mut self, to: ReplicaId, cause: LeaderChangeCause) {
         if self.is_leader() && self.conf().is_voter(to) && self.responses.abstains(to) != Some(true) {
             self.quiesce = None;
+            self.transfer_cause = cause;
             self.raw.transfer_leader(to.0);
         }
     }

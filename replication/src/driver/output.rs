@@ -2,6 +2,7 @@
 //! message is released before the state that it depends on is durable, and no entry is delivered twice.
 
 use super::{Candidacy, Driver};
+use crate::cause::LeaderChangeCause;
 use crate::change;
 use crate::conf::Conf;
 use crate::entry::{Entry, EntryKind};
@@ -126,6 +127,7 @@ impl Driver {
             // Raft would keep it as the leader, and panic at its next commit.
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
+            self.leader_change_cause = LeaderChangeCause::Reassignment;
             self.counters.step_downs += 1;
         }
         if !self.is_leader() {

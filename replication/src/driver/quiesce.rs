@@ -70,8 +70,8 @@ impl Driver {
 
     /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
     /// ends it.
-    pub(super) fn update_quiescence(&mut self, kind: MessageType, last_of: Option<ReplicaId>) {
-        match (kind, last_of) {
+    pub(super) fn update_quiescence(&mut self, kind: MessageType, quiesced_by: Option<ReplicaId>) {
+        match (kind, quiesced_by) {
             (MessageType::MsgHeartbeatResponse, _) => {}
             (_, Some(from)) if !self.is_leader() && self.leader() == Some(from) => {
                 self.quiesce = (self.commit() == self.last_index()).then(|| self.current_state());
