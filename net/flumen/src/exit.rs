@@ -105,7 +105,7 @@ mod tests {
     fn every_error_code_has_an_exit_code_of_the_table() {
         for &code in Code::ALL {
             let exit = Exit::of(&Error::new(code, "x"));
-            assert!(Exit::ALL.iter().any(|(have, _)| *have == exit), "{code:?}");
+            assert!(Exit::ALL.iter().any(|(listed, _)| *listed == exit), "{code:?}");
             assert_ne!(exit, Exit::Ok, "{code:?}");
         }
     }

@@ -48,12 +48,12 @@ impl Verdict {
 
 /// Runs a check through the node at a native address. Blocks until every node has responded or timed out.
 pub(crate) fn check(address: &str, check_kind: Check) -> Result<Verdict> {
-    let own = snapshot::poll(address)?;
-    Cluster::gather(&own).unwrap_or_else(|| single_node(own)).verdict(check_kind)
+    let local = snapshot::poll(address)?;
+    Cluster::gather(&local).unwrap_or_else(|| standalone_node(local)).verdict(check_kind)
 }
 
 /// A standalone node as a cluster of one.
-fn single_node(shards: Vec<serde_json::Value>) -> Cluster {
+fn standalone_node(shards: Vec<serde_json::Value>) -> Cluster {
     let id = u64::from(NodeId::FIRST.0);
     let unavailable_if_node_fails = [(id.to_string(), total(&shards, "/partitions"))].into();
     let mut node = Node { node: id, votes: true, ..Node::default() };

@@ -74,10 +74,10 @@ impl HttpServer {
         let address = listener.local_addr().map_err(failed)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let (state, tasks) = (Arc::new(HttpState::default()), runtime.handle().clone());
-        let of_thread = state.clone();
+        let thread_state = state.clone();
         std::thread::Builder::new()
             .name("http".to_owned())
-            .spawn(move || runtime.block_on(accept(listener, of_thread)))
+            .spawn(move || runtime.block_on(accept(listener, thread_state)))
             .map_err(failed)?;
         Ok(HttpServer { address, state, runtime: tasks })
     }

@@ -50,8 +50,7 @@ pub(crate) fn out(text: &str) {
 /// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the one of release 0.1.1,
 /// which scripts match on.
 pub(crate) fn label<T>(terminal: T, piped: T) -> T {
-    // Unit tests see the piped wording, wherever their own output goes.
-    if cfg!(not(test)) && io::stdout().is_terminal() { terminal } else { piped }
+    if io::stdout().is_terminal() { terminal } else { piped }
 }
 
 /// Prints a line to standard error.

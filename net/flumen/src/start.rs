@@ -121,16 +121,16 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
     let work = Arc::new(StartupWork::default());
     let observer =
         Arc::new(EventSender { events: sender, work: work.clone(), failed: AtomicBool::new(false) });
-    let of_node = handle.clone();
+    let node_handle = handle.clone();
     tracing::info!(host = host.name(), ?cpus, shards, ?durable, "starting");
     let thread = std::thread::Builder::new()
         .name("node".to_owned())
         .spawn(move || {
-            let ended = flumen_node::run(machine, cores, node, observer.clone(), of_node);
-            if let Err(error) = &ended {
+            let result = flumen_node::run(machine, cores, node, observer.clone(), node_handle);
+            if let Err(error) = &result {
                 observer.failed(machine_failed(error));
             }
-            ended
+            result
         })
         .map_err(|error| {
             Error::new(Code::LimitReached, format!("failed to start the node's thread: {error}"))
@@ -142,14 +142,14 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
 fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
     let Some(listen) = config.peer else { return Ok(None) };
     let secret = config.peer_secret_file.as_ref().map(|file| {
-        let unread = |error| {
+        let read_failed = |error| {
             let file = file.display();
             Error::new(
                 Code::InvalidSetting,
                 format!("failed to read the cluster secret from {file}: {error}"),
             )
         };
-        Secret::from_file(&std::fs::read(file).map_err(unread)?)
+        Secret::from_file(&std::fs::read(file).map_err(read_failed)?)
     });
     let members = config
         .initial_cluster

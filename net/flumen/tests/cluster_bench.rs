@@ -39,12 +39,12 @@ fn is_clean(sort: &[&str], short: &[&str]) {
         command.args(["--seed", &seed]);
     }
     let output = command.output().unwrap();
-    let said = output_text(&output);
+    let printed = output_text(&output);
     if !output.status.success() {
         // Keep the nodes' directories for inspection.
-        panic!("{said}\n{}", dir.keep().display());
+        panic!("{printed}\n{}", dir.keep().display());
     }
-    assert!(said.contains("\n0 anomalies in "), "{said}");
+    assert!(printed.contains("\n0 anomalies in "), "{printed}");
 }
 
 #[test]
@@ -63,16 +63,16 @@ fn an_ack_of_three_nodes_waits_for_two_disks_and_not_for_a_slow_third() {
         "--json",
     ]);
     let output = command.arg("--dir").arg(dir.path()).output().unwrap();
-    let said = output_text(&output);
-    let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect(&said);
+    let printed = output_text(&output);
+    let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect(&printed);
     let parts = document["parts"].as_array().unwrap();
     let p50_us = |name| {
-        let part = parts.iter().find(|part| part["name"] == name).expect(&said);
+        let part = parts.iter().find(|part| part["name"] == name).expect(&printed);
         part["figures"]["p50_us"].as_f64().unwrap()
     };
     for part in ["replicated_floor", "replicated", "leader_killed"] {
-        assert!(p50_us(part) > 0.0, "{part}: {said}");
+        assert!(p50_us(part) > 0.0, "{part}: {printed}");
     }
     // The slow follower takes 20 ms longer for each write.
-    assert!(p50_us("one_slow") < 2.0 * p50_us("all_well") + 10_000.0, "{said}");
+    assert!(p50_us("one_slow") < 2.0 * p50_us("all_well") + 10_000.0, "{printed}");
 }

@@ -25,8 +25,8 @@ pub(crate) enum QueueCommand {
     #[command(
         alias = "requeue",
         after_help = "\
-Moves the dead letters that exist when the command starts, and deletes them from dlq.NAME. If the command is interrupted, run it
-again: no job is lost, and none is added twice."
+Moves the dead-letter records that exist when the command starts, and deletes them from dlq.NAME. If the command is
+interrupted, run it again: no job is lost, and none is added twice."
     )]
     Redrive {
         /// The queue.

@@ -75,8 +75,8 @@ fn servers_can_be_host_names_and_comma_separated() {
     }
     let short = parsed("flumen topic list -b node1,9700,:9701,::1,[::2]").servers().unwrap().to_string();
     assert_eq!(short, "node1:9644,127.0.0.1:9700,127.0.0.1:9701,[::1]:9644,[::2]:9644");
-    let wrong = refused("flumen topic list --server localhost:x");
-    assert!(wrong.contains("--server") && wrong.contains("host:port"), "{wrong}");
+    let invalid = refused("flumen topic list --server localhost:x");
+    assert!(invalid.contains("--server") && invalid.contains("host:port"), "{invalid}");
 }
 
 #[test]
@@ -183,8 +183,8 @@ fn repair_requires_accept_loss() {
     };
     let lost = TopicPartition { topic: "a/b".to_owned(), partition: PartitionNumber(3) };
     assert_eq!(repair.accept_loss, [lost]);
-    for wrong in ["orders", "orders/", "/0", "orders/x", "orders/-1"] {
-        assert!(wrong.parse::<TopicPartition>().is_err(), "{wrong}");
+    for invalid in ["orders", "orders/", "/0", "orders/x", "orders/-1"] {
+        assert!(invalid.parse::<TopicPartition>().is_err(), "{invalid}");
     }
 }
 
@@ -213,7 +213,7 @@ fn a_position_is_a_keyword_an_offset_or_a_time() {
     ] {
         assert_eq!(text.parse::<OffsetSpec>().as_ref(), Ok(&position), "{text}");
     }
-    for wrong in [
+    for invalid in [
         "",
         "middle",
         "-1",
@@ -227,7 +227,7 @@ fn a_position_is_a_keyword_an_offset_or_a_time() {
         "@20261221",
         "@202612210300",
     ] {
-        assert!(wrong.parse::<OffsetSpec>().is_err(), "{wrong}");
+        assert!(invalid.parse::<OffsetSpec>().is_err(), "{invalid}");
     }
 }
 
@@ -241,7 +241,7 @@ fn a_relative_time_never_overflows() {
 
 #[test]
 fn an_invalid_value_is_reported_with_the_expected_form() {
-    for (line, wanted) in [
+    for (line, expected) in [
         ("flumen consume t --from soon", "an offset such as 1500"),
         ("flumen consume t --partition x", "a partition number"),
         ("flumen topic create t --set retention", "key=value"),
@@ -252,7 +252,7 @@ fn an_invalid_value_is_reported_with_the_expected_form() {
         ("flumen tune probe", "--data"),
     ] {
         let message = refused(line);
-        assert!(message.contains(wanted), "{line}: {message}");
+        assert!(message.contains(expected), "{line}: {message}");
     }
 }
 

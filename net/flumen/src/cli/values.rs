@@ -158,7 +158,7 @@ pub(crate) fn existing_path() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Parses a comma-separated list of servers, each a host, a port or both.
 pub(crate) fn servers(text: &str) -> flumen_model::Result<Servers> {
-    let whole = |one: &str| match one.trim() {
+    let with_defaults = |one: &str| match one.trim() {
         one if one.parse::<Ipv6Addr>().is_ok() => format!("[{one}]:{NATIVE_PORT}"),
         one if one.trim_start_matches(':').parse::<u64>().is_ok() => {
             format!("127.0.0.1:{}", one.trim_start_matches(':'))
@@ -166,7 +166,7 @@ pub(crate) fn servers(text: &str) -> flumen_model::Result<Servers> {
         one if one.ends_with(']') || !one.contains(':') => format!("{one}:{NATIVE_PORT}"),
         one => one.to_owned(),
     };
-    text.split(',').map(whole).collect::<Vec<_>>().join(",").parse()
+    text.split(',').map(with_defaults).collect::<Vec<_>>().join(",").parse()
 }
 
 /// Compiles a pattern for whole topic names: a glob with `*` and `?`, or a regular expression. `None` for a
@@ -186,9 +186,9 @@ pub(crate) fn pattern(text: &str, is_regex: bool) -> flumen_model::Result<Option
 /// Replaces the escapes `\t`, `\n`, `\r`, `\0`, `\x1f` and `\\`. Any other backslash is kept.
 pub(crate) fn unescaped(text: &str) -> String {
     let (mut plain, mut rest) = (String::new(), text);
-    while let Some((before, behind)) = rest.split_once('\\') {
-        let hex = behind.strip_prefix('x').and_then(|digits| u8::from_str_radix(digits.get(..2)?, 16).ok());
-        let (meant, length) = match behind.chars().next() {
+    while let Some((before, after)) = rest.split_once('\\') {
+        let hex = after.strip_prefix('x').and_then(|digits| u8::from_str_radix(digits.get(..2)?, 16).ok());
+        let (character, length) = match after.chars().next() {
             Some('t') => ('\t', 1),
             Some('n') => ('\n', 1),
             Some('r') => ('\r', 1),
@@ -197,8 +197,8 @@ pub(crate) fn unescaped(text: &str) -> String {
             _ => hex.filter(u8::is_ascii).map_or(('\\', 0), |byte| (byte.into(), 3)),
         };
         plain.push_str(before);
-        plain.push(meant);
-        rest = &behind[length..];
+        plain.push(character);
+        rest = &after[length..];
     }
     plain + rest
 }
@@ -231,12 +231,12 @@ impl FromStr for KeyValue {
     type Err = String;
 
     fn from_str(text: &str) -> Result<KeyValue, String> {
-        let wrong = || "must be key=value, such as retention.ms=86400000".to_owned();
+        let invalid = || "must be key=value, such as retention.ms=86400000".to_owned();
         let text = unquoted(text);
-        let (key, value) = text.split_once('=').ok_or_else(wrong)?;
+        let (key, value) = text.split_once('=').ok_or_else(invalid)?;
         let key = unquoted(key.trim()).into_owned();
         if key.is_empty() {
-            Err(wrong())
+            Err(invalid())
         } else {
             Ok(KeyValue { value: to_plain_number(&key, &unquoted(value.trim())), key })
         }

@@ -233,10 +233,10 @@ fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration
     const EMPTY_BYTES: u64 = 1 << 20;
     let (all, left) =
         (bytes + partitions * EMPTY_BYTES, progress.bytes_left + partitions_left(progress) * EMPTY_BYTES);
-    let rest = Duration::try_from_secs_f64(took.as_secs_f64() * left as f64 / (all - left) as f64)
+    let remaining = Duration::try_from_secs_f64(took.as_secs_f64() * left as f64 / (all - left) as f64)
         .ok()
         .filter(|_| left > 0);
-    (1.0 - left as f64 / all.max(1) as f64, rest.map(|rest| format!("about {} left", units::duration(rest))))
+    (1.0 - left as f64 / all.max(1) as f64, remaining.map(|remaining| format!("about {} left", units::duration(remaining))))
 }
 
 #[cfg(test)]

@@ -22,10 +22,10 @@ pub(crate) fn run(args: &BenchArgs, servers: Option<&Servers>, json: bool) -> Ex
         args.common.server = servers.addresses().first().cloned();
     }
     args.common.json_only |= json;
-    flumen_bench::run(&args, &world(&args.common))
+    flumen_bench::run(&args, &launchers(&args.common))
 }
 
-fn world(common: &Common) -> Launchers {
+fn launchers(common: &Common) -> Launchers {
     // Without its own path the program cannot start nodes, but can still measure baselines.
     let program = std::env::current_exe().ok();
     let journal_mib = common.journal_mib;

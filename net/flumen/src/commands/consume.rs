@@ -28,13 +28,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The poll timeout, which bounds how long a signal goes unnoticed.
-const WAIT: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The commit interval. After a crash, at most the records printed in this time are printed again.
-const COMMIT_EVERY: Duration = Duration::from_millis(500);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a group member waits for a commit before it checks for signals.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
 /// When consuming to the end, this long without a record triggers a check that the node is still reachable.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const IDLE_CHECK_AFTER: Duration = Duration::from_secs(10);
 
 /// Why consuming ended, other than by an error.
 enum Outcome {
@@ -229,7 +229,7 @@ impl Consumer<'_> {
                 None if self.args.to_end && self.is_at_end() => return Ok(Outcome::Done),
                 // No record is buffered, so flush the output before waiting.
                 None if !self.write_while(Output::has_any)? => return Ok(Outcome::OutputClosed),
-                None => self.next_record(WAIT)?,
+                None => self.next_record(POLL_TIMEOUT)?,
             };
             if record.is_none() || self.is_disconnected {
                 self.report_connection();
@@ -275,7 +275,7 @@ impl Consumer<'_> {
     /// no node responds.
     fn check_idle(&mut self, since: &mut Option<Instant>) -> Result<()> {
         let began = *since.get_or_insert_with(Instant::now);
-        if self.args.to_end && began.elapsed() >= SILENCE_MAX {
+        if self.args.to_end && began.elapsed() >= IDLE_CHECK_AFTER {
             NodeClient::connect(self.servers)?;
             *since = None;
         }
@@ -384,7 +384,7 @@ impl Consumer<'_> {
     /// A signal ends the wait, but never in the middle of a record. Returns false if the output is closed.
     fn write_while(&mut self, has_more: fn(&Output) -> bool) -> Result<bool> {
         while has_more(&self.out) {
-            match self.out.write_chunk(WAIT) {
+            match self.out.write_chunk(POLL_TIMEOUT) {
                 Ok(false) if self.is_stopped() && !self.out.is_mid_record() => break,
                 Ok(_) => self.commit_if_due()?,
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
@@ -400,7 +400,7 @@ impl Consumer<'_> {
 
     fn commit_if_due(&mut self) -> Result<()> {
         if (self.committer.is_some() || self.args.group.is_some())
-            && self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_EVERY)
+            && self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_INTERVAL)
             && !self.is_stopped()
         {
             self.commit()?;
@@ -482,8 +482,8 @@ fn raft_group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber)
 }
 
 /// Prints a note about records that were deleted before they were consumed.
-fn report_gap(topic: &str, number: PartitionNumber, gone: Range<Offset>) {
-    let (first, last) = (gone.start, gone.end.0 - 1);
+fn report_gap(topic: &str, number: PartitionNumber, gap: Range<Offset>) {
+    let (first, last) = (gap.start, gap.end.0 - 1);
     print::note(&format!(
         "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or discarded by \
          a repair"

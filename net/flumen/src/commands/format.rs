@@ -24,23 +24,23 @@ impl FromStr for Format {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Format, String> {
-        let wrong = || {
+        let invalid = || {
             "must be value, json, or a template with any of %t %p %o %k %v %h %d %T (%% is a percent sign)"
                 .to_owned()
         };
         match text {
             "value" => return Ok(Format::Value),
             "json" => return Ok(Format::Json),
-            _ if !text.contains('%') => return Err(wrong()),
+            _ if !text.contains('%') => return Err(invalid()),
             _ => {}
         }
         let text = unescaped(text);
         let (mut pieces, mut rest) = (Vec::new(), text.strip_suffix('\n').unwrap_or(&text));
-        while let Some((before, behind)) = rest.split_once('%') {
+        while let Some((before, after)) = rest.split_once('%') {
             let field =
-                behind.chars().next().filter(|field| "tpokvshdT%".contains(*field)).ok_or_else(wrong)?;
+                after.chars().next().filter(|field| "tpokvshdT%".contains(*field)).ok_or_else(invalid)?;
             pieces.push((before.to_owned(), field));
-            rest = &behind[1..];
+            rest = &after[1..];
         }
         pieces.push((rest.to_owned(), '\n'));
         Ok(Format::Template(pieces))
@@ -172,12 +172,12 @@ mod tests {
     #[test]
     fn json_distinguishes_null_empty_and_binary() {
         let line = written(Format::Json, &record());
-        let wanted = concat!(
+        let expected = concat!(
             r#"{"topic":"orders","partition":2,"offset":7,"timestamp":1772366400250,"key":"k\"","#,
             r#""value":{"hex":"ff00"},"headers":[{"key":"h","value":null},{"key":"h","value":""}]}"#,
             "\n"
         );
-        assert_eq!(String::from_utf8(line).unwrap(), wanted);
+        assert_eq!(String::from_utf8(line).unwrap(), expected);
         let bare =
             Record { key: None, value: Some(Bytes::from_static(b"")), headers: Vec::new(), ..record() };
         let json: serde_json::Value = serde_json::from_slice(&written(Format::Json, &bare)).unwrap();

@@ -120,7 +120,7 @@ impl NodeClient {
     /// Sends a request to a shard.
     pub(crate) fn call_shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
         let connection = match self.connections.entry(shard) {
-            Entry::Occupied(have) => have.into_mut(),
+            Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
                 none.insert(RawConnection::connect_with(&self.server[..], Some(shard), &settings())?)
             }
@@ -177,13 +177,13 @@ impl NodeClient {
 
     fn unknown(&mut self, name: &str) -> Error {
         let topics = self.topics().unwrap_or_default();
-        let near = topics
+        let nearest = topics
             .iter()
             .map(|topic| (strsim::damerau_levenshtein(&topic.name, name), &topic.name))
             .filter(|(distance, _)| *distance <= 3)
             .min();
-        let hint = match near {
-            Some((_, near)) => format!("did you mean {near}?"),
+        let hint = match nearest {
+            Some((_, nearest)) => format!("did you mean {nearest}?"),
             None => {
                 format!("`flumen topic list` shows all topics, and `flumen topic create {name}` creates it")
             }
@@ -227,13 +227,13 @@ impl NodeClient {
 
     /// Resolves a command-line position to an offset in a partition.
     pub(crate) fn resolve(&mut self, partition: &PartitionMetadata, position: OffsetSpec) -> Result<Offset> {
-        let wanted = match position {
+        let query = match position {
             OffsetSpec::Offset(offset) => return Ok(offset),
             OffsetSpec::Start => OffsetOf::Earliest,
             OffsetSpec::End => OffsetOf::Latest,
             OffsetSpec::Time(time) => OffsetOf::Time(time.resolve(now())),
         };
-        if let Some(offset) = self.offset(partition, wanted)? {
+        if let Some(offset) = self.offset(partition, query)? {
             return Ok(offset);
         }
         // No record is that late, so the next record to be produced is the first match.

@@ -140,9 +140,9 @@ impl LineProducer {
         }
         let client = Client::of_servers(servers.clone(), settings());
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
-        let usual = producer_settings(args);
+        let defaults = producer_settings(args);
         let producer = client
-            .producer(ProducerSettings { batch_bytes: usual.batch_bytes.min(safe_record_bytes), ..usual })?;
+            .producer(ProducerSettings { batch_bytes: defaults.batch_bytes.min(safe_record_bytes), ..defaults })?;
         let header_bytes = |header: &Header| {
             HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
         };
@@ -272,8 +272,8 @@ impl LineProducer {
 /// The topic's maximum batch size: its own limit, otherwise the node's. Nodes of earlier releases do not
 /// report theirs.
 fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<usize> {
-    let own = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
-    let bytes = match own {
+    let topic_limit = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
+    let bytes = match topic_limit {
         Some((_, bytes)) => bytes.parse().ok(),
         None => {
             status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize)
@@ -328,9 +328,9 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -
 }
 
 fn summary(written: &ProduceSummary, acks: Acks, took: Duration) -> String {
-    let verb = if acks == Acks::None { "sent, not acknowledged," } else { "written" };
+    let outcome = if acks == Acks::None { "sent, not acknowledged," } else { "written" };
     let mut text = format!(
-        "{} {verb} to {}, {} in {} ({} records/s, {}/s)",
+        "{} {outcome} to {}, {} in {} ({} records/s, {}/s)",
         units::counted(written.records, "record"),
         written.topic,
         units::bytes(written.bytes),

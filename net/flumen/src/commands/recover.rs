@@ -104,14 +104,14 @@ impl Recovery {
             return "every partition still has a majority of its replicas, so nothing would be lost\n"
                 .to_owned();
         }
-        let (lost, kept): (Vec<_>, Vec<_>) = self.losses.iter().partition(|row| row.certain);
+        let (lost, at_risk): (Vec<_>, Vec<_>) = self.losses.iter().partition(|row| row.certain);
         let mut text = match lost.is_empty() {
             true => "no record is known to be lost\n".to_owned(),
             false => table_of("LOSES", &lost),
         };
-        if !kept.is_empty() {
+        if !at_risk.is_empty() {
             text += "\nthese continue from a surviving replica, and lose nothing unless it was lagging or offline:\n";
-            text += &table_of("AT RISK", &kept);
+            text += &table_of("AT RISK", &at_risk);
         }
         text
     }
@@ -149,11 +149,11 @@ mod tests {
         let losses = vec![row("intact", keeper, 0), row("gone", None, 0), row("partial", keeper, 3)];
         assert_eq!(losses.iter().map(|row| row.certain).collect::<Vec<_>>(), [false, true, true]);
         let text = Recovery { done: false, losses }.table();
-        let (lost, kept) = text.split_once("\n\n").expect("two sections");
+        let (lost, at_risk) = text.split_once("\n\n").expect("two sections");
         assert!(
             lost.contains("gone/0") && lost.contains("partial/0") && !lost.contains("intact/0"),
             "{text}"
         );
-        assert!(kept.contains("intact/0"), "{text}");
+        assert!(at_risk.contains("intact/0"), "{text}");
     }
 }

@@ -87,7 +87,7 @@ impl Key {
             Storage::Own { literal, .. } => literal(config),
             Storage::Topic(setting) => {
                 let effective = config.topic.effective(&config.limits);
-                let value = effective.into_iter().find(|have| have.key == setting.key);
+                let value = effective.into_iter().find(|candidate| candidate.key == setting.key);
                 let value = value.expect("every setting has an effective value").value;
                 if value.parse::<i64>().is_ok() { value } else { super::units::quoted(&value) }
             }
@@ -251,12 +251,12 @@ fn machine() -> Vec<Key> {
 
 fn topic() -> impl Iterator<Item = Key> {
     // Queue settings have no node-level default: a node never makes a topic a queue.
-    let here = |setting: &&Setting| {
+    let has_node_default = |setting: &&Setting| {
         setting.has_effect
             && !NODE_LEVEL_TOPIC_SETTINGS.contains(&setting.key)
             && !setting.key.starts_with("queue")
     };
-    SETTINGS.iter().filter(here).map(|setting| Key {
+    SETTINGS.iter().filter(has_node_default).map(|setting| Key {
         table: "topic",
         name: setting.key,
         kind: topic_kind(setting),
@@ -350,9 +350,9 @@ fn limits() -> Vec<Key> {
 /// placed in the wrong table.
 pub(crate) fn nearest<'a>(keys: &'a [Key], path: &str) -> Option<&'a Key> {
     let similarity = |key: &Key| {
-        let own = strsim::jaro_winkler(&key.path(), path);
+        let whole_path = strsim::jaro_winkler(&key.path(), path);
         let last = path.rsplit_once('.').map_or(path, |(_, last)| last);
-        own.max(strsim::jaro_winkler(key.name, last) - 0.01)
+        whole_path.max(strsim::jaro_winkler(key.name, last) - 0.01)
     };
     let best = keys.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
     (similarity(best) >= SIMILARITY_MIN).then_some(best)

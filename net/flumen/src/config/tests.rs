@@ -133,7 +133,7 @@ fn an_unknown_key_names_its_line_and_the_nearest_key() {
 
 #[test]
 fn an_invalid_value_names_its_line_and_the_expected_form() {
-    for (text, wanted) in [
+    for (text, expected) in [
         ("journal_bytes = \"1XB\"", "line 1: journal_bytes cannot be \"1XB\"; it must be bytes, such as"),
         ("journal_bytes = -1", "journal_bytes cannot be \"-1\""),
         ("journal_bytes = 1.5", "line 1: journal_bytes must be text, a number, true or false, or a list"),
@@ -158,13 +158,13 @@ fn an_invalid_value_names_its_line_and_the_expected_form() {
         ("data = ", "flumen.toml: TOML parse error at line 1"),
     ] {
         let message = refused(text);
-        assert!(message.contains(wanted), "{text:?} gives {message:?}");
+        assert!(message.contains(expected), "{text:?} gives {message:?}");
     }
 }
 
 #[test]
 fn inconsistent_values_are_refused() {
-    for (text, wanted) in [
+    for (text, expected) in [
         ("spin_us = 101", "spin_us = 101 exceeds the maximum of 100"),
         ("journal_bytes = \"1MiB\"", "journal_bytes must be at least 64 MiB"),
         ("journal_bytes = \"32GiB\"", "less than 32 GiB"),
@@ -174,7 +174,7 @@ fn inconsistent_values_are_refused() {
         ("[limits]\nconnections_max = 0", "at least 1"),
     ] {
         let message = refused(text);
-        assert!(message.contains(wanted), "{text:?} gives {message:?}");
+        assert!(message.contains(expected), "{text:?} gives {message:?}");
     }
 }
 
@@ -332,11 +332,11 @@ proptest! {
 fn each_kafka_listener_has_its_own_advertised_host() {
     let text = "kafka = [\"127.0.0.1:9092\", \"127.0.0.1:9093\"]\nkafka_advertised = [\"auto\", \"a.example.net:19093\"]\n";
     let listeners = read(text).unwrap().config.kafka_listeners();
-    let told: Vec<_> = listeners
+    let advertised: Vec<_> = listeners
         .into_iter()
-        .map(|listener| (listener.listen.port(), listener.advertised.map(|told| (told.host, told.port))))
+        .map(|listener| (listener.listen.port(), listener.advertised.map(|advertised| (advertised.host, advertised.port))))
         .collect();
-    assert_eq!(told, [(9092, None), (9093, Some(("a.example.net".to_owned(), Some(19093))))]);
+    assert_eq!(advertised, [(9092, None), (9093, Some(("a.example.net".to_owned(), Some(19093))))]);
     let message = refused("kafka_advertised = [\"a\", \"b\"]\n");
     assert!(message.contains("more hosts than kafka has addresses"), "{message}");
 }
@@ -359,7 +359,7 @@ fn a_node_finds_its_id_in_the_initial_cluster() {
 #[test]
 fn invalid_cluster_settings_are_refused_with_the_remedy() {
     let named = "peer = \"127.0.0.1:9300\"\nform = \"1=a:9300,2=b:9300,3=c:9300\"";
-    for (text, wanted) in [
+    for (text, expected) in [
         ("join = \"a:9301\"".to_owned(), "--peer"),
         ("form = \"1=a:1,2=b:1,3=c:1\"".to_owned(), "--peer"),
         (named.to_owned(), "--node 1"),
@@ -374,7 +374,7 @@ fn invalid_cluster_settings_are_refused_with_the_remedy() {
         ("form = \"1=a,2=b,3=c\"".to_owned(), "1=node1:9300"),
     ] {
         let message = refused(&text);
-        assert!(message.contains(wanted), "{text}\n{message}");
+        assert!(message.contains(expected), "{text}\n{message}");
     }
 }
 

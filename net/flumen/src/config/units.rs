@@ -88,8 +88,8 @@ pub(super) struct Micros;
 impl ValueType<u64> for Micros {
     const NAME: &'static str = "microseconds";
     fn parse(text: &str) -> Result<u64, String> {
-        let bare = text.trim().trim_end_matches("us").trim_end_matches("µs").trim().replace('_', "");
-        let micros = bare.parse().ok().or_else(|| millis(text)?.checked_mul(1000));
+        let digits = text.trim().trim_end_matches("us").trim_end_matches("µs").trim().replace('_', "");
+        let micros = digits.parse().ok().or_else(|| millis(text)?.checked_mul(1000));
         micros.ok_or_else(|| invalid_value(text, "microseconds, such as 50"))
     }
     fn literal(value: &u64) -> String {
@@ -293,12 +293,12 @@ impl ValueType<String> for Filter {
     const NAME: &'static str = "level";
     fn parse(text: &str) -> Result<String, String> {
         let is_level = |part: &str| part.parse::<tracing::level_filters::LevelFilter>().is_ok();
-        let spelled = |part: &str| {
+        let normalized = |part: &str| {
             let (before, level) = part.split_at(part.rfind('=').map_or(0, |at| at + 1));
             format!("{before}{}", if level.eq_ignore_ascii_case("warning") { "warn" } else { level })
         };
         let mut parts: Vec<_> =
-            text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(spelled).collect();
+            text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(normalized).collect();
         // Any other word would be taken as a module name, which silences everything else.
         let is_known = |part: &String| match part.split([':', '[', '=']).next().unwrap_or_default() {
             name if name.starts_with("flumen") => crate::logging::is_crate_prefix(name),
@@ -420,7 +420,7 @@ impl<T: Enumerated> ValueType<T> for OneOf {
         found.map(|(_, value)| *value).ok_or_else(|| invalid_value(text, T::NAME))
     }
     fn literal(value: &T) -> String {
-        let (word, _) = T::ALL.iter().find(|(_, have)| have == value).expect("every value has a keyword");
+        let (word, _) = T::ALL.iter().find(|(_, candidate)| candidate == value).expect("every value has a keyword");
         quoted(word)
     }
 }

@@ -46,18 +46,18 @@ impl LagTracker {
         for (key, _) in groups().flat_map(next_offsets) {
             if let Some(partition) = partitions.get(&key).filter(|_| !self.ends.contains_key(&key)) {
                 let mut known = before.get(&key).cloned().unwrap_or_default();
-                remember(&mut known, now, partition.high_watermark);
+                record_end(&mut known, now, partition.high_watermark);
                 self.ends.insert(key, known);
             }
         }
         let lag = |group: &GroupReport| {
             let (mut records, mut time, mut measured) = (0, Duration::ZERO, 0);
-            for (key, position) in next_offsets(group) {
+            for (key, committed) in next_offsets(group) {
                 // A topic that has since been deleted has no high watermark.
                 let (Some(partition), Some(known)) = (partitions.get(&key), self.ends.get(&key)) else {
                     continue;
                 };
-                let (next, waiting) = unread(position, partition.log_start, partition.high_watermark);
+                let (next, waiting) = unread(committed, partition.log_start, partition.high_watermark);
                 records += waiting;
                 measured += 1;
                 time = time.max(age(known, now, next));
@@ -78,7 +78,7 @@ fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (PartitionKey, Offs
 }
 
 /// Records a partition's high watermark. While it stays the same, only the first and last times are kept.
-fn remember(ends: &mut Vec<(Duration, Offset)>, now: Duration, end: Offset) {
+fn record_end(ends: &mut Vec<(Duration, Offset)>, now: Duration, end: Offset) {
     if let [.., (_, first), (last, second)] = ends.as_mut_slice()
         && *first == end
         && *second == end
@@ -113,9 +113,9 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn history(looks: &[(u64, u64)]) -> Vec<(Duration, Offset)> {
+    fn history(scrapes: &[(u64, u64)]) -> Vec<(Duration, Offset)> {
         let mut ends = Vec::new();
-        looks.iter().for_each(|(at, end)| remember(&mut ends, seconds(*at), Offset(*end)));
+        scrapes.iter().for_each(|(at, end)| record_end(&mut ends, seconds(*at), Offset(*end)));
         ends
     }
 
@@ -161,19 +161,19 @@ mod tests {
     #[test]
     fn records_deleted_before_they_were_consumed_do_not_count_as_lag() {
         let mut lags = LagTracker::default();
-        let mut look = |at, log_start, end| {
+        let mut scrape = |at, log_start, end| {
             let lag = lags.observe(seconds(at), &[report(log_start, end)]).remove(0);
             (lag.records, lag.time)
         };
-        assert_eq!(look(10, 0, 100), (0, Duration::ZERO));
-        assert_eq!(look(20, 0, 200), (100, seconds(10)));
-        assert_eq!(look(30, 0, 300), (200, seconds(20)));
+        assert_eq!(scrape(10, 0, 100), (0, Duration::ZERO));
+        assert_eq!(scrape(20, 0, 200), (100, seconds(10)));
+        assert_eq!(scrape(30, 0, 300), (200, seconds(20)));
         assert_eq!(
-            look(40, 250, 300),
+            scrape(40, 250, 300),
             (50, seconds(15)),
             "half of the records that arrived between the last two scrapes"
         );
-        assert_eq!(look(50, 300, 300), (0, Duration::ZERO), "nothing is left to read");
+        assert_eq!(scrape(50, 300, 300), (0, Duration::ZERO), "nothing is left to read");
     }
 
     #[test]
@@ -191,8 +191,8 @@ mod tests {
 
     #[test]
     fn the_history_is_bounded_and_reaches_back_to_the_first_scrape() {
-        let looks: Vec<(u64, u64)> = (1..=10_000).map(|at| (at, at)).collect();
-        let ends = history(&looks);
+        let scrapes: Vec<(u64, u64)> = (1..=10_000).map(|at| (at, at)).collect();
+        let ends = history(&scrapes);
         assert!(ends.len() <= ENDS_MAX);
         assert_eq!(ends[0], (seconds(1), Offset(1)));
         assert_eq!(age(&ends, seconds(10_000), Offset(5000)), seconds(5000));

@@ -143,9 +143,9 @@ mod tests {
         let (_sender, late) = watch::channel(vec![0, 1]);
         let node = Node { handle: Arc::new(Handle::new(2)), late };
         let mut scraper = Scraper::default();
-        let mut look = pin!(scraper.scrape(&node));
+        let mut scrape_future = pin!(scraper.scrape(&node));
         let reasons = [0, 1].map(|core| format!("core {core} does not respond")).to_vec();
-        let answer = look.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(answer, Poll::Ready(Health { is_ready: false, reasons }));
+        let result = scrape_future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(result, Poll::Ready(Health { is_ready: false, reasons }));
     }
 }

@@ -80,12 +80,12 @@ impl<'a> Publisher<'a> {
         partitions: NonZeroU32,
     ) -> Result<Publisher<'a>> {
         // Larger batches would bypass the journal, which would then not wrap around.
-        let own = ProducerSettings {
+        let producer_settings = ProducerSettings {
             buffer_bytes_max: BUFFER_BYTES,
             batch_bytes: 32 * 1024,
             ..ProducerSettings::default()
         };
-        let producer = Client::new(&server.to_string(), settings()).producer(own)?;
+        let producer = Client::new(&server.to_string(), settings()).producer(producer_settings)?;
         Ok(Publisher { source, topic: topic.into(), partitions, producer, sent: 0 })
     }
 
@@ -143,8 +143,8 @@ impl<'a> Publisher<'a> {
             finished += self.collect()?;
             acked.store(finished, Ordering::Relaxed);
             running.check()?;
-            let gone = began.elapsed();
-            let fraction_done = fraction_done(target, number, bytes + number * RECORD_OVERHEAD_BYTES, gone);
+            let elapsed = began.elapsed();
+            let fraction_done = fraction_done(target, number, bytes + number * RECORD_OVERHEAD_BYTES, elapsed);
             report_progress(fraction_done);
             if fraction_done >= 1.0 {
                 break;
@@ -173,10 +173,10 @@ impl<'a> Publisher<'a> {
 }
 
 /// The progress towards the target, from 0 to 1.
-fn fraction_done(target: Target, lines: u64, bytes: u64, gone: Duration) -> f64 {
-    let of = |have: f64, want: f64| if want > 0.0 { have / want } else { 1.0 };
-    let turned = of(bytes as f64, target.bytes as f64).max(of(gone.as_secs_f64(), TIME_MAX.as_secs_f64()));
-    of(lines as f64, target.lines as f64).min(turned).min(1.0)
+fn fraction_done(target: Target, lines: u64, bytes: u64, elapsed: Duration) -> f64 {
+    let of = |actual: f64, required: f64| if required > 0.0 { actual / required } else { 1.0 };
+    let bytes_or_time = of(bytes as f64, target.bytes as f64).max(of(elapsed.as_secs_f64(), TIME_MAX.as_secs_f64()));
+    of(lines as f64, target.lines as f64).min(bytes_or_time).min(1.0)
 }
 
 /// The machine's baseline: a minimal blocking server that reads 256 bytes, writes them durably and responds.

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// The number of lines is not known yet.
 const UNKNOWN: u64 = u64::MAX;
 /// The timeout of one poll.
-const WAIT: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 /// If no record arrives for this long after the producer has finished, the rest count as missing.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of lines between progress updates.
@@ -126,7 +126,7 @@ impl ReadJob<'_> {
         subscriber.add_topic(self.topic);
         let (mut last, mut lines_then) = (Instant::now(), 0);
         loop {
-            match subscriber.next(Some(WAIT))? {
+            match subscriber.next(Some(POLL_TIMEOUT))? {
                 Some(record) => {
                     let (key, value) = (record.key.as_deref(), record.value.as_deref());
                     verifier.verify(record.partition, key, value).map_err(mismatch)?;

@@ -85,20 +85,20 @@ impl Source {
         })?;
         if truncated {
             // Drop the incomplete last line.
-            let whole = text.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
-            text.truncate(whole);
+            let last_line_end = text.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
+            text.truncate(last_line_end);
         }
         Source::of_text(path.display().to_string(), truncated, text)
     }
 
     fn of_text(name: String, truncated: bool, text: Vec<u8>) -> Result<Source> {
-        let wrong = |what: String| Error::new(Code::InvalidRequest, format!("{name} {what}"));
+        let invalid = |what: String| Error::new(Code::InvalidRequest, format!("{name} {what}"));
         let mut lines = Vec::new();
         let mut reader = Lines::new(&text[..], &*name);
         while let Some(line) = reader.next()? {
             let bytes = line.len();
             if bytes > LINE_BYTES_MAX {
-                return Err(wrong(format!(
+                return Err(invalid(format!(
                     "has a line of {bytes} bytes (line {}), which is too long; specify a text file",
                     reader.number()
                 )));
@@ -108,7 +108,7 @@ impl Source {
             lines.push(start..start + bytes);
         }
         if lines.is_empty() {
-            return Err(wrong("has no lines; specify a text file".to_owned()));
+            return Err(invalid("has no lines; specify a text file".to_owned()));
         }
         Ok(Source { name, truncated, text, lines })
     }

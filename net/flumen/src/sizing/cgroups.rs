@@ -50,8 +50,8 @@ fn directories(root: &Root) -> Vec<PathBuf> {
         let mut paths = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let path = paths.find(|(controllers, _)| is_of_mount(controllers)).map_or("/", |(_, path)| path);
         // A path outside the mounted subtree does not locate this process within it.
-        let own = Path::new(point).join(Path::new(path).strip_prefix(top).unwrap_or(Path::new("")));
-        all.extend(own.ancestors().take_while(|group| group.starts_with(point)).map(Path::to_path_buf));
+        let leaf = Path::new(point).join(Path::new(path).strip_prefix(top).unwrap_or(Path::new("")));
+        all.extend(leaf.ancestors().take_while(|group| group.starts_with(point)).map(Path::to_path_buf));
     }
     all
 }
@@ -80,9 +80,9 @@ mod tests {
     fn groups(files: &[(&str, &str)]) -> CgroupLimits {
         let directory = tempfile::tempdir().unwrap();
         for (path, text) in files {
-            let place = directory.path().join(path);
-            std::fs::create_dir_all(place.parent().unwrap()).unwrap();
-            std::fs::write(place, format!("{text}\n")).unwrap();
+            let file_path = directory.path().join(path);
+            std::fs::create_dir_all(file_path.parent().unwrap()).unwrap();
+            std::fs::write(file_path, format!("{text}\n")).unwrap();
         }
         CgroupLimits::of(&Root::at(directory.path()))
     }

@@ -48,9 +48,9 @@ mod tests {
         ];
         let machine = tempfile::tempdir().unwrap();
         for (path, text) in usual.iter().chain(changed) {
-            let place = machine.path().join(path);
-            fs::create_dir_all(place.parent().unwrap()).unwrap();
-            fs::write(place, format!("{text}\n")).unwrap();
+            let file_path = machine.path().join(path);
+            fs::create_dir_all(file_path.parent().unwrap()).unwrap();
+            fs::write(file_path, format!("{text}\n")).unwrap();
         }
         let link = machine.path().join("sys/block/vda/device");
         std::os::unix::fs::symlink("../../devices/pci/2/virtio1", link).unwrap();

@@ -128,7 +128,7 @@ fn directory(data: &Path) -> Directory {
 
 /// Errors are ignored here; the node reports them when it opens the directory.
 fn superblock(data: &Path) -> Option<Superblock> {
-    let place = data.to_path_buf();
-    let read = |backend| async move { Superblock::read(&backend, &place).await };
+    let directory = data.to_path_buf();
+    let read = |backend| async move { Superblock::read(&backend, &directory).await };
     flumen_node::on_one_core(machine::for_tool(true).ok()?, read).ok()?.map(|(superblock, _)| superblock)
 }

@@ -16,19 +16,19 @@ type Cache = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
 /// A cache of resolved names, which a background thread refreshes.
 #[derive(Debug)]
 pub(super) struct Resolver {
-    known: Cache,
+    cache: Cache,
     /// Wakes the thread when a name is added. The thread exits when this is dropped.
     more: Mutex<Sender<()>>,
 }
 
 impl Resolver {
     pub(super) fn start() -> std::io::Result<Arc<Resolver>> {
-        let (known, (more, wake)) = (Cache::default(), channel());
-        let of_thread = known.clone();
+        let (cache, (more, wake)) = (Cache::default(), channel());
+        let thread_cache = cache.clone();
         std::thread::Builder::new()
             .name("names".to_owned())
-            .spawn(move || resolve_loop(&of_thread, &wake))?;
-        Ok(Arc::new(Resolver { known, more: Mutex::new(more) }))
+            .spawn(move || resolve_loop(&thread_cache, &wake))?;
+        Ok(Arc::new(Resolver { cache, more: Mutex::new(more) }))
     }
 }
 
@@ -42,11 +42,11 @@ impl Names for Resolver {
             return vec![SocketAddr::new(ip, port)];
         }
         // The lock is held only to access the map, never during a lookup.
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        match known.get(host) {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        match cache.get(host) {
             Some(ips) => ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(),
             None => {
-                known.insert(host.to_owned(), Vec::new());
+                cache.insert(host.to_owned(), Vec::new());
                 let _ = self.more.lock().unwrap_or_else(PoisonError::into_inner).send(());
                 Vec::new()
             }
@@ -55,24 +55,24 @@ impl Names for Resolver {
 }
 
 /// Merges the result of a lookup. Known addresses keep their order, so that round-robin DNS changes nothing.
-fn update(known: &mut Vec<IpAddr>, found: &[IpAddr]) {
-    known.retain(|ip| found.is_empty() || found.contains(ip));
+fn update(cache: &mut Vec<IpAddr>, found: &[IpAddr]) {
+    cache.retain(|ip| found.is_empty() || found.contains(ip));
     for ip in found {
-        if !known.contains(ip) {
-            known.push(*ip);
+        if !cache.contains(ip) {
+            cache.push(*ip);
         }
     }
 }
 
-fn resolve_loop(known: &Cache, wake: &Receiver<()>) {
+fn resolve_loop(cache: &Cache, wake: &Receiver<()>) {
     loop {
         let names: Vec<String> =
-            known.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect();
+            cache.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect();
         for name in names {
             let Ok(found) = (name.as_str(), 0).to_socket_addrs() else { continue };
             let found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
-            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-            update(known.entry(name).or_default(), &found);
+            let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+            update(cache.entry(name).or_default(), &found);
         }
         if let Err(RecvTimeoutError::Disconnected) = wake.recv_timeout(REFRESH_INTERVAL) {
             return;
@@ -88,13 +88,13 @@ mod tests {
     #[test]
     fn every_address_of_a_name_is_kept_in_a_stable_order() {
         let [v6, v4, other] = ["::1", "127.0.0.1", "127.0.0.2"].map(|ip| ip.parse().expect("an address"));
-        let mut known = Vec::new();
+        let mut cache = Vec::new();
         for found in [&[v6, v4, v4][..], &[v4, v6], &[]] {
-            update(&mut known, found);
-            assert_eq!(known, [v6, v4]);
+            update(&mut cache, found);
+            assert_eq!(cache, [v6, v4]);
         }
-        update(&mut known, &[other, v4]);
-        assert_eq!(known, [v4, other]);
+        update(&mut cache, &[other, v4]);
+        assert_eq!(cache, [v4, other]);
     }
 
     #[test]

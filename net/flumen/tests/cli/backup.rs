@@ -36,15 +36,15 @@ fn wide(from: u32, to: u32) -> String {
 fn a_second_backup_is_incremental_and_a_node_can_start_from_it() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
-    for topic in ["t", "t-anew", "t-cut"] {
+    for topic in ["t", "t-recreated", "t-cut"] {
         node.ok(&["topic", "create", topic, "-p", "3"]);
         node.produce(&[topic, "-p", "1"], &wide(1, 1500));
     }
     node.ok(&["topic", "trim", "t", "--partition", "1", "--before", "7"]);
     assert_eq!(back_up(&node, &copy), 4493);
-    node.ok(&["topic", "delete", "t-anew"]);
-    node.ok(&["topic", "create", "t-anew"]);
-    node.produce(&["t-anew"], &"x".repeat(900_000));
+    node.ok(&["topic", "delete", "t-recreated"]);
+    node.ok(&["topic", "create", "t-recreated"]);
+    node.produce(&["t-recreated"], &"x".repeat(900_000));
     node.produce(&["t-cut", "-p", "1"], &numbers(1, 10));
     node.ok(&["topic", "trim", "t-cut", "--partition", "1", "--before", "1510"]);
     node.produce(&["t", "-p", "1", "-z", "zstd"], &numbers(1, 9));
@@ -65,7 +65,7 @@ fn a_second_backup_is_incremental_and_a_node_can_start_from_it() {
     ["t", "t-cut"].iter().for_each(|topic| restored.produce(&[topic, "-p", "1"], &wide(1, 2000)));
     let later = all(&restored);
     restored.kill();
-    assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 64, "a node has run on this backup");
+    assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 64, "a node has run on the backup");
     assert_checks(&copy, "after a node has run on it");
     assert!(later.len() == 5503 && all(&Node::start(&copy)) == later);
 }
@@ -140,10 +140,10 @@ fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone
     first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
     first.produce(&["t"], &wide(1, 1000));
     assert_eq!(back_up(&first, &copy), 1000);
-    let (wanted, (_elsewhere, stranger)) = (all(&first), node());
+    let (wanted, (_elsewhere, unrelated)) = (all(&first), node());
     drop((first, second));
     for taken in [&copy, &directory.path().join("1")] {
-        assert_output(&stranger.run(&["backup", taken.to_str().unwrap()]), 64, "name an empty directory");
+        assert_output(&unrelated.run(&["backup", taken.to_str().unwrap()]), 64, "use an empty directory");
     }
     let restored = Node::start(&copy);
     assert!(all(&restored) == wanted);
@@ -167,7 +167,7 @@ fn an_interrupted_first_backup_fails_check_and_cannot_start_until_it_is_finished
     drop(cut);
     assert_output(&flumen(&["check", path]), 65, "UNFINISHED");
     let refused = Node::try_start(&copy, "127.0.0.1:0").err().unwrap();
-    assert!(refused.contains("65") && refused.contains("a backup that was cut off"), "{refused}");
+    assert!(refused.contains("65") && refused.contains("an incomplete backup"), "{refused}");
     back_up(&node, &copy);
     assert_output(&flumen(&["check", path]), 0, "a backup as of 20");
     assert!(Node::start(&copy).terminate().2.contains("starting from a backup"));

@@ -131,8 +131,8 @@ fn a_member_that_displaces_a_subscriptions_consumer_is_warned_and_that_consumer_
     let mut member = spawn(&node, &["consume", "t", "-g", "s"]);
     until("it has joined", || node.json(&["group", "list"])["details"][0]["members"] == 1);
     node.produce(&["t"], "1\n");
-    let said = collect(reader.0.stderr.take().unwrap()).join().unwrap();
-    assert!(said.contains("the group has members, and only they commit"), "{said}");
+    let messages = collect(reader.0.stderr.take().unwrap()).join().unwrap();
+    assert!(messages.contains("only they can commit offsets"), "{messages}");
     assert!(terminate(&mut member).contains("is reading s with --subscription"));
 }
 
@@ -146,11 +146,11 @@ fn consuming_to_the_end_finishes_when_the_rest_of_a_queue_is_deleted_first() {
     let mut output = reading.0.stdout.take().unwrap();
     output.read_exact(&mut [0]).unwrap();
     node.ok(&["topic", "trim", "jobs", "--partition", "0", "--before", "400"]);
-    let (printed, said) = (collect(output), collect(reading.0.stderr.take().unwrap()));
+    let (printed, messages) = (collect(output), collect(reading.0.stderr.take().unwrap()));
     until("the consumer exits", || reading.0.try_wait().unwrap().is_some());
     assert!(reading.0.wait().unwrap().success());
-    let (count, said) = (printed.join().unwrap().lines().count(), said.join().unwrap());
-    assert!(said.contains(&format!("jobs/0: offsets {count} to 399 are gone")), "{count} came: {said}");
+    let (count, messages) = (printed.join().unwrap().lines().count(), messages.join().unwrap());
+    assert!(messages.contains(&format!("jobs/0: offsets {count} to 399 are gone")), "{count} came: {messages}");
 }
 
 #[test]

@@ -61,22 +61,22 @@ fn assert_serves(node: &Node, partition: u32, numbers: impl Iterator<Item = u64>
 }
 
 /// Asserts that a partition is served up to its corruption, reports it, and rejects new records.
-fn assert_serves_up_to(node: &Node, partition: u32, damaged_from: u64) {
+fn assert_serves_up_to(node: &Node, partition: u32, corrupt_from: u64) {
     // A consumer that follows the topic must not wait there forever.
     let output = consume(node, partition, &[]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(65), "{}", String::from_utf8_lossy(&output.stderr));
-    let wanted: Vec<String> = (0..damaged_from).map(|number| value(partition, number)).collect();
+    let wanted: Vec<String> = (0..corrupt_from).map(|number| value(partition, number)).collect();
     let lines = text.lines().count();
     assert!(
         wanted.iter().eq(text.lines()),
-        "partition {partition}: {lines} of {damaged_from} records are served"
+        "partition {partition}: {lines} of {corrupt_from} records are served"
     );
     let refused = node.feed(&["produce", "t", "--partition", &partition.to_string()], b"more\n");
     assert_eq!(refused.status.code(), Some(65), "{}", output_text(&refused));
     let described = node.json(&["topic", "describe", "t"]);
     let described = &described["partitions"][partition as usize];
-    assert_eq!((&described["state"], &described["damaged_from"]), (&"damaged".into(), &damaged_from.into()));
+    assert_eq!((&described["state"], &described["damaged_from"]), (&"damaged".into(), &corrupt_from.into()));
 }
 
 /// The JSON output of `check`, which must exit with this code.
@@ -91,16 +91,16 @@ fn checked(data: &Path, code: i32) -> Value {
 /// Asserts that `check` reports this range of this file, in JSON and in text.
 fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
     let report = checked(data, 65);
-    let damage = report["damage"].as_array().unwrap();
-    for one in damage {
+    let corruptions = report["damage"].as_array().unwrap();
+    for one in corruptions {
         let keys = one.as_object().unwrap().keys().map(String::as_str);
         assert!(
-            BTreeSet::from_iter(keys) == BTreeSet::from(["file", "position", "what", "topic", "partition"])
+            BTreeSet::from_iter(keys) == BTreeSet::from(["file", "position", "what", "description", "topic", "partition"])
         );
     }
     let position =
-        damage.iter().find(|one| one["file"] == file.to_str().unwrap()).map(|one| &one["position"]);
-    let position = position.unwrap_or_else(|| panic!("{} is not named: {damage:?}", file.display()));
+        corruptions.iter().find(|one| one["file"] == file.to_str().unwrap()).map(|one| &one["position"]);
+    let position = position.unwrap_or_else(|| panic!("{} is not named: {corruptions:?}", file.display()));
     assert!(place.contains(&position.as_u64().unwrap()), "{position} is not in {place:?}");
     let text = output_text(&flumen(&["check", data.to_str().unwrap()]));
     let line = format!("{} at byte {position}", file.display());
@@ -271,7 +271,7 @@ fn a_missing_journal_file_is_detected_and_its_partitions_count_as_corrupt() {
     std::fs::remove_file(&lost).unwrap();
     let report = checked(&data, 65);
     let what = report["damage"][0]["what"].as_str().unwrap();
-    assert!(what.starts_with("the journal file with number 1 is missing"), "{report}");
+    assert!(what.starts_with("journal file number 1 is missing"), "{report}");
     assert_eq!(report["damage"][0]["file"], lost.to_str().unwrap());
     assert!(!report["partitions"][1]["damaged_from"].is_null(), "{report}");
     let node = Node::start(&data);
@@ -429,9 +429,9 @@ fn one_corrupt_or_missing_superblock_copy_is_rewritten_and_two_are_refused() {
     let wanted = copies.clone().map(|copy| std::fs::read(copy).unwrap());
     for copy in &copies {
         flip_a_bit(copy, rng.below(BLOCK_BYTES as u64), &mut rng);
-        let damaged = std::fs::read(copy).unwrap();
+        let corrupted = std::fs::read(copy).unwrap();
         assert_checks(&data, "there is another copy");
-        assert_eq!(std::fs::read(copy).unwrap(), damaged, "a check writes nothing");
+        assert_eq!(std::fs::read(copy).unwrap(), corrupted, "a check writes nothing");
         Node::start(&data).kill();
         std::fs::remove_file(copy).unwrap();
         Node::start(&data).kill();

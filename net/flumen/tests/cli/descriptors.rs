@@ -72,9 +72,9 @@ fn start(data: &std::path::Path, backend: &str) -> Node {
 
 /// Stops the node, and asserts how often it logged a failed open.
 fn end(node: Node, times: usize) {
-    let (status, _, said) = node.terminate();
-    assert_eq!(status.code(), Some(0), "{said}");
-    assert_eq!(said.matches("an open was refused").count(), times, "{said}");
+    let (status, _, printed) = node.terminate();
+    assert_eq!(status.code(), Some(0), "{printed}");
+    assert_eq!(printed.matches("failed to open a file for lack of resources").count(), times, "{printed}");
 }
 
 #[test]

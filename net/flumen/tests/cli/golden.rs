@@ -158,8 +158,8 @@ fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_byp
     assert!(journaled(&data, shards, BACKENDS[0], "before") > 24_000_000);
     assert_eq!(features(), [[0; 8]; 2], "the first version still opens it");
     for changed in [true, false] {
-        let said: Value = serde_json::from_slice(&flumen(&["--json", "finalize", path]).stdout).unwrap();
-        assert_eq!(said["changed"], changed);
+        let printed: Value = serde_json::from_slice(&flumen(&["--json", "finalize", path]).stdout).unwrap();
+        assert_eq!(printed["changed"], changed);
     }
     assert_eq!(features(), [256u64.to_le_bytes(); 2]);
     for backend in BACKENDS {
@@ -234,23 +234,23 @@ fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
     let data = |node: &str| directory.path().join(node);
     unpack(&packed, &data("1"));
     let (first, peer) = member(&data("1"), &[]);
-    let says = |node: &Node, command: &str, words: &str| {
-        let said = output_text(&node.run(&command.split(' ').collect::<Vec<_>>()));
-        assert!(said.contains(words), "{command}: {said}");
+    let assert_prints = |node: &Node, command: &str, words: &str| {
+        let printed = output_text(&node.run(&command.split(' ').collect::<Vec<_>>()));
+        assert!(printed.contains(words), "{command}: {printed}");
     };
-    says(&first, "cluster status", "if node 1 lost its disk now");
+    assert_prints(&first, "cluster status", "if node 1 lost its disk now");
     first.ok(&["topic", "create", "live"]);
     let (kafka, at) = (first.kafka().to_owned(), &data);
     let ([second, third, fourth], written) = while_writing(&kafka, "live", move || {
         let new = ["2", "3", "4"].map(|node| member(&at(node), &["--join", &peer, "--rack", node]).0);
-        says(&new[1], "topic alter live --partitions 4", "changed");
-        says(&new[1], "cluster balance", "is balanced");
+        assert_prints(&new[1], "topic alter live --partitions 4", "changed");
+        assert_prints(&new[1], "cluster balance", "is balanced");
         crate::common::until("the cluster is healthy", || new[0].run(&["cluster", "check"]).status.success());
-        says(&new[0], "cluster status", "can tolerate the failure of any one node");
-        says(&new[0], "cluster drain 2", "node 2 is empty");
-        says(&new[0], "cluster undrain 2", "node 2 takes part again");
-        says(&new[0], "cluster balance --stop", "nothing moves");
-        says(&first, "cluster remove 1", "node 1 has left");
+        assert_prints(&new[0], "cluster status", "can tolerate the failure of any one node");
+        assert_prints(&new[0], "cluster drain 2", "node 2 is empty");
+        assert_prints(&new[0], "cluster undrain 2", "node 2 takes part again");
+        assert_prints(&new[0], "cluster balance --stop", "nothing moves");
+        assert_prints(&first, "cluster remove 1", "node 1 has left");
         assert!(first.wait().1.contains("was removed"));
         new
     });
@@ -259,17 +259,17 @@ fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
 
     second.ok(&["topic", "create", "new"]);
     second.produce(&["new"], "one\n");
-    says(&second, "cluster move new/0 --to 4", "--shrink");
-    says(&second, "cluster move new/0 --to 4:1 --shrink", "is there");
-    says(&second, "topic describe new", "led by 4 on 4:1");
-    says(&second, "topic alter new --partitions 2 --replicas 3", "changed");
-    says(&second, "cluster drain 3 --no-wait --json", "partitions_left");
-    says(&second, "cluster drain 3", "no other node can take");
-    says(&second, "cluster finalize", "all features");
+    assert_prints(&second, "cluster move new/0 --to 4", "--shrink");
+    assert_prints(&second, "cluster move new/0 --to 4:1 --shrink", "is there");
+    assert_prints(&second, "topic describe new", "led by 4 on 4:1");
+    assert_prints(&second, "topic alter new --partitions 2 --replicas 3", "changed");
+    assert_prints(&second, "cluster drain 3 --no-wait --json", "partitions_left");
+    assert_prints(&second, "cluster drain 3", "no other node can take");
+    assert_prints(&second, "cluster finalize", "all features");
     second.kill();
     fourth.kill();
-    says(&third, "cluster recover --lost 2,4", "records from offset 1 on");
-    says(&third, "cluster recover --lost 2,4 --accept-loss", "continues without the lost nodes");
+    assert_prints(&third, "cluster recover --lost 2,4", "records from offset 1 on");
+    assert_prints(&third, "cluster recover --lost 2,4 --accept-loss", "continues without the lost nodes");
     let listing = read_to_string(packed.with_extension("txt")).unwrap();
     for (partition, records) in &records_part(&listing) {
         assert_eq!(&served(&third, partition, records.len()), records);

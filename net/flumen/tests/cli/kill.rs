@@ -103,7 +103,7 @@ impl Victim<'_> {
 }
 
 /// Waits for the moment of a kill.
-fn wait_for_the_moment(ledger: &Ledger, rng: &mut Chance) {
+fn wait_for_kill_time(ledger: &Ledger, rng: &mut Chance) {
     let bytes = || ledger.bytes.load(Ordering::Relaxed);
     let any_moment = rng.one_in(4);
     let wanted = if any_moment { 0 } else { rng.below(2 * BYTES_A_ROUND) };
@@ -136,7 +136,7 @@ fn rounds(
     rng: &mut Chance,
 ) -> Node {
     for round in 0..rounds {
-        wait_for_the_moment(ledger, rng);
+        wait_for_kill_time(ledger, rng);
         let snapshot = ledger.snapshot();
         node.kill();
         victim.kills += 1;

@@ -40,7 +40,7 @@ fn listing(directory: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
     all
 }
 
-fn is_whole(output: &Output) {
+fn assert_intact(output: &Output) {
     assert_eq!(output.status.code(), Some(0), "{}", output_text(output));
     assert!(output_text(output).contains("whole: every checksum holds"), "{}", output_text(output));
 }
@@ -66,13 +66,13 @@ fn a_node_that_may_not_use_io_uring_keeps_every_acked_record() {
     assert_eq!(all_of(&node, "orders"), numbers(1, 20_000));
     node.produce(&["orders"], &numbers(20_001, 20_100));
     assert_eq!(all_of(&node, "orders"), numbers(1, 20_100));
-    let (status, _, said) = node.terminate();
-    assert!(status.success(), "{said}");
-    let about: Vec<&str> = said.lines().filter(|line| line.contains("plain I/O backend")).collect();
-    assert!(about.len() == 1 && about[0].contains("io_uring_setup"), "one line says what to allow: {said}");
+    let (status, _, printed) = node.terminate();
+    assert!(status.success(), "{printed}");
+    let about: Vec<&str> = printed.lines().filter(|line| line.contains("plain I/O backend")).collect();
+    assert!(about.len() == 1 && about[0].contains("io_uring_setup"), "one line says what to allow: {printed}");
 
     let mut check = Command::new(FLUMEN);
-    is_whole(&caged(check.arg("check").arg(&data)).output().unwrap());
+    assert_intact(&caged(check.arg("check").arg(&data)).output().unwrap());
     let mut ring = start_command_with(&data, "127.0.0.1:0", 2, &[]);
     let refused = caged(ring.args(["--host", "ring"])).output().unwrap();
     assert!(!refused.status.success() && crate::common::output_text(&refused).contains("io_uring_setup"));
@@ -89,7 +89,7 @@ fn a_check_needs_no_locked_memory_and_changes_nothing() {
     let before = listing(&data);
     let mut check = Command::new("sh");
     check.args(["-c", "ulimit -l 0 && exec \"$0\" check \"$1\"", FLUMEN]).arg(&data);
-    is_whole(&check.output().unwrap());
+    assert_intact(&check.output().unwrap());
     assert_eq!(listing(&data), before);
 }
 
@@ -112,7 +112,7 @@ fn a_filesystem_that_became_read_only_can_be_checked() {
         assert!((0..200).any(|_| is_done()), "{}", output_text(&remount()));
         let data = data.to_str().unwrap();
         let check = flumen(&["check", data]);
-        is_whole(&check);
+        assert_intact(&check);
         assert!(output_text(&check).contains("failed to lock"), "{}", output_text(&check));
         let repair = flumen(&["repair", data, "--accept-loss", "orders/0"]);
         assert!(
@@ -138,10 +138,10 @@ fn a_node_runs_where_no_space_can_be_reserved_and_says_so_once() {
             let node = Node::start_with(&data, 1, &[&backend]);
             node.ok(&["topic", "create", "orders"]);
             node.produce(&["orders"], &numbers(1, 20_000));
-            let (status, _, said) = node.terminate();
-            assert!(status.success(), "{backend}: {said}");
-            assert_eq!(said.matches("cannot reserve space").count(), 1, "{backend}: {said}");
-            assert!(said.contains("ext3"), "{backend}: {said}");
+            let (status, _, printed) = node.terminate();
+            assert!(status.success(), "{backend}: {printed}");
+            assert_eq!(printed.matches("does not support fallocate").count(), 1, "{backend}: {printed}");
+            assert!(printed.contains("ext3"), "{backend}: {printed}");
             let node = Node::start_with(&data, 1, &[&backend]);
             node.produce(&["orders"], &numbers(20_001, 40_000));
             assert_eq!(all_of(&node, "orders"), numbers(1, 40_000), "{backend}");

@@ -58,14 +58,14 @@ fn a_node_on_a_memory_backed_disk_warns_once() {
     };
     let node = match Node::try_run(plain_start(directory.path(), &["--shards", "1"]), directory.path()) {
         Ok(node) => node,
-        Err(told) => {
+        Err(printed) => {
             // Before Linux 6.6, tmpfs does not support direct I/O.
-            assert!(told.contains("is stored in memory"), "{told}");
+            assert!(printed.contains("is stored in memory"), "{printed}");
             return;
         }
     };
-    let (_, _, told) = node.terminate();
-    assert_eq!(told.matches("is stored in memory (tmpfs)").count(), 1, "{told}");
+    let (_, _, printed) = node.terminate();
+    assert_eq!(printed.matches("is stored in memory (tmpfs)").count(), 1, "{printed}");
     let elsewhere = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let node = Node::try_run(plain_start(elsewhere.path(), &["--shards", "1"]), elsewhere.path()).unwrap();
     assert!(!node.terminate().2.contains("is stored in memory"));

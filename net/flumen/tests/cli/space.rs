@@ -97,7 +97,7 @@ fn assert_full(node: &Node, errors: &[Error]) {
 }
 
 /// Asserts that the topic has exactly the acked records from `from` on, once and in order.
-fn assert_whole(node: &Node, topic: &str, acked: &[usize], from: usize) {
+fn assert_records(node: &Node, topic: &str, acked: &[usize], from: usize) {
     let text = node.ok(&["consume", topic, "--from", "start", "--to-end"]);
     let mut lines = text.lines();
     for (place, number) in acked.iter().enumerate().skip(from) {
@@ -109,12 +109,12 @@ fn assert_whole(node: &Node, topic: &str, acked: &[usize], from: usize) {
 
 /// Consuming, committing, trimming and creating topics do not need the space that records need.
 fn everything_else_works(node: &Node, acked: &[usize]) {
-    assert_whole(node, "big", acked, 0);
+    assert_records(node, "big", acked, 0);
     let some = node.ok(&["consume", "big", "--subscription", "s", "--from", "start", "--count", "10"]);
     assert_eq!(some.lines().count(), 10);
     assert_eq!(node.json(&["subscription", "describe", "s"])["positions"][0]["offset"], 10);
     node.ok(&["topic", "trim", "big", "--partition", "0", "--before", "5"]);
-    assert_whole(node, "big", acked, 5);
+    assert_records(node, "big", acked, 5);
     node.ok(&["topic", "create", "empty", "--partitions", "3"]);
     node.ok(&["topic", "delete", "empty"]);
 }
@@ -158,26 +158,26 @@ fn a_disk_filled_with_records_rejects_more_serves_all_and_recovers_after_a_delet
         let errors = big.until_refused();
         assert_full(&node, &errors);
         everything_else_works(&node, &big.acked);
-        assert_whole(&node, "other", &other.acked, 0);
+        assert_records(&node, "other", &other.acked, 0);
 
         // The state is the same after a kill and a restart.
         let data = node.data.clone();
         node.kill();
         let node = Node::start_with(&data, 1, &settings);
         assert_full(&node, &[]);
-        assert_whole(&node, "big", &big.acked, 5);
+        assert_records(&node, "big", &big.acked, 5);
 
         node.ok(&["topic", "delete", "other"]);
         let mut more = Writer::new(&node, "big");
         more.next = big.next;
         wait_for_space(&mut more);
         big.acked.append(&mut more.acked);
-        assert_whole(&node, "big", &big.acked, 5);
+        assert_records(&node, "big", &big.acked, 5);
 
         node.kill();
         assert_checks(&data);
         let node = Node::start_with(&data, 1, &settings);
-        assert_whole(&node, "big", &big.acked, 5);
+        assert_records(&node, "big", &big.acked, 5);
         assert_eq!(node.json(&["subscription", "describe", "s"])["positions"][0]["offset"], 10);
         node.kill();
         assert_checks(&data);
@@ -236,15 +236,15 @@ fn a_disk_filled_by_another_process_loses_no_acked_record_and_recovers_after_a_d
         assert_full(&node, &errors);
         everything_else_works(&node, &big.acked);
         commit_for_two_turns(&node);
-        assert_whole(&node, "big", &big.acked, 5);
+        assert_records(&node, "big", &big.acked, 5);
 
         // A node must start even without a free block, because only it can free space.
         let data = node.data.clone();
         node.kill();
         let node = Node::start_with(&data, 1, &["limits.disk_refuse_bytes=1MiB"]);
         assert_full(&node, &[]);
-        assert_whole(&node, "big", &big.acked, 5);
-        assert_whole(&node, "other", &other.acked, 0);
+        assert_records(&node, "big", &big.acked, 5);
+        assert_records(&node, "other", &other.acked, 0);
         node.ok(&["topic", "delete", "other"]);
         let mut more = Writer::new(&node, "big");
         more.next = big.next;
@@ -255,7 +255,7 @@ fn a_disk_filled_by_another_process_loses_no_acked_record_and_recovers_after_a_d
         assert_checks(&data);
         std::fs::remove_file(&ballast).unwrap();
         let node = Node::start_with(&data, 1, &[]);
-        assert_whole(&node, "big", &big.acked, 5);
+        assert_records(&node, "big", &big.acked, 5);
         wait_for_space(&mut Writer::new(&node, "big"));
     });
 }
@@ -270,7 +270,7 @@ fn a_deletion_that_lacked_space_finishes_once_there_is_some() {
         let _ = std::fs::remove_dir(shard.join("trash"));
         fill_with_ballast(&ballast);
         let node = Node::start_with(&data, 1, &[]);
-        assert_whole(&node, "other", &other.acked, 0);
+        assert_records(&node, "other", &other.acked, 0);
         node.ok(&["topic", "delete", "other"]);
         let stored = || std::fs::read_dir(shard.join("t")).unwrap().count();
         std::fs::remove_file(&ballast).unwrap();
@@ -306,7 +306,7 @@ fn a_node_on_a_small_disk_accepts_records_with_default_settings() {
         node.kill();
         // The same thresholds apply after a restart with less free space.
         let node = start();
-        assert_whole(&node, "big", &big.acked, 0);
+        assert_records(&node, "big", &big.acked, 0);
         assert_eq!(Writer::new(&node, "big").burst(), []);
     });
 }
@@ -317,11 +317,11 @@ fn a_new_node_without_space_for_records_fails_before_it_is_ready_and_writes_noth
         let data = disk.join("data");
         let refused = |more: &[&str], code, words: &[&str]| {
             let output = plain_start(&data, more).output().unwrap();
-            let told = output_text(&output);
-            assert_eq!(output.status.code(), Some(code), "{told}");
-            assert!(output.stdout.is_empty() && !data.exists(), "{told}");
+            let printed = output_text(&output);
+            assert_eq!(output.status.code(), Some(code), "{printed}");
+            assert!(output.stdout.is_empty() && !data.exists(), "{printed}");
             for word in words {
-                assert!(told.contains(word), "{word}: {told}");
+                assert!(printed.contains(word), "{word}: {printed}");
             }
         };
         // These thresholds can never be met on this disk.

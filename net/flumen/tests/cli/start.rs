@@ -166,16 +166,16 @@ fn a_file_in_place_of_the_directory_is_a_configuration_error() {
 /// Receives a node's notifications to systemd. They are read continuously, because a full socket blocks the
 /// sender.
 fn systemd_at(socket: &Path) -> Receiver<String> {
-    let (systemd, (tell, told)) = (UnixDatagram::bind(socket).unwrap(), channel());
+    let (systemd, (sender, notified)) = (UnixDatagram::bind(socket).unwrap(), channel());
     std::thread::spawn(move || {
         let mut message = [0; 4096];
         while let Ok(len) = systemd.recv(&mut message) {
-            if tell.send(String::from_utf8_lossy(&message[..len]).into_owned()).is_err() {
+            if sender.send(String::from_utf8_lossy(&message[..len]).into_owned()).is_err() {
                 return;
             }
         }
     });
-    told
+    notified
 }
 
 #[test]
@@ -183,24 +183,24 @@ fn a_first_start_reports_progress_stops_on_sigterm_and_resumes_later() {
     let directory = tempfile::tempdir().unwrap();
     let (data, socket) = (directory.path().join("data"), directory.path().join("systemd"));
     let systemd = systemd_at(&socket);
-    let told = |line: &str| systemd.iter().find(|message| message.starts_with(line)).unwrap();
+    let notified = |line: &str| systemd.iter().find(|message| message.starts_with(line)).unwrap();
     let command = || {
         let mut command = start_command_with(&data, "127.0.0.1:0", 2, &["journal_bytes=512MiB"]);
         command.env("NOTIFY_SOCKET", &socket);
         command
     };
     // On a fast disk, formatting may finish before the signal.
-    let is_told_in_time = (0..10).any(|_| {
+    let is_stopped_in_time = (0..10).any(|_| {
         let _ = fs::remove_dir_all(&data);
         let mut first = ChildGuard(command().spawn().unwrap());
-        let status = told("STATUS=formatting");
+        let status = notified("STATUS=formatting");
         assert!(status.contains(" of 1.0 GiB\nEXTEND_TIMEOUT_USEC="), "{status}");
         send_signal(first.0.id(), "TERM");
         assert_eq!(first.0.wait().unwrap().code(), Some(0));
-        told("STOPPING=1");
+        notified("STOPPING=1");
         !data.join("super.A").exists()
     });
-    assert!(is_told_in_time, "the node ignored the signal until formatting had finished");
+    assert!(is_stopped_in_time, "the node ignored the signal until formatting had finished");
 
     // The end of the first write is random data, which a second formatting would not reproduce.
     let begun = data.join("shard-00/journal/J0000");
@@ -209,7 +209,7 @@ fn a_first_start_reports_progress_stops_on_sigterm_and_resumes_later() {
     assert!(before.iter().any(|byte| *byte != 0));
     let node = Node::try_run(command(), &data).unwrap();
     assert_eq!(noise(fs::read(&begun).unwrap()), before);
-    assert!(told("READY=1").contains("STATUS=serving native="));
+    assert!(notified("READY=1").contains("STATUS=serving native="));
     node.ok(&["status"]);
 }
 
@@ -237,9 +237,9 @@ fn a_parent_filesystem_that_cannot_fsync_directories_does_not_prevent_a_start() 
 #[test]
 fn a_subcommand_without_a_node_fails_immediately() {
     // Nothing listens on port 1 of a machine that runs tests.
-    for verb in [&["status"][..], &["topic", "list"], &["consume", "t"], &["subscription", "list"]] {
-        let output = Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(verb).output().unwrap();
-        assert_eq!(output.status.code(), Some(69), "{verb:?}: {}", output_text(&output));
+    for subcommand in [&["status"][..], &["topic", "list"], &["consume", "t"], &["subscription", "list"]] {
+        let output = Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(subcommand).output().unwrap();
+        assert_eq!(output.status.code(), Some(69), "{subcommand:?}: {}", output_text(&output));
         assert!(output_text(&output).contains("127.0.0.1:1"), "{}", output_text(&output));
     }
 }

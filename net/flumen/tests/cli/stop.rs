@@ -97,7 +97,7 @@ fn read(mut subscriber: Subscriber, load: &Load) {
 }
 
 /// Asserts that a partition of `t` has exactly the records that were written to it.
-fn assert_whole(node: &Node, partition: u64, total: u64) {
+fn assert_records(node: &Node, partition: u64, total: u64) {
     let args = ["consume", "t", "--partition", &partition.to_string(), "--from", "start", "--to-end"];
     let text = node.ok(&args);
     let wanted =
@@ -147,7 +147,7 @@ fn stop_the_node(settings: &Settings, mut rng: Chance) {
         impatient,
         "only a client with a short timeout drops its connection"
     );
-    (0..PARTITIONS).for_each(|partition| assert_whole(&node, partition, total));
+    (0..PARTITIONS).for_each(|partition| assert_records(&node, partition, total));
     let (status, _, log) = node.terminate();
     assert_eq!(status.code(), Some(0), "{log}");
     assert!(!log.contains("has stalled"), "the watchdog watches cores, not the process: {log}");
@@ -298,7 +298,7 @@ fn a_stalled_core_aborts_the_process() {
         eprintln!("skipped: the test may not stop a thread of another process on this machine");
         return;
     }
-    let (status, said) = node.wait();
-    assert_eq!(status.signal(), Some(6), "it aborts: {said}");
-    assert!(said.contains("a core has stalled"), "{said}");
+    let (status, printed) = node.wait();
+    assert_eq!(status.signal(), Some(6), "it aborts: {printed}");
+    assert!(printed.contains("a core has stalled"), "{printed}");
 }

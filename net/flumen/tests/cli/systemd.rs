@@ -1,6 +1,7 @@
 //! Tests of the packaging: systemd, where installed, accepts and rates the unit; the unit grants what the
 //! node needs; and the sample configuration matches the binary's.
 
+use crate::common::output_text;
 use std::fs;
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -43,17 +44,13 @@ fn installed() -> (tempfile::TempDir, PathBuf) {
     (directory, path)
 }
 
-fn said(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
 #[test]
 fn systemd_accepts_the_unit_without_warnings() {
     let (_directory, path) = installed();
     let Some(output) = analyze(&["verify", "--man=no", path.to_str().unwrap()]) else { return };
-    let said = said(&output);
-    let about_it: Vec<&str> = said.lines().filter(|line| line.contains("flumen")).collect();
-    assert!(output.status.success() && about_it.is_empty(), "{said}");
+    let text = output_text(&output);
+    let about_it: Vec<&str> = text.lines().filter(|line| line.contains("flumen")).collect();
+    assert!(output.status.success() && about_it.is_empty(), "{text}");
 }
 
 #[test]
@@ -63,9 +60,9 @@ fn systemd_accepts_the_unit_with_another_data_directory() {
     fs::create_dir(&drop_ins).unwrap();
     fs::copy(packaging("data-directory.conf"), drop_ins.join("data-directory.conf")).unwrap();
     let Some(output) = analyze(&["verify", "--man=no", path.to_str().unwrap()]) else { return };
-    let said = said(&output);
-    let about_it: Vec<&str> = said.lines().filter(|line| line.contains("flumen")).collect();
-    assert!(output.status.success() && about_it.is_empty(), "{said}");
+    let text = output_text(&output);
+    let about_it: Vec<&str> = text.lines().filter(|line| line.contains("flumen")).collect();
+    assert!(output.status.success() && about_it.is_empty(), "{text}");
 }
 
 #[test]
@@ -84,10 +81,10 @@ fn a_directory_that_the_unit_does_not_allow_is_refused_with_the_remedy() {
     let drop_in = fs::read_to_string(packaging("data-directory.conf")).unwrap();
     for service in [true, false] {
         let output = start(service);
-        assert_eq!(output.status.code(), Some(77), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(77), "{}", output_text(&output));
         for setting in ["RequiresMountsFor=", "ReadWritePaths="] {
             assert!(drop_in.lines().any(|line| line.starts_with(setting)));
-            assert_eq!(said(&output).contains(&format!("{setting}{data}")), service, "{}", said(&output));
+            assert_eq!(output_text(&output).contains(&format!("{setting}{data}")), service, "{}", output_text(&output));
         }
     }
 }
@@ -124,7 +121,7 @@ fn systemd_rates_the_unit_as_well_hardened() {
     let threshold = format!("--threshold={EXPOSURE_TENTHS_MAX}");
     let args = ["security", "--offline=yes", "--no-pager", &threshold, path.to_str().unwrap()];
     let Some(output) = analyze(&args) else { return };
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 #[test]
@@ -166,7 +163,7 @@ fn exit_codes_that_a_restart_cannot_fix_prevent_a_restart() {
     let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
     assert_eq!(value("Restart="), "on-failure");
     assert_eq!(value("StartLimitIntervalSec="), "0", "temporary failures are retried without limit");
-    let help = said(&flumen(&["--help"]));
+    let help = output_text(&flumen(&["--help"]));
     for code in codes.split(' ') {
         assert!(help.contains(&format!("  {code}  ")), "{code} is not in --help");
     }
@@ -188,8 +185,8 @@ fn the_unit_starts_the_binary_with_flags_that_it_knows() {
         }))
         .collect();
     let output = flumen(&args);
-    assert!(output.status.success(), "{}", said(&output));
-    assert!(said(&output).contains("require_existing = true"), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
+    assert!(output_text(&output).contains("require_existing = true"), "{}", output_text(&output));
 }
 
 #[test]
@@ -206,7 +203,7 @@ fn the_sample_configuration_is_the_defaults() {
     let with = flumen(&["config", "--json", "--config", sample.to_str().unwrap()]);
     let without = flumen(&["config", "--json"]);
     assert!(with.status.success() && without.status.success());
-    assert_eq!(said(&with), said(&without));
+    assert_eq!(output_text(&with), output_text(&without));
 }
 
 #[test]
@@ -224,12 +221,12 @@ fn an_invalid_configuration_exits_with_78_and_one_clear_line() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("flumen.toml");
     fs::write(&path, "native = \"0.0.0.0:9644\"\n").unwrap();
-    for verb in ["start", "config"] {
-        let output = flumen(&[verb, "--config", path.to_str().unwrap()]);
-        assert_eq!(output.status.code(), Some(78), "{verb}");
-        let said = said(&output);
-        assert!(said.starts_with("error: ") && said.contains("--insecure"), "{said}");
-        assert_eq!(said.lines().count(), 1, "{said}");
+    for subcommand in ["start", "config"] {
+        let output = flumen(&[subcommand, "--config", path.to_str().unwrap()]);
+        assert_eq!(output.status.code(), Some(78), "{subcommand}");
+        let text = output_text(&output);
+        assert!(text.starts_with("error: ") && text.contains("--insecure"), "{text}");
+        assert_eq!(text.lines().count(), 1, "{text}");
     }
     let output = flumen(&["config", "--config", directory.path().join("none").to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(78));
@@ -249,7 +246,7 @@ fn tune_check_prints_json_and_uses_its_own_exit_codes() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().to_str().unwrap();
     let output = flumen(&["--json", "tune", "check", "--data", at]);
-    assert!(matches!(output.status.code(), Some(0 | 3)), "{}", said(&output));
+    assert!(matches!(output.status.code(), Some(0 | 3)), "{}", output_text(&output));
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["schema"], 1);
 }

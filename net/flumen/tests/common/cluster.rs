@@ -66,7 +66,7 @@ impl Cluster {
             .collect();
         for (id, thread) in starting {
             let node =
-                thread.join().unwrap().unwrap_or_else(|said| panic!("node {id} did not start: {said}"));
+                thread.join().unwrap().unwrap_or_else(|printed| panic!("node {id} did not start: {printed}"));
             self.nodes[id - 1] = Some(node);
         }
     }

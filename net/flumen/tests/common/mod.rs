@@ -281,9 +281,9 @@ pub fn sorted(text: &str) -> Vec<u32> {
 }
 
 /// Waits until a condition holds.
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let began = std::time::Instant::now();
-    while !is_so() {
+    while !holds() {
         assert!(began.elapsed().as_secs() < 90, "timed out waiting until {what}");
         std::thread::sleep(std::time::Duration::from_millis(20));
     }

@@ -82,7 +82,7 @@ pub fn on_small_disk(mib: u32, body: impl FnOnce(&Path)) {
     let mut child = method.command(place, mib, "exec \"$0\" \"$@\"");
     child.arg(std::env::current_exe().unwrap()).args(["--exact", name, "--nocapture"]);
     let output = child.env(MOUNTED_AT, place.join("disk")).output().unwrap();
-    let told = super::output_text(&output);
+    let printed = super::output_text(&output);
     // A wrong test name would run nothing and pass.
-    assert!(output.status.success() && told.contains("1 passed"), "{}: {told}", output.status);
+    assert!(output.status.success() && printed.contains("1 passed"), "{}: {printed}", output.status);
 }

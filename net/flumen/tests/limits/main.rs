@@ -47,9 +47,9 @@ fn one_record_each(addr: SocketAddr, topic: &str, partitions: u32) {
 }
 
 /// Polls until a condition holds, with enough time for a background task on a busy machine.
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..1200 {
-        if is_so() {
+        if holds() {
             return;
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -96,7 +96,7 @@ fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_re
     assert_eq!(refused.status.code(), Some(77), "{}", output_text(&refused));
     let sentence = output_text(&refused);
     assert!(sentence.starts_with("error: ") && sentence.lines().count() == 1, "{sentence}");
-    for word in ["holds 10000", "may hold 10000", "delete topics or raise the limit"] {
+    for word in ["holds 10000", "allows 10000", "delete topics"] {
         assert!(sentence.contains(word), "{word}: {sentence}");
     }
 
@@ -180,9 +180,9 @@ fn a_connection_above_the_limit_gets_an_error_and_a_closed_one_frees_a_slot() {
     for word in ["8 connections", "connections_max"] {
         assert!(refused.message.contains(word), "{refused}");
     }
-    let verb = node.run(&["status"]);
-    assert_eq!(verb.status.code(), Some(77), "{}", output_text(&verb));
-    assert!(output_text(&verb).contains("connections_max"), "{}", output_text(&verb));
+    let subcommand = node.run(&["status"]);
+    assert_eq!(subcommand.status.code(), Some(77), "{}", output_text(&subcommand));
+    assert!(output_text(&subcommand).contains("connections_max"), "{}", output_text(&subcommand));
     connected.pop();
     wait_until("a closed connection frees a slot", || RawConnection::connect(node.addr, None).is_ok());
     drop(connected);
@@ -195,7 +195,7 @@ fn start_with_descriptors(data: &Path, limit: &str, settings: &[&str]) -> Node {
     let mut command = Command::new("prlimit");
     command.arg(format!("--nofile={limit}")).arg(start.get_program()).args(start.get_args());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    Node::try_run(command, data).unwrap_or_else(|said| panic!("the node did not start: {said}"))
+    Node::try_run(command, data).unwrap_or_else(|printed| panic!("the node did not start: {printed}"))
 }
 
 /// Writes `records` records of 1,000 bytes to each partition, and waits for the acks.
@@ -224,9 +224,9 @@ fn idle_connections_beyond_the_usual_soft_limit_do_not_block_writes() {
     write_to_each(&mut older, 1, 3000);
     assert_eq!(node.ok(&["consume", "orders", "--from", "start", "--to-end"]).lines().count(), 3001);
     drop(idle);
-    let (status, _, said) = node.terminate();
-    assert_eq!(status.code(), Some(0), "{said}");
-    assert!(said.contains("4,096 open files (raised from 1,024)"), "{said}");
+    let (status, _, printed) = node.terminate();
+    assert_eq!(status.code(), Some(0), "{printed}");
+    assert!(printed.contains("4,096 open files (raised from 1,024)"), "{printed}");
 }
 
 #[test]
@@ -242,6 +242,6 @@ fn a_node_with_fewer_descriptors_than_partitions_serves_them_all() {
     let read = node.ok(&["consume", "orders", "--from", "start", "--to-end"]);
     assert_eq!(read.lines().count(), (RECORDS * PARTITIONS) as usize);
     assert!(node.open_descriptors() < 200);
-    let (status, _, said) = node.terminate();
-    assert_eq!(status.code(), Some(0), "{said}");
+    let (status, _, printed) = node.terminate();
+    assert_eq!(status.code(), Some(0), "{printed}");
 }

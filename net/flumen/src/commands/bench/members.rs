@@ -71,9 +71,9 @@ impl Members for Processes {
             let (topic, partition, batches): Run = run?;
             visit(&topic, partition, &batches);
         }
-        let ended =
+        let result =
             reading.join().map_err(|_| Error::new(Code::LogFailed, "the data directory reader panicked"))?;
-        ended.map_err(|error| Error::new(Code::LogFailed, format!("the I/O backend failed: {error}")))
+        result.map_err(|error| Error::new(Code::LogFailed, format!("the I/O backend failed: {error}")))
     }
 }
 
@@ -83,8 +83,8 @@ async fn send_batches<B: IoBackend>(
     data: &Path,
     sender: &SyncSender<Result<Run>>,
 ) -> Result<()> {
-    let nothing = || Error::new(Code::InvalidRequest, format!("{} is not a data directory", data.display()));
-    let (superblock, _) = Superblock::read(backend, data).await?.ok_or_else(nothing)?;
+    let not_a_data_directory = || Error::new(Code::InvalidRequest, format!("{} is not a data directory", data.display()));
+    let (superblock, _) = Superblock::read(backend, data).await?.ok_or_else(not_a_data_directory)?;
     let limits = Limits::production();
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     let mut view = MetadataView::default();

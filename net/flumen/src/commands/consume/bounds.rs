@@ -36,13 +36,13 @@ impl Bounds {
     ) -> Result<()> {
         let states = node_client.describe(&topic.partitions)?;
         for (number, partition) in selected_partitions(topic, args) {
-            let wrong =
+            let partition_error =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
             let state = states.get(&partition.group).filter(|state| state.error.is_none());
-            let state = state.ok_or_else(|| wrong(Code::NotReady, "is not available yet; try again"))?;
+            let state = state.ok_or_else(|| partition_error(Code::NotReady, "is not available yet; try again"))?;
             let end = state.high_watermark;
             if state.state == GroupState::Damaged {
-                self.corruption.get_or_insert(wrong(
+                self.corruption.get_or_insert(partition_error(
                     Code::Corrupt,
                     &format!("is corrupt from offset {end}; stop the node and run `flumen check`"),
                 ));
@@ -52,7 +52,7 @@ impl Bounds {
             if let (OffsetSpec::Offset(from), None, None) = (args.from, &args.subscription, &args.group)
                 && from > end
             {
-                return Err(wrong(
+                return Err(partition_error(
                     Code::OffsetOutOfRange,
                     &format!("ends at offset {end}, before {from}; use --from start or --from end"),
                 ));

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// The poll timeout, which bounds how long a signal goes unnoticed.
-const WAIT: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The exit code with which a command rejects a record.
 const REJECT_EXIT_CODE: i32 = 100;
 
@@ -50,10 +50,10 @@ async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &Atomic
     };
     let mut worker =
         client.worker(&args.name, WorkerSettings { records_max, ..WorkerSettings::default() })?;
-    let worked = process_all(args, &mut worker, format, stop).await;
+    let result = process_all(args, &mut worker, format, stop).await;
     // Releases the unprocessed records, so that other workers get them immediately.
     worker.close().await;
-    worked.map(|()| Exit::Ok)
+    result.map(|()| Exit::Ok)
 }
 
 async fn process_all(
@@ -64,7 +64,7 @@ async fn process_all(
 ) -> Result<()> {
     let (mut done, mut since) = (0, Instant::now());
     while !stop.load(Ordering::Relaxed) && args.count.is_none_or(|count| done < count) {
-        let Ok(job) = timeout(WAIT, worker.next()).await else {
+        let Ok(job) = timeout(POLL_TIMEOUT, worker.next()).await else {
             if args.idle_ms.is_some_and(|idle| since.elapsed().as_millis() >= idle.into()) {
                 break;
             }
@@ -121,21 +121,21 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
         Format::Value => input.extend_from_slice(job.value.as_deref().unwrap_or_default()),
         _ => format.write(&job, &mut input).expect("writing to memory cannot fail"),
     }
-    let place = format!("{}/{} {}", job.topic, job.partition, job.offset);
+    let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
     let run = command.to_owned();
     // On another thread, so that the runtime keeps renewing the record's lock.
-    let ended = tokio::task::spawn_blocking(move || shell::run(&run, &input)).await;
-    let ended = match ended.expect("running a command does not panic") {
-        Ok(ended) => ended,
+    let status = tokio::task::spawn_blocking(move || shell::run(&run, &input)).await;
+    let status = match status.expect("running a command does not panic") {
+        Ok(status) => status,
         Err(error) => return ignore_lost_lock(worker.put_back(job).await).and(Err(error)),
     };
-    ignore_lost_lock(match ended.code() {
+    ignore_lost_lock(match status.code() {
         Some(0) => worker.accept(job).await,
         Some(REJECT_EXIT_CODE) => worker.reject(job).await,
         _ => {
             let deliveries = job.deliveries();
             print::note(&format!(
-                "note: {place} will be redelivered; attempt {deliveries} failed with {ended}"
+                "note: {record} will be redelivered; attempt {deliveries} failed with {status}"
             ));
             worker.release(job, None).await
         }

@@ -21,15 +21,15 @@ const FORMER_NAMES: [(&str, &str); 3] = [
 ];
 
 fn shard(number: u16) -> ShardReport {
-    let figures = flumen_engine::metrics::ConnectionMetrics::default();
-    figures.native.received(100);
-    figures.native.appended(Duration::from_micros(300));
-    figures.kafka.sent(7);
-    figures.kafka.appended(Duration::from_millis(2));
-    figures.kafka.stage_completed(Stage::Commit, Duration::from_micros(40));
-    figures.kafka.connection_refused();
-    figures.kafka.error_sent(&Error::new(Code::DiskFull, "full"));
-    figures.kafka.closed("a \"client\" 1.0", Code::InvalidRequest);
+    let metrics = flumen_engine::metrics::ConnectionMetrics::default();
+    metrics.native.received(100);
+    metrics.native.appended(Duration::from_micros(300));
+    metrics.kafka.sent(7);
+    metrics.kafka.appended(Duration::from_millis(2));
+    metrics.kafka.stage_completed(Stage::Commit, Duration::from_micros(40));
+    metrics.kafka.connection_refused();
+    metrics.kafka.error_sent(&Error::new(Code::DiskFull, "full"));
+    metrics.kafka.closed("a \"client\" 1.0", Code::InvalidRequest);
     ShardReport {
         shard: ShardId(number),
         partitions: Vec::new(),
@@ -63,8 +63,8 @@ fn shard(number: u16) -> ShardReport {
             ..LogStats::default()
         },
         is_full: number == 1,
-        native: figures.native.counts(),
-        kafka: figures.kafka.counts(),
+        native: metrics.native.counts(),
+        kafka: metrics.kafka.counts(),
     }
 }
 
