@@ -236,7 +236,10 @@ fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration
     let remaining = Duration::try_from_secs_f64(took.as_secs_f64() * left as f64 / (all - left) as f64)
         .ok()
         .filter(|_| left > 0);
-    (1.0 - left as f64 / all.max(1) as f64, remaining.map(|remaining| format!("about {} left", units::duration(remaining))))
+    (
+        1.0 - left as f64 / all.max(1) as f64,
+        remaining.map(|remaining| format!("about {} left", units::duration(remaining))),
+    )
 }
 
 #[cfg(test)]

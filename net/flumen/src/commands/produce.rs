@@ -141,8 +141,10 @@ impl LineProducer {
         let client = Client::of_servers(servers.clone(), settings());
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let defaults = producer_settings(args);
-        let producer = client
-            .producer(ProducerSettings { batch_bytes: defaults.batch_bytes.min(safe_record_bytes), ..defaults })?;
+        let producer = client.producer(ProducerSettings {
+            batch_bytes: defaults.batch_bytes.min(safe_record_bytes),
+            ..defaults
+        })?;
         let header_bytes = |header: &Header| {
             HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
         };

@@ -334,7 +334,9 @@ fn each_kafka_listener_has_its_own_advertised_host() {
     let listeners = read(text).unwrap().config.kafka_listeners();
     let advertised: Vec<_> = listeners
         .into_iter()
-        .map(|listener| (listener.listen.port(), listener.advertised.map(|advertised| (advertised.host, advertised.port))))
+        .map(|listener| {
+            (listener.listen.port(), listener.advertised.map(|advertised| (advertised.host, advertised.port)))
+        })
         .collect();
     assert_eq!(advertised, [(9092, None), (9093, Some(("a.example.net".to_owned(), Some(19093))))]);
     let message = refused("kafka_advertised = [\"a\", \"b\"]\n");

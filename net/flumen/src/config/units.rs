@@ -420,7 +420,8 @@ impl<T: Enumerated> ValueType<T> for OneOf {
         found.map(|(_, value)| *value).ok_or_else(|| invalid_value(text, T::NAME))
     }
     fn literal(value: &T) -> String {
-        let (word, _) = T::ALL.iter().find(|(_, candidate)| candidate == value).expect("every value has a keyword");
+        let (word, _) =
+            T::ALL.iter().find(|(_, candidate)| candidate == value).expect("every value has a keyword");
         quoted(word)
     }
 }

@@ -144,7 +144,8 @@ impl<'a> Publisher<'a> {
             acked.store(finished, Ordering::Relaxed);
             running.check()?;
             let elapsed = began.elapsed();
-            let fraction_done = fraction_done(target, number, bytes + number * RECORD_OVERHEAD_BYTES, elapsed);
+            let fraction_done =
+                fraction_done(target, number, bytes + number * RECORD_OVERHEAD_BYTES, elapsed);
             report_progress(fraction_done);
             if fraction_done >= 1.0 {
                 break;
@@ -175,7 +176,8 @@ impl<'a> Publisher<'a> {
 /// The progress towards the target, from 0 to 1.
 fn fraction_done(target: Target, lines: u64, bytes: u64, elapsed: Duration) -> f64 {
     let of = |actual: f64, required: f64| if required > 0.0 { actual / required } else { 1.0 };
-    let bytes_or_time = of(bytes as f64, target.bytes as f64).max(of(elapsed.as_secs_f64(), TIME_MAX.as_secs_f64()));
+    let bytes_or_time =
+        of(bytes as f64, target.bytes as f64).max(of(elapsed.as_secs_f64(), TIME_MAX.as_secs_f64()));
     of(lines as f64, target.lines as f64).min(bytes_or_time).min(1.0)
 }
 

@@ -150,7 +150,10 @@ fn consuming_to_the_end_finishes_when_the_rest_of_a_queue_is_deleted_first() {
     until("the consumer exits", || reading.0.try_wait().unwrap().is_some());
     assert!(reading.0.wait().unwrap().success());
     let (count, messages) = (printed.join().unwrap().lines().count(), messages.join().unwrap());
-    assert!(messages.contains(&format!("jobs/0: offsets {count} to 399 are gone")), "{count} came: {messages}");
+    assert!(
+        messages.contains(&format!("jobs/0: offsets {count} to 399 are gone")),
+        "{count} came: {messages}"
+    );
 }
 
 #[test]

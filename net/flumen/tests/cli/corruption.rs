@@ -95,7 +95,8 @@ fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
     for one in corruptions {
         let keys = one.as_object().unwrap().keys().map(String::as_str);
         assert!(
-            BTreeSet::from_iter(keys) == BTreeSet::from(["file", "position", "what", "description", "topic", "partition"])
+            BTreeSet::from_iter(keys)
+                == BTreeSet::from(["file", "position", "what", "description", "topic", "partition"])
         );
     }
     let position =

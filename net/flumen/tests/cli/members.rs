@@ -186,6 +186,7 @@ fn a_client_logs_once_that_it_waits_for_a_node() {
     node.kill();
     assert_eq!(waiting.next(Some(Duration::from_secs(1))).unwrap(), None);
     let log = std::fs::read_to_string(log).unwrap();
-    let own = log.lines().filter(|line| line.contains("connection to a node failed") && line.contains(&address));
+    let own =
+        log.lines().filter(|line| line.contains("connection to a node failed") && line.contains(&address));
     assert_eq!(own.count(), 1, "{log}");
 }

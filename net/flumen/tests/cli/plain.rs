@@ -69,7 +69,10 @@ fn a_node_that_may_not_use_io_uring_keeps_every_acked_record() {
     let (status, _, printed) = node.terminate();
     assert!(status.success(), "{printed}");
     let about: Vec<&str> = printed.lines().filter(|line| line.contains("plain I/O backend")).collect();
-    assert!(about.len() == 1 && about[0].contains("io_uring_setup"), "one line says what to allow: {printed}");
+    assert!(
+        about.len() == 1 && about[0].contains("io_uring_setup"),
+        "one line says what to allow: {printed}"
+    );
 
     let mut check = Command::new(FLUMEN);
     assert_intact(&caged(check.arg("check").arg(&data)).output().unwrap());

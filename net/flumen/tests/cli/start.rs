@@ -238,7 +238,8 @@ fn a_parent_filesystem_that_cannot_fsync_directories_does_not_prevent_a_start() 
 fn a_subcommand_without_a_node_fails_immediately() {
     // Nothing listens on port 1 of a machine that runs tests.
     for subcommand in [&["status"][..], &["topic", "list"], &["consume", "t"], &["subscription", "list"]] {
-        let output = Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(subcommand).output().unwrap();
+        let output =
+            Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(subcommand).output().unwrap();
         assert_eq!(output.status.code(), Some(69), "{subcommand:?}: {}", output_text(&output));
         assert!(output_text(&output).contains("127.0.0.1:1"), "{}", output_text(&output));
     }

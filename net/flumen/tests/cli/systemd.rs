@@ -84,7 +84,12 @@ fn a_directory_that_the_unit_does_not_allow_is_refused_with_the_remedy() {
         assert_eq!(output.status.code(), Some(77), "{}", output_text(&output));
         for setting in ["RequiresMountsFor=", "ReadWritePaths="] {
             assert!(drop_in.lines().any(|line| line.starts_with(setting)));
-            assert_eq!(output_text(&output).contains(&format!("{setting}{data}")), service, "{}", output_text(&output));
+            assert_eq!(
+                output_text(&output).contains(&format!("{setting}{data}")),
+                service,
+                "{}",
+                output_text(&output)
+            );
         }
     }
 }

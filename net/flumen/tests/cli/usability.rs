@@ -130,7 +130,8 @@ fn the_server_can_come_from_the_environment_and_the_kafka_port_is_recognized() {
     assert!(output_text(&status(node.kafka())).contains("this is the Kafka port; the native port is 9644"));
     let (kafka, gone) = (node.kafka(), Node::start(&node.data.with_file_name("gone")).addr);
     assert!(
-        output_text(&status(&format!("{kafka},{gone}"))).contains(&format!("{kafka}: this is the Kafka port"))
+        output_text(&status(&format!("{kafka},{gone}")))
+            .contains(&format!("{kafka}: this is the Kafka port"))
     );
     let offline = Command::new(FLUMEN).args(["completion", "bash"]).env("FLUMEN_SERVER", "a b").output();
     assert_output(&offline.unwrap(), 0, "");

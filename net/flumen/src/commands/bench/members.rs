@@ -83,7 +83,8 @@ async fn send_batches<B: IoBackend>(
     data: &Path,
     sender: &SyncSender<Result<Run>>,
 ) -> Result<()> {
-    let not_a_data_directory = || Error::new(Code::InvalidRequest, format!("{} is not a data directory", data.display()));
+    let not_a_data_directory =
+        || Error::new(Code::InvalidRequest, format!("{} is not a data directory", data.display()));
     let (superblock, _) = Superblock::read(backend, data).await?.ok_or_else(not_a_data_directory)?;
     let limits = Limits::production();
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);

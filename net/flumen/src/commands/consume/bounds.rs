@@ -39,7 +39,8 @@ impl Bounds {
             let partition_error =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
             let state = states.get(&partition.group).filter(|state| state.error.is_none());
-            let state = state.ok_or_else(|| partition_error(Code::NotReady, "is not available yet; try again"))?;
+            let state =
+                state.ok_or_else(|| partition_error(Code::NotReady, "is not available yet; try again"))?;
             let end = state.high_watermark;
             if state.state == GroupState::Damaged {
                 self.corruption.get_or_insert(partition_error(
