@@ -108,14 +108,14 @@ impl<B: IoBackend> BackupShard<B> {
     /// The error of `work` or of the journal.
     pub async fn write(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
         let (outcome, never) = (RefCell::new(Ok(())), Notify::new());
-        let worked = async {
-            let (Either::Left(worked) | Either::Right(worked)) =
+        let result = async {
+            let (Either::Left(result) | Either::Right(result)) =
                 select2(work, self.log.clone().run_checkpointer(self.machines.clone())).await;
-            *outcome.borrow_mut() = worked;
+            *outcome.borrow_mut() = result;
             self.log.close();
             never.notified().await;
         };
-        match select2(self.log.run_writer(self.machines.clone()), worked).await {
+        match select2(self.log.run_writer(self.machines.clone()), result).await {
             Either::Left(Err(error)) => Err(error),
             _ => outcome.replace(Ok(())),
         }

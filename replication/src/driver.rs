@@ -279,8 +279,8 @@ impl Driver {
     /// would lead at once over a log whose tail is not durable.
     fn must_flush_first(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        let settled = self.in_flight.is_empty() && log.persisted == log.last_index();
-        self.is_sole_voter() && !self.is_leader() && !settled
+        let is_durable = self.in_flight.is_empty() && log.persisted == log.last_index();
+        self.is_sole_voter() && !self.is_leader() && !is_durable
     }
 }
 

@@ -115,18 +115,21 @@ impl<B: IoBackend> Partition<B> {
         let mut by_group = self.shares.acquisitions.borrow_mut();
         match &command {
             // The in-memory state belongs to the group as it was before a reset.
-            Command::Acknowledge(settle)
-                if by_group.get(&settle.name).is_some_and(|now| now.acquired_to() < settle.acquired_to) =>
+            Command::Acknowledge(acknowledge)
+                if by_group
+                    .get(&acknowledge.name)
+                    .is_some_and(|now| now.acquired_to() < acknowledge.acquired_to) =>
             {
-                by_group.remove(&settle.name);
+                by_group.remove(&acknowledge.name);
             }
-            Command::Acknowledge(settle) => {
+            Command::Acknowledge(acknowledge) => {
                 by_group
-                    .get_mut(&settle.name)
+                    .get_mut(&acknowledge.name)
                     .into_iter()
-                    .for_each(|acquisitions| acquisitions.apply_committed(settle));
+                    .for_each(|acquisitions| acquisitions.apply_committed(acknowledge));
             }
-            Command::Open { name, deletes_acknowledged: takes, .. } if self.has_share(name, *takes) => {}
+            Command::Open { name, deletes_acknowledged, .. }
+                if self.has_share(name, *deletes_acknowledged) => {}
             Command::Open { name, .. } => drop(by_group.remove(name)),
             Command::Close { name } => {
                 drop((by_group.remove(name), self.shares.terms.borrow_mut().remove(name)))
@@ -159,9 +162,9 @@ impl<B: IoBackend> Partition<B> {
         self.propose_awaited(command.encode()).inspect(|_| _ = changing.insert(name.into()))
     }
 
-    /// Whether the share group exists, and deletes acknowledged records if `takes` requires that.
-    pub(crate) fn has_share(&self, name: &str, takes: bool) -> bool {
-        self.shares.ledgers.borrow().has(name, takes)
+    /// Whether the share group exists, and deletes acknowledged records if that is required.
+    pub(crate) fn has_share(&self, name: &str, deletes_acknowledged: bool) -> bool {
+        self.shares.ledgers.borrow().has(name, deletes_acknowledged)
     }
 
     /// Sets a share group's settings.
@@ -183,9 +186,9 @@ impl<B: IoBackend> Partition<B> {
     /// offset.
     pub(crate) fn acknowledged_to(&self) -> Offset {
         let shares = self.shares.ledgers.borrow();
-        let takes =
+        let owners =
             shares.iter().filter(|(_, ledger)| ledger.deletes_acknowledged() && self.settings().is_queue());
-        takes.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
+        owners.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
     /// After a read at `from` returned nothing: the end of the offsets that a repair has left without records, or `from`.
@@ -273,12 +276,12 @@ impl<B: IoBackend> Partition<B> {
         }
         let mut by_group = self.shares.acquisitions.borrow_mut();
         let acquisitions = by_group.get_mut(share).ok_or_else(|| self.named(unknown_share_group(share)))?;
-        let (lent_to, log_start) = (acquisitions.acquired_to(), self.log_start());
-        let settle = Acknowledge { name: share.into(), acquired_to: lent_to, log_start, states };
-        let command = Command::Acknowledge(settle);
+        let (acquired_to, log_start) = (acquisitions.acquired_to(), self.log_start());
+        let acknowledge = Acknowledge { name: share.into(), acquired_to, log_start, states };
+        let command = Command::Acknowledge(acknowledge);
         let receiver = self.propose_awaited(command.encode())?;
-        if let Command::Acknowledge(settle) = &command {
-            acquisitions.mark_committing(&settle.states);
+        if let Command::Acknowledge(acknowledge) = &command {
+            acquisitions.mark_committing(&acknowledge.states);
         }
         Ok(receiver)
     }

@@ -90,8 +90,8 @@ impl<B: IoBackend> Shard<B> {
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
-        let (takes, end) = (self.is_owner(partition, &share.name), partition.readable_end()?);
-        let start = match if takes { Start::Earliest } else { share.terms.start } {
+        let (deletes_acknowledged, end) = (self.is_owner(partition, &share.name), partition.readable_end()?);
+        let start = match if deletes_acknowledged { Start::Earliest } else { share.terms.start } {
             Start::Earliest => partition.log_start(),
             Start::Latest => end,
             Start::Ago(ms) => {
@@ -103,7 +103,7 @@ impl<B: IoBackend> Shard<B> {
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
-        let open = Command::Open { name: share.name.clone(), start, deletes_acknowledged: takes };
+        let open = Command::Open { name: share.name.clone(), start, deletes_acknowledged };
         self.await_commit(partition, partition.propose_share(&share.name, &open)?).await
     }
 
@@ -160,7 +160,7 @@ impl<B: IoBackend> Shard<B> {
             limits.bytes_max.min((limits.records_max as usize).saturating_mul(RECORD_BYTES_ESTIMATE));
         loop {
             self.open_share(partition, share).await?;
-            let look = partition.with_acquisitions(
+            let first_available = partition.with_acquisitions(
                 &share.name,
                 self.delivery_time(),
                 |acquisitions, bounds, rules| {
@@ -170,13 +170,14 @@ impl<B: IoBackend> Shard<B> {
                     first.ok_or_else(|| acquisitions.next_change(bounds, rules))
                 },
             )?;
-            let first = match look.ok_or_else(|| partition.named(unknown_share_group(&share.name)))? {
-                Err(retry_at) => return Ok(AcquireResult::Nothing(retry_at)),
-                Ok(_) if limits.records_max == 0 => {
-                    return Ok(AcquireResult::Records(Vec::new(), Vec::new()));
-                }
-                Ok(first) => first,
-            };
+            let first =
+                match first_available.ok_or_else(|| partition.named(unknown_share_group(&share.name)))? {
+                    Err(retry_at) => return Ok(AcquireResult::Nothing(retry_at)),
+                    Ok(_) if limits.records_max == 0 => {
+                        return Ok(AcquireResult::Records(Vec::new(), Vec::new()));
+                    }
+                    Ok(first) => first,
+                };
             let records = match self.read(partition, first, bytes_max).await {
                 Err(error) if error.code == Code::OffsetOutOfRange && first < partition.log_start() => {
                     continue;
@@ -276,14 +277,14 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         check_acknowledgements(acknowledgements)?;
         let now = self.delivery_time();
-        let judged = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
+        let resolved = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
             acquisitions.resolve_acknowledgements(member, acknowledgements, rules, now)
         })?;
-        let states = judged
+        let states = resolved
             .ok_or_else(|| unknown_share_group(share))
             .flatten()
             .map_err(|error| partition.named(error))?;
-        if acknowledgements.iter().all(|(_, verdict)| *verdict == AcknowledgeType::Renew) {
+        if acknowledgements.iter().all(|(_, ack_type)| *ack_type == AcknowledgeType::Renew) {
             return Ok(());
         }
         // Without new states, this still waits for earlier acknowledgements to commit.

@@ -142,13 +142,13 @@ impl<B: IoBackend> Shard<B> {
                         true => initial_point(partition.initial_replicas.ids(), partition.leader_epoch_base),
                         false => SnapshotPoint::default(),
                     };
-                    // If the Raft group exists here, or returns while the shard runs, the traces belong to
+                    // If the Raft group exists here, or returns while the shard runs, the orphan frames belong to
                     // its previous replica.
-                    let are_its_own = known.is_none() && (is_first || !self.has_view.get());
+                    let is_same_replica = known.is_none() && (is_first || !self.has_view.get());
                     let lost = self
                         .orphan_frames
                         .lost(raft_group, replica, !self.has_view.get())
-                        .filter(|_| are_its_own);
+                        .filter(|_| is_same_replica);
                     fresh.push(NewReplica {
                         raft_group,
                         topic: topic.id,
@@ -202,11 +202,11 @@ impl<B: IoBackend> Shard<B> {
             while !self.admits(CHUNK_SIZE * 1024) {
                 self.wait_for_capacity().await;
             }
-            let mut made: Vec<_> = some.iter().map(|new_replica| self.create(new_replica)).collect();
+            let mut created: Vec<_> = some.iter().map(|new_replica| self.create(new_replica)).collect();
             self.flush();
             // Do not wait for replicas that join an existing Raft group.
-            made.retain(|one| one.log.state().start != SnapshotPoint::default());
-            self.wait_for_leaders(&made, until).await?;
+            created.retain(|one| one.log.state().start != SnapshotPoint::default());
+            self.wait_for_leaders(&created, until).await?;
         }
         Ok(())
     }

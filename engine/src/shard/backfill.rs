@@ -37,8 +37,8 @@ pub(super) enum BackfillLane {
 impl<B: IoBackend> Shard<B> {
     /// The number of committed offsets that this shard's replicas are missing.
     pub fn records_missing(&self) -> u64 {
-        let lacking = self.catch_up.incomplete.borrow();
-        let logs = lacking.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
+        let incomplete = self.catch_up.incomplete.borrow();
+        let logs = incomplete.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
         logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
     }
 
@@ -81,9 +81,10 @@ impl<B: IoBackend> Shard<B> {
 
     /// The reassignment that brings a replica here, unless it replaces a lost one.
     fn planned_reassignment<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
-        let moving = view.partition(raft_group)?.1.reassignment.as_deref()?;
-        (!moving.original.contains(&(self.node, self.id)) && !view.is_any_offline(&moving.original))
-            .then_some(moving)
+        let reassignment = view.partition(raft_group)?.1.reassignment.as_deref()?;
+        (!reassignment.original.contains(&(self.node, self.id))
+            && !view.is_any_offline(&reassignment.original))
+        .then_some(reassignment)
     }
 
     fn start_next_backfill(self: &Rc<Self>, lane: BackfillLane) {
@@ -92,9 +93,9 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         let next = {
-            let (lacking, view) = (self.catch_up.incomplete.borrow(), self.view.borrow());
+            let (incomplete, view) = (self.catch_up.incomplete.borrow(), self.view.borrow());
             let round_robin =
-                lacking.range((Bound::Excluded(last), Bound::Unbounded)).chain(lacking.range(..=last));
+                incomplete.range((Bound::Excluded(last), Bound::Unbounded)).chain(incomplete.range(..=last));
             let fits = |raft_group: RaftGroupId| match lane {
                 BackfillLane::Urgent => self.with_replica(raft_group, blocks_partition) == Some(true),
                 _ => {
@@ -221,12 +222,12 @@ impl<B: IoBackend> Shard<B> {
         let unavailable = || Error::new(Code::NotReady, "no other replica responds");
         let (mut others, sources, view) =
             (partition.other_replicas(), self.catch_up.sources.borrow().clone(), self.view());
-        let moving =
+        let reassignment =
             view.partition(partition.raft_group()).and_then(|(_, placed)| placed.reassignment.as_ref());
         others.sort_by_key(|place| {
             (
                 view.node(place.0).is_some_and(|node| node.offline),
-                moving.is_some_and(|moving| !moving.original.contains(place)),
+                reassignment.is_some_and(|reassignment| !reassignment.original.contains(place)),
             )
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(unavailable)?;
@@ -258,8 +259,8 @@ impl<B: IoBackend> Shard<B> {
     /// This shard's share of the reassignment throttle set by Kafka's tools, in bytes per second.
     fn reassignment_rate(&self, raft_group: RaftGroupId) -> Option<u64> {
         let view = self.view.borrow();
-        let (moving, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
-        let sources = moving.original.iter().filter_map(|(node, _)| view.node(*node));
+        let (reassignment, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
+        let sources = reassignment.original.iter().filter_map(|(node, _)| view.node(*node));
         let rates = sources
             .map(|node| node.throttles[ThrottleSide::Leader as usize])
             .chain([own.throttles[ThrottleSide::Follower as usize]]);

@@ -319,15 +319,15 @@ impl<B: IoBackend> Shard<B> {
     /// Whether all other members of a Raft group led here are alive and covered by another sentinel.
     fn is_monitored(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
         let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.liveness);
-        let look = |id: ReplicaId, place: Place| {
-            if driver.responsive().any(|answering| answering == id) {
+        let is_covered = |id: ReplicaId, place: Place| {
+            if driver.responsive().any(|responsive| responsive == id) {
                 watch.claim_sentinel(place, raft_group, now_ticks);
             }
             watch.is_alive(place, now_ticks) && watch.has_other_sentinel(place, raft_group, now_ticks)
         };
         let others = driver.conf().members().filter(|id| *id != driver.id());
         // Visit every member without short-circuiting, because the check also claims sentinels.
-        others.filter(|id| !replica.location_of(*id).is_some_and(|place| look(*id, place))).count() == 0
+        others.filter(|id| !replica.location_of(*id).is_some_and(|place| is_covered(*id, place))).count() == 0
     }
 }
 

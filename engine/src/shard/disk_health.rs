@@ -60,11 +60,11 @@ impl DiskHealth {
     }
 
     fn record(&self, is_full: bool) {
-        let lacks = self.is_full.get();
-        let contrary = if is_full == lacks { 0 } else { self.contrary_checks.get() + 1 };
-        let is_sure = contrary >= if lacks { FREE_CHECKS } else { FULL_CHECKS };
-        self.is_full.set(lacks != is_sure);
-        self.contrary_checks.set(if is_sure { 0 } else { contrary });
+        let counts_as_full = self.is_full.get();
+        let contrary = if is_full == counts_as_full { 0 } else { self.contrary_checks.get() + 1 };
+        let is_confirmed = contrary >= if counts_as_full { FREE_CHECKS } else { FULL_CHECKS };
+        self.is_full.set(counts_as_full != is_confirmed);
+        self.contrary_checks.set(if is_confirmed { 0 } else { contrary });
     }
 }
 
@@ -112,16 +112,19 @@ mod tests {
     #[test]
     fn a_nearly_full_disk_counts_as_full_until_it_has_had_free_space_for_long() {
         let health = DiskHealth::default();
-        let lacks = |is_full| {
+        let counts_as_full = |is_full| {
             health.record(is_full);
             health.is_full.get()
         };
-        assert!([true, true, false, true, true].into_iter().all(|full| !lacks(full)), "briefly full");
-        assert!(lacks(true), "three in a row");
-        for look in 0..100 {
-            assert!(lacks(look % 20 == 0), "check {look}");
+        assert!(
+            [true, true, false, true, true].into_iter().all(|full| !counts_as_full(full)),
+            "briefly full"
+        );
+        assert!(counts_as_full(true), "three in a row");
+        for check in 0..100 {
+            assert!(counts_as_full(check % 20 == 0), "check {check}");
         }
-        let more = (0..FREE_CHECKS).take_while(|_| lacks(false)).count();
+        let more = (0..FREE_CHECKS).take_while(|_| counts_as_full(false)).count();
         assert!((1..FREE_CHECKS as usize).contains(&more), "{more}");
     }
 }

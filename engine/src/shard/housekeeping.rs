@@ -143,9 +143,9 @@ impl<B: IoBackend> Shard<B> {
     /// Logs the topics with files here that the metadata neither contains nor has deleted.
     fn warn_of_unknown_topics(&self, topics: &BTreeSet<TopicId>) {
         let view = self.view();
-        let ordered: BTreeSet<_> = view.unpurged_of(self.node, self.id()).map(|(topic, _)| topic).collect();
+        let deleted: BTreeSet<_> = view.unpurged_of(self.node, self.id()).map(|(topic, _)| topic).collect();
         let retiring = self.retiring.borrow();
-        for topic in topics.difference(&ordered).filter(|topic| !retiring.contains_key(topic)) {
+        for topic in topics.difference(&deleted).filter(|topic| !retiring.contains_key(topic)) {
             tracing::warn!(%topic, "the cluster metadata does not contain a stored topic; keeping its files");
         }
     }
@@ -182,8 +182,8 @@ impl<B: IoBackend> Shard<B> {
         }
         let mut lost = repaired.lost;
         // Records that the journal lost come after the stored ones.
-        let behind = lost.last().map_or(Offset(0), |last| last.1);
-        let of_journal = corruption.map(|corruption| (corruption.from.max(behind), corruption.to));
+        let stored_end = lost.last().map_or(Offset(0), |last| last.1);
+        let of_journal = corruption.map(|corruption| (corruption.from.max(stored_end), corruption.to));
         lost.extend(of_journal.filter(|(from, to)| from < to));
         for (from, to) in &lost {
             log_partition!(warn, name, from = from.0, to = to.0, "accepted the loss of corrupt records");

@@ -80,11 +80,14 @@ mod tests {
     #[test]
     fn the_journal_size_that_the_error_suggests_accepts_the_batch() {
         for bytes in [4 << 20, 9_000_000, 15_000_000, BATCH_BYTES_HARD_MAX] {
-            let takes = |journal_bytes: usize| {
+            let largest_batch = |journal_bytes: usize| {
                 append_bytes_max((journal_bytes / JOURNAL_FILES) as u64) - UNFLUSHED_BYTES_MAX - 64 * 1024
             };
             let named = journal_bytes_for(bytes);
-            assert!(takes(named) >= bytes && takes(named - (1 << 20)) < bytes, "{bytes} bytes, {named}");
+            assert!(
+                largest_batch(named) >= bytes && largest_batch(named - (1 << 20)) < bytes,
+                "{bytes} bytes, {named}"
+            );
         }
     }
 }

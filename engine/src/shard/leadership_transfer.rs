@@ -24,7 +24,7 @@ impl<B: IoBackend> Shard<B> {
         let mut raft_groups: Vec<RaftGroupId> =
             self.partitions().iter().map(|partition| partition.raft_group()).collect();
         raft_groups.extend(self.internal_raft_groups());
-        let leaving = async {
+        let transfers = async {
             loop {
                 raft_groups.retain(|raft_group| {
                     self.with_replica(*raft_group, |replica| {
@@ -38,7 +38,7 @@ impl<B: IoBackend> Shard<B> {
                 self.backend.sleep(RETRY_INTERVAL).await;
             }
         };
-        let _ = timeout(&self.backend, TRANSFER_TIMEOUT, leaving).await;
+        let _ = timeout(&self.backend, TRANSFER_TIMEOUT, transfers).await;
     }
 
     /// Handles corrupt stored records that other replicas have. Another replica takes over, and this one does
@@ -61,10 +61,10 @@ impl<B: IoBackend> Shard<B> {
         let is_urgent = cause == LeaderChangeCause::Shutdown;
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
-        let has_all = |id| driver.matched(id) >= Some(driver.commit());
-        let others =
-            |id: &ReplicaId| *id != driver.id() && driver.may_lead(*id) && (is_urgent || has_all(*id));
-        let Some(next) = driver.responsive().filter(others).max_by_key(|id| driver.matched(*id)) else {
+        let is_up_to_date = |id| driver.matched(id) >= Some(driver.commit());
+        let is_candidate =
+            |id: &ReplicaId| *id != driver.id() && driver.may_lead(*id) && (is_urgent || is_up_to_date(*id));
+        let Some(next) = driver.responsive().filter(is_candidate).max_by_key(|id| driver.matched(*id)) else {
             return false;
         };
         driver.transfer_leader_for(next, cause);

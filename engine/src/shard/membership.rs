@@ -54,7 +54,7 @@ impl TargetMembership {
         Some(TargetMembership {
             voters: ids(voters),
             learners: ids(learners),
-            ticket: placed.reassignment.as_ref().map(|moving| moving.ticket),
+            ticket: placed.reassignment.as_ref().map(|reassignment| reassignment.ticket),
         })
     }
 
@@ -171,9 +171,9 @@ impl<B: IoBackend> Shard<B> {
     /// Once this shard has re-replicated everything that the node lost with its disk, reports that repeatedly
     /// until the metadata reflects it.
     pub(crate) async fn report_when_rebuilt(self: Rc<Self>, report: impl Fn()) {
-        let lacks = || self.view().node(self.node).is_some_and(|node| node.is_rebuilding);
+        let is_rebuilding = || self.view().node(self.node).is_some_and(|node| node.is_rebuilding);
         for scan in 1u32.. {
-            if self.closing.get() || !lacks() {
+            if self.closing.get() || !is_rebuilding() {
                 return;
             }
             match self.first_incomplete_replica() {

@@ -31,8 +31,8 @@ impl<B: IoBackend> Shard<B> {
                 .filter(|one| self.can_transfer_to_preferred(one))
                 .map(|one| one.raft_group())
                 .collect();
-            let leaving: Vec<RaftGroupId> = now.intersection(&ready).take(TRANSFERS_MAX).copied().collect();
-            leaving.iter().for_each(|raft_group| self.transfer_to_preferred(*raft_group));
+            let due: Vec<RaftGroupId> = now.intersection(&ready).take(TRANSFERS_MAX).copied().collect();
+            due.iter().for_each(|raft_group| self.transfer_to_preferred(*raft_group));
             self.transfer_internal_leaderships();
             self.flush();
             ready = now;

@@ -200,7 +200,7 @@ impl<B: IoBackend> Shard<B> {
                 Err(error) => return Err(error),
                 Ok(ControlFlow::Break(found)) => return Ok(found),
                 // `offset` is not below `from`, so the range shrinks in each iteration.
-                Ok(ControlFlow::Continue(behind)) => from = behind.max(offset.plus(1)),
+                Ok(ControlFlow::Continue(after_batch)) => from = after_batch.max(offset.plus(1)),
             }
         }
     }
@@ -218,22 +218,22 @@ impl<B: IoBackend> Shard<B> {
         let Some(view) = run.first().and_then(|run| Batches::new(run).next()) else {
             return Ok(ControlFlow::Continue(offset.plus(1)));
         };
-        let behind = Ok(ControlFlow::Continue(view.next_offset()));
+        let after_batch = Ok(ControlFlow::Continue(view.next_offset()));
         let found = |offset, timestamp| {
             Ok(ControlFlow::Break(OffsetAndTimestamp { offset: Some(offset), timestamp }))
         };
         if view.max_timestamp() < time {
-            return behind;
+            return after_batch;
         }
         if view.is_append_time() {
             return found(offset, view.max_timestamp());
         }
         if view.compression() != Compression::None {
             let first = self.find_time_in_compressed(view, offset, time).await;
-            return first.map_or(behind, |(offset, timestamp)| found(offset, timestamp));
+            return first.map_or(after_batch, |(offset, timestamp)| found(offset, timestamp));
         }
         let mut records = Records::new(&view, view.payload()).filter_map(Result::ok);
         let first = records.find(|record| record.offset >= offset && record.timestamp >= time);
-        first.map_or(behind, |record| found(record.offset, record.timestamp))
+        first.map_or(after_batch, |record| found(record.offset, record.timestamp))
     }
 }

@@ -37,14 +37,14 @@ impl<B: IoBackend> Shard<B> {
             if let Some(place) = replica.location_of(message.from()) {
                 self.liveness.record_message(place, self.now_ticks());
             }
-            let (from, leads_in) = (message.from(), message.leader_term());
+            let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 driver.step(message);
                 // A Ready is one journal append, whose size is limited.
                 if bytes > 0 {
                     self.take_readys(replica, driver);
                 }
-            } else if let Some(term) = leads_in {
+            } else if let Some(term) = leader_term {
                 // A corrupt replica accepts nothing, but still tracks the leader.
                 self.catch_up.led_elsewhere.borrow_mut().insert(raft_group);
                 if (from, term) != replica.announced().get() {
@@ -96,8 +96,9 @@ impl<B: IoBackend> Shard<B> {
             self.with_replica(raft_group, |replica| {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                     let all: Vec<_> = driver.conf().members().collect();
-                    let there = all.into_iter().filter(|id| replica.location_of(*id) == Some((node, shard)));
-                    for id in there {
+                    let affected =
+                        all.into_iter().filter(|id| replica.location_of(*id) == Some((node, shard)));
+                    for id in affected {
                         if driver.is_leader() {
                             driver.report_disconnected(id);
                             driver.wake();

@@ -145,16 +145,18 @@ impl<B: IoBackend> Shard<B> {
     fn maintain(&self, partition: &Partition<B>) -> bool {
         let mut is_used = false;
         for share in partition.share_names() {
-            let gone = self.release_expired(partition, &share, None);
+            let released = self.release_expired(partition, &share, None);
             let state =
                 partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, bounds, _| {
-                    let is_passed = bounds.start < bounds.log_start;
-                    (!acquisitions.is_idle(), acquisitions.dead(bounds.log_start).is_some(), is_passed)
+                    let is_trimmed = bounds.start < bounds.log_start;
+                    (!acquisitions.is_idle(), acquisitions.dead(bounds.log_start).is_some(), is_trimmed)
                 });
-            let (Ok(_), Ok(Some((has_some, has_dead, is_passed)))) = (gone, state) else { return false };
-            is_used |= has_some || is_passed;
+            let (Ok(_), Ok(Some((has_acquired, has_dead, is_trimmed)))) = (released, state) else {
+                return false;
+            };
+            is_used |= has_acquired || is_trimmed;
             // Deleted records are no longer acquired, and need no dead letter.
-            if is_passed && partition.propose_states(&share, Vec::new()).is_err() {
+            if is_trimmed && partition.propose_states(&share, Vec::new()).is_err() {
                 return false;
             }
             if has_dead {

@@ -79,8 +79,8 @@ impl CatchUpState {
     /// The end of the first part of a missing range that is either wholly abandoned or wholly available, and
     /// whether it is abandoned.
     pub(super) fn next_chunk(&self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
-        let given_up = self.abandoned.borrow();
-        match given_up.get(&raft_group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
+        let abandoned = self.abandoned.borrow();
+        match abandoned.get(&raft_group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
             Some(&(first, end)) if first <= from => (end.min(to), true),
             Some(&(first, _)) => (first.min(to), false),
             None => (to, false),

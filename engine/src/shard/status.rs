@@ -131,14 +131,14 @@ impl ShardStatus {
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return };
         for id in followers(driver) {
             let matched = driver.matched(id).map_or(0, |matched| matched.0);
-            let lacks = driver.commit().0.saturating_sub(matched);
+            let lag_entries = driver.commit().0.saturating_sub(matched);
             // A replica that installed a snapshot has every entry, but is still missing the older records.
             let is_out = !driver.caught_up().any(|member| member == id);
-            if let Some((node, _)) = replica.location_of(id).filter(|_| lacks > 0 || is_out) {
+            if let Some((node, _)) = replica.location_of(id).filter(|_| lag_entries > 0 || is_out) {
                 let behind = self.behind.entry(node).or_default();
                 behind.replicas += 1;
                 behind.out_of_sync += usize::from(is_out);
-                behind.entries_max = behind.entries_max.max(lacks);
+                behind.entries_max = behind.entries_max.max(lag_entries);
             }
         }
     }

@@ -23,7 +23,7 @@ struct TestMetadata(Metadata, u64);
 
 impl TestMetadata {
     fn alone() -> TestMetadata {
-        TestMetadata::born(Init::fresh(NODE, NODE, 1, 0, UnixMillis(1)))
+        TestMetadata::initialized(Init::fresh(NODE, NODE, 1, 0, UnixMillis(1)))
     }
 
     fn cluster(nodes: u32) -> TestMetadata {
@@ -33,10 +33,10 @@ impl TestMetadata {
             shards: 1,
             batch_bytes_max: 1 << 20,
         };
-        TestMetadata::born(Init::cluster(NODE, (1..=nodes).map(member).collect(), UnixMillis(1)))
+        TestMetadata::initialized(Init::cluster(NODE, (1..=nodes).map(member).collect(), UnixMillis(1)))
     }
 
-    fn born(init: Init) -> TestMetadata {
+    fn initialized(init: Init) -> TestMetadata {
         let mut group = TestMetadata(Metadata::new(), 0);
         group.run(Command::Init(init));
         group

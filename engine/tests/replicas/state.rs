@@ -55,8 +55,8 @@ fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
 fn a_node_that_missed_metadata_and_offsets_gets_both_by_snapshot() {
     some(50, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
-        let away = cluster.rng.draw(|rng| rng as usize % NODES);
-        cluster.network.cut(away, true, true);
+        let offline = cluster.rng.draw(|rng| rng as usize % NODES);
+        cluster.network.cut(offline, true, true);
         let text = format!("0:1{}", ",0:1".repeat(240));
         for number in 0..KEPT_BYTES / text.len() + 50 {
             let value = format!("{text},0:{number}");
@@ -73,9 +73,9 @@ fn a_node_that_missed_metadata_and_offsets_gets_both_by_snapshot() {
         // It may crash during the install, and must recover either the old or the new state.
         cluster.network.heal();
         cluster.sleep(0, 300).await;
-        cluster.kill(away, true);
-        cluster.boot(away);
-        cluster.wait_started(away).await;
+        cluster.kill(offline, true);
+        cluster.boot(offline);
+        cluster.wait_started(offline).await;
         let producers = cluster.produce(&late, 1);
         cluster.sleep(1000, 2000).await;
         let written = producers.finish().await;

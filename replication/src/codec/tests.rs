@@ -105,8 +105,8 @@ fn payloads_are_shared_when_encoding_and_decoding() {
     let data = message.payloads().nth(1).expect("a batch");
     assert_eq!(data.as_ptr(), message.0.entries[1].data.as_ptr());
     let received = payloads(message);
-    let heard = decoded(&encoded(message), &received).expect("whole");
-    assert!(received.as_ptr_range().contains(&heard.0.entries[1].data.as_ptr()));
+    let received_message = decoded(&encoded(message), &received).expect("whole");
+    assert!(received.as_ptr_range().contains(&received_message.0.entries[1].data.as_ptr()));
 }
 
 #[test]
@@ -152,8 +152,8 @@ fn an_invalid_message_is_rejected_with_a_reason() {
         (4, 56, &[2], "version 2"),
         (4, 16, &[0], "uninitialized log"),
     ] {
-        let said = refused(kind, at, bytes);
-        assert!(said.contains(reason), "{bytes:?} at {at} of message {kind}: {said}");
+        let message_text = refused(kind, at, bytes);
+        assert!(message_text.contains(reason), "{bytes:?} at {at} of message {kind}: {message_text}");
     }
 }
 

@@ -19,12 +19,10 @@ fn joint() -> Conf {
 
 /// Any valid configuration: each replica has one of seven membership states.
 fn any_conf() -> impl Strategy<Value = Conf> {
-    (prop::collection::vec(0..7u8, 1..12), any::<bool>()).prop_map(|(standings, auto_leave)| {
+    (prop::collection::vec(0..7u8, 1..12), any::<bool>()).prop_map(|(states, auto_leave)| {
         let with = |wanted: &[u8]| {
-            let all = standings.iter().zip(1..);
-            all.filter(|(standing, _)| wanted.contains(standing))
-                .map(|(_, id)| ReplicaId(id))
-                .collect::<Vec<_>>()
+            let all = states.iter().zip(1..);
+            all.filter(|(state, _)| wanted.contains(state)).map(|(_, id)| ReplicaId(id)).collect::<Vec<_>>()
         };
         let voters_outgoing = with(&[1, 3, 4]);
         let mut conf = Conf {

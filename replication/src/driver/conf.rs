@@ -77,21 +77,22 @@ impl Driver {
     /// The promotions and removals of voters; none while a new voter is not ready.
     fn new_roles(&self, voters: &[ReplicaId], learners: &[ReplicaId]) -> Vec<(ReplicaId, Role)> {
         let now = &self.conf().voters;
-        let come = voters.iter().filter(|id| !now.contains(id));
-        let go = now.iter().filter(|id| !voters.contains(id));
-        let is_urgent = now.len() >= voters.len() && go.clone().all(|id| !self.health(*id).alive);
+        let promoted = voters.iter().filter(|id| !now.contains(id));
+        let leaving = now.iter().filter(|id| !voters.contains(id));
+        let is_urgent = now.len() >= voters.len() && leaving.clone().all(|id| !self.health(*id).alive);
         let is_ready = |id: &ReplicaId| {
             let abstains = self.responses.abstains(*id);
             self.matched(*id) > Some(Index(0)) && abstains.is_some_and(|abstains| is_urgent || !abstains)
         };
-        if !come.clone().all(is_ready) {
+        if !promoted.clone().all(is_ready) {
             return Vec::new();
         }
         // If no voter is added, a departing leader waits until another replica has taken over.
-        let stays_led = voters.contains(&self.config.id) || come.clone().next().is_some();
-        let go = go.filter(|id| stays_led && **id != self.config.id);
-        let go = go.map(|id| (*id, if learners.contains(id) { Role::Learner } else { Role::Removed }));
-        come.map(|id| (*id, Role::Voter)).chain(go).collect()
+        let stays_led = voters.contains(&self.config.id) || promoted.clone().next().is_some();
+        let leaving = leaving.filter(|id| stays_led && **id != self.config.id);
+        let leaving =
+            leaving.map(|id| (*id, if learners.contains(id) { Role::Learner } else { Role::Removed }));
+        promoted.map(|id| (*id, Role::Voter)).chain(leaving).collect()
     }
 
     /// Takes the next step toward making this replica the only voter without a quorum, and returns whether it
@@ -152,8 +153,8 @@ impl Driver {
     /// `NotLeader`, `Full`, or `Pending` until the removal is applied in this leader's own term.
     pub fn propose_fence(&mut self, gone: ReplicaId) -> Result<(Index, Term), ProposeError> {
         self.check_leads()?;
-        let settled = self.raw.raft.apply_to_current_term() && !self.raw.raft.has_pending_conf();
-        if !settled || self.conf().is_member(gone) {
+        let is_applied = self.raw.raft.apply_to_current_term() && !self.raw.raft.has_pending_conf();
+        if !is_applied || self.conf().is_member(gone) {
             return Err(ProposeError::Pending);
         }
         let index = self.append(EntryKind::Noop, Bytes::new())?;

@@ -166,8 +166,8 @@ impl Driver {
     /// adopt it.
     fn adopt_term(&mut self, term: u64) {
         let raft = &mut self.raw.raft;
-        let hears_leader = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
-        if term > raft.term + 1 && !hears_leader {
+        let has_live_leader = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
+        if term > raft.term + 1 && !has_live_leader {
             raft.become_follower(term - 1, 0);
             self.counters.terms_adopted += 1;
         }
@@ -212,18 +212,18 @@ impl Driver {
     /// then never send that follower anything again.
     fn expire_lost_snapshots(&mut self) {
         let timeout_ticks = 2 * self.config.election_ticks as u64;
-        let mut late = Vec::new();
+        let mut timed_out = Vec::new();
         let Driver { raw, snapshots, now_ticks, .. } = self;
         snapshots.retain(|&(to, since)| {
             let progress = raw.raft.prs().get(to.0);
             let waits = progress.is_some_and(|progress| progress.state == ProgressState::Snapshot);
             if waits && now_ticks.saturating_sub(since) >= timeout_ticks {
-                late.push(to);
+                timed_out.push(to);
             }
-            waits && !late.contains(&to)
+            waits && !timed_out.contains(&to)
         });
-        self.counters.snapshots_timed_out += late.len() as u32;
-        late.into_iter().for_each(|to| self.report_snapshot(to, false));
+        self.counters.snapshots_timed_out += timed_out.len() as u32;
+        timed_out.into_iter().for_each(|to| self.report_snapshot(to, false));
     }
 
     /// Takes the requests for entries that slow followers need and that are not in memory. Complete each with
@@ -236,11 +236,11 @@ impl Driver {
     /// allowed. If they no longer exist, first compact the log past them ([`Driver::compact`]), so that the
     /// follower gets a snapshot.
     pub fn fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) {
-        let useless = entries.is_empty() && fetch.first > self.start().index;
+        let is_unproductive = entries.is_empty() && fetch.first > self.start().index;
         if !self.raw.mut_store().set_fetched(fetch.first, entries) {
             self.counters.fetches_rejected += 1;
         }
-        if useless {
+        if is_unproductive {
             return; // The follower's next heartbeat response triggers a new fetch.
         }
         self.raw.on_entries_fetched(fetch.context);
@@ -267,10 +267,10 @@ impl Driver {
             return self.raw.mut_store().evict(applied, 0);
         }
         let others = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.config.id.0);
-        let floor = others.map(|(_, progress)| Index(progress.matched)).min().unwrap_or(applied);
+        let matched_min = others.map(|(_, progress)| Index(progress.matched)).min().unwrap_or(applied);
         let kept = self.config.kept_bytes_max;
         let store = self.raw.mut_store();
-        store.evict(applied.min(floor), 0);
+        store.evict(applied.min(matched_min), 0);
         store.evict(applied, kept);
     }
 }

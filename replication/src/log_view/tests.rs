@@ -35,7 +35,7 @@ fn store_error<T: std::fmt::Debug>(result: raft::Result<T>) -> StorageError {
     }
 }
 
-fn asks(view: &LogView, low: u64, high: u64) -> Vec<u64> {
+fn indexes(view: &LogView, low: u64, high: u64) -> Vec<u64> {
     let found = view.entries(low, high, None, GetEntriesContext::empty(false)).expect("in memory");
     found.iter().map(|entry| entry.index).collect()
 }
@@ -56,7 +56,7 @@ fn a_new_leaders_entries_replace_the_tail() {
     let mut view = view();
     view.append(&[entry(9, 5), entry(10, 5)]);
     assert_eq!(terms(&view)[4..], [Some(2), Some(5), Some(5), None, None, None]);
-    assert_eq!((view.last_index().expect("known"), asks(&view, 6, 11)), (10, vec![6, 7, 8, 9, 10]));
+    assert_eq!((view.last_index().expect("known"), indexes(&view, 6, 11)), (10, vec![6, 7, 8, 9, 10]));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn compaction_moves_the_start_and_keeps_its_term() {
     assert_eq!(view.first_index().expect("known"), 10);
     let refused = view.entries(9, 11, None, GetEntriesContext::empty(true));
     assert_eq!(store_error(refused), StorageError::Compacted);
-    assert_eq!(asks(&view, 10, 13), [10, 11, 12]);
+    assert_eq!(indexes(&view, 10, 13), [10, 11, 12]);
 }
 
 #[test]
@@ -80,24 +80,25 @@ fn a_snapshot_discards_the_log() {
     assert_eq!((view.conf(), view.last_index().expect("known")), ((Index(40), &conf), 40));
     assert_eq!(view.term_of(Index(12)), None);
     view.append(&[entry(41, 6)]);
-    assert_eq!(asks(&view, 41, 42), [41]);
+    assert_eq!(indexes(&view, 41, 42), [41]);
 }
 
 #[test]
 fn evicted_entries_are_fetched_once_and_served_from_the_result() {
     let mut view = view();
     view.evict(Index(10), 0);
-    let ask = |view: &LogView| store_error(view.entries(7, 13, Some(1000), GetEntriesContext::empty(true)));
-    assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
-    assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
+    let fetch_error =
+        |view: &LogView| store_error(view.entries(7, 13, Some(1000), GetEntriesContext::empty(true)));
+    assert_eq!(fetch_error(&view), StorageError::LogTemporarilyUnavailable);
+    assert_eq!(fetch_error(&view), StorageError::LogTemporarilyUnavailable);
     let wanted = view.take_wanted();
     assert_eq!(wanted.len(), 1, "the second request is a duplicate");
     assert_eq!((wanted[0].first, wanted[0].last, wanted[0].bytes_max), (Index(7), Index(12), 1000));
 
     view.set_fetched(Index(7), vec![entry(7, 1), entry(8, 2)]);
-    assert_eq!(asks(&view, 7, 13), [7, 8], "fewer will do");
+    assert_eq!(indexes(&view, 7, 13), [7, 8], "fewer will do");
     view.clear_fetched();
-    assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
+    assert_eq!(fetch_error(&view), StorageError::LogTemporarilyUnavailable);
     assert_eq!(view.take_wanted().len(), 1);
 }
 
@@ -116,12 +117,12 @@ fn a_fetch_result_that_does_not_match_the_log_is_not_sent() {
 
 #[test]
 fn a_fetch_result_is_dropped_when_the_tail_is_replaced_or_a_snapshot_is_installed() {
-    let begin_anew = |view: &mut LogView| {
+    let install_snapshot = |view: &mut LogView| {
         view.install(SnapshotPoint { index: Index(6), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) });
         view.append(&[entry(7, 5), entry(8, 5)]);
         view.evict(Index(8), 0);
     };
-    for change in [|view: &mut LogView| view.append(&[entry(8, 5)]), begin_anew] {
+    for change in [|view: &mut LogView| view.append(&[entry(8, 5)]), install_snapshot] {
         let mut view = view();
         view.evict(Index(12), 0);
         assert!(view.set_fetched(Index(7), vec![entry(7, 1), entry(8, 2)]));
@@ -216,7 +217,7 @@ proptest! {
             for (term, index) in plain.iter().zip(start + 1..) {
                 prop_assert_eq!(view.term(index).expect("known"), u64::from(*term));
             }
-            prop_assert_eq!(asks(&view, gone + 1, last + 1), (gone + 1..=last).collect::<Vec<_>>());
+            prop_assert_eq!(indexes(&view, gone + 1, last + 1), (gone + 1..=last).collect::<Vec<_>>());
         }
     }
 }

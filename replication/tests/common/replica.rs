@@ -351,9 +351,12 @@ fn over_the_wire(message: &Message) -> Message {
     message.encode(&mut heads);
     let mut payloads = Bytes::from(message.payloads().map(|data| &data[..]).collect::<Vec<_>>().concat());
     let mut heads = &heads[..];
-    let heard = Message::decode(&mut heads, &mut payloads).expect("a driver sends valid messages");
-    assert!(&heard == message && heads.is_empty() && payloads.is_empty(), "{message:?} came as {heard:?}");
-    heard
+    let decoded = Message::decode(&mut heads, &mut payloads).expect("a driver sends valid messages");
+    assert!(
+        &decoded == message && heads.is_empty() && payloads.is_empty(),
+        "{message:?} came as {decoded:?}"
+    );
+    decoded
 }
 
 fn note_change(index: Index, driver: &Driver, env: &mut Environment<'_>) {

@@ -1,7 +1,7 @@
 //! The simulator's modes, and the fault rates that each seed draws within its mode. Rare faults need their
 //! own modes: five times the crashes, one voter, many voters, many steps.
 
-use crate::common::Chance;
+use crate::common::Rng;
 
 /// One kind of run.
 #[derive(Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ pub(crate) struct FaultRates {
 
 impl FaultRates {
     /// Draws the rates of a seed.
-    pub(crate) fn drawn(rng: &mut Chance, mode: &Mode) -> FaultRates {
+    pub(crate) fn drawn(rng: &mut Rng, mode: &Mode) -> FaultRates {
         let hot = mode.crash_one_in < 500;
         let mut one = |of: &[usize]| of[rng.below(of.len())];
         FaultRates {

@@ -6,7 +6,7 @@ use super::game::Replay;
 use super::mode::{FaultRates, Mode};
 use crate::common::notes::Kind;
 use crate::common::replica::Behavior;
-use crate::common::{Chance, DrainMode};
+use crate::common::{DrainMode, Rng};
 use flumen_replication::{Conf, ConfChange, Index, Leave, ReplicaId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(crate) struct Generator {
     pub(crate) game: Replay,
     pub(crate) actions: Vec<Action>,
     pub(crate) mode: &'static Mode,
-    rng: Chance,
+    rng: Rng,
     rates: FaultRates,
     /// Messages from the first to the second are lost.
     cuts: BTreeSet<(ReplicaId, ReplicaId)>,
@@ -57,8 +57,8 @@ impl Generator {
     }
 
     /// The RNG of a seed.
-    pub(crate) fn chance(seed: u64) -> Chance {
-        Chance(seed.wrapping_mul(0x1234_5678_9abc_def1))
+    pub(crate) fn chance(seed: u64) -> Rng {
+        Rng(seed.wrapping_mul(0x1234_5678_9abc_def1))
     }
 
     /// Runs all steps before the healing phase.
