@@ -177,12 +177,12 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         let third_id = third + 1;
         assert_eq!(
             message,
-            format!("node {third_id} runs a release that cannot read queues: upgrade it first")
+            format!("node {third_id} runs a release that cannot read queues; upgrade it first")
         );
-        assert!(old.finalize(1 << 62).await.unwrap_err().message.contains("0x4000000000000000: upgrade it"));
+        assert!(old.finalize(1 << 62).await.unwrap_err().message.contains("0x4000000000000000; upgrade it"));
         nodes.backend.sleep(Duration::from_secs(5)).await;
         let message = old.finalize(QUEUES).await.unwrap_err().message;
-        assert!(message.starts_with(&format!("node {third_id} does not answer")), "{message}");
+        assert!(message.starts_with(&format!("node {third_id} is unreachable")), "{message}");
         assert!((0..3).all(|node| !has_enabled_queues(&nodes, node)), "a rejected request enabled nothing");
 
         nodes.start(third);

@@ -124,7 +124,7 @@ fn only_a_node_replacement_enables_reassignments_while_a_nodes_release_is_unknow
         (0..2).for_each(|node| nodes.start(node));
         nodes.backend.sleep(ms(6_000)).await;
         let refused = nodes.admin_operation(AdminOperation::Balance).await.unwrap_err().message;
-        assert!(refused.contains("node 3 does not answer"), "{refused}");
+        assert!(refused.contains("node 3 is unreachable"), "{refused}");
         nodes.start(3);
         nodes.wait_ready().await;
         nodes.admin_operation(AdminOperation::Balance).await.unwrap();
