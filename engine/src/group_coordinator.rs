@@ -6,6 +6,7 @@
 
 mod admin;
 mod consumers;
+mod events;
 mod leadership;
 mod offsets;
 mod queues;
@@ -160,8 +161,9 @@ impl<B: IoBackend> GroupCoordinator<B> {
         Ok(receiver)
     }
 
-    /// Carries out the effects that the state machine has queued.
+    /// Carries out the effects that the state machine has queued, and logs its events.
     fn apply_effects(&self) {
+        events::log(self.groups.borrow_mut().take_events());
         let effects = self.groups.borrow_mut().take_effects();
         for effect in effects {
             match effect {

@@ -31,7 +31,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.evict_stale_queue_owners();
         let now = self.now();
         self.groups.borrow_mut().set_metadata(self.shard().view());
-        self.shares.members.borrow_mut().sweep(now.mono);
+        self.shares.sweep(now.mono);
         self.check_kind(&request)?;
         Ok(match request {
             Ask::JoinGroup(request) => {

@@ -1,7 +1,7 @@
 //! The coordinator's handlers for share groups: heartbeats and changes to their durable state. A name belongs
 //! to a consumer group or a share group, never both.
 
-use super::GroupCoordinator;
+use super::{GroupCoordinator, events};
 use crate::groups::{
     AlterShareGroup, Ask, HeartbeatResponse, Settings, ShareChange, ShareGroup, ShareGroupDescription,
     ShareHeartbeat, ShareMembers, check_named,
@@ -33,6 +33,13 @@ pub(super) struct ShareGroups {
 struct ChangeGuard<'a>(&'a ShareGroups, &'a str);
 
 impl ShareGroups {
+    /// Removes expired members, and logs the membership changes since the last sweep.
+    pub(super) fn sweep(&self, now: Mono) {
+        let mut members = self.members.borrow_mut();
+        members.sweep(now);
+        events::log(members.take_events());
+    }
+
     pub(super) fn take_over(&self, offsets: &Offsets, now: Mono) {
         let mut generations = offsets.subscriptions().filter_map(|(_, group)| group.generation());
         if generations.any(Generation::is_share_group) {
@@ -68,7 +75,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
             stored => stored.unwrap_or_default(),
         };
         let (shard, mut members) = (self.shard(), self.shares.members.borrow_mut());
-        members.heartbeat(shard.backend.now(), &request, &stored, &shard.view(), &Settings::of(&shard.limits))
+        let (now, settings) = (shard.backend.now(), Settings::of(&shard.limits));
+        let response = members.heartbeat(now, &request, &stored, &shard.view(), &settings);
+        events::log(members.take_events());
+        response
     }
 
     pub(super) async fn alter_share_group(&self, request: AlterShareGroup) -> Result<ShareGroup> {

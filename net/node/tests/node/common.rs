@@ -2,6 +2,7 @@
 
 pub mod allocator;
 pub mod kafka;
+pub mod log;
 pub mod packed;
 mod packed_files;
 pub mod raw;

@@ -2,7 +2,7 @@
 //! protocol.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
-use crate::common::{NativeClient, config, run_node};
+use crate::common::{NativeClient, config, log, run_node};
 use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::*;
@@ -193,4 +193,39 @@ fn consumer_protocol_groups_are_listed_and_described_with_their_type_and_assignm
             listed.groups.iter().map(|one| (&*one.group_id.0, &*one.group_state, &*one.group_type)).collect();
         assert_eq!(listed, [("billing", "Stable", "consumer")]);
     });
+}
+
+#[test]
+fn a_rebalance_logs_one_line_at_info_and_heartbeats_log_nothing() {
+    log::capture();
+    on_a_node(false, |backend| async move {
+        NativeClient::connect(&backend, 0).await.create("orders", 3).await;
+        let client = Client::connect(&backend, KAFKA).await;
+        let heartbeat = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(text("billing")))
+            .with_member_id(text("me"));
+        let join = heartbeat
+            .clone()
+            .with_rebalance_timeout_ms(10_000)
+            .with_subscribed_topic_names(Some(vec![orders()]))
+            .with_topic_partitions(Some(vec![]));
+        let heartbeats = [2, 2, 2, -1].map(|epoch| heartbeat.clone().with_member_epoch(epoch));
+        for request in [join].into_iter().chain(heartbeats) {
+            let response: ConsumerGroupHeartbeatResponse =
+                client.0.call_version(Api::ConsumerGroupHeartbeat, 1, &request).await;
+            assert_eq!(response.error_code, codes::NONE);
+        }
+    });
+    let lines = log::take().into_iter().filter(|line| line.get("consumer_group") == "billing");
+    let keys = ["message", "protocol", "reason", "member", "generation", "members"];
+    let lines = lines.map(|line| format!("{} {}", line.level, keys.map(|key| line.get(key)).join("|")));
+    assert_eq!(
+        lines.collect::<Vec<_>>(),
+        [
+            "DEBUG rebalance started|consumer|member joined|me|2|1",
+            "INFO rebalance completed|consumer|member joined|me|2|1",
+            "DEBUG rebalance started|consumer|member left|me|3|0",
+            "INFO rebalance completed|consumer|member left|me|3|0",
+        ]
+    );
 }

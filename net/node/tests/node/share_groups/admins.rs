@@ -1,6 +1,7 @@
 //! Tests of share group administration: resetting offsets, deletion, and separation from consumer groups.
 
 use crate::common::kafka::{name, text};
+use crate::common::log;
 use crate::share_groups::fixture::*;
 use flumen_io::mem::MemWorld;
 use flumen_kafka::messages::alter_share_group_offsets_request::*;
@@ -127,4 +128,28 @@ fn a_new_coordinator_deletes_no_group_before_its_members_could_send_a_heartbeat(
         fixture.sleep_ms(10_000).await;
         assert_eq!(fixture.delete("crew").await, 0);
     });
+}
+
+#[test]
+fn membership_changes_are_logged_together_and_when_the_last_member_leaves() {
+    log::capture();
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[]).await;
+        let members = [fixture.member("crew").await, fixture.member("crew").await];
+        // Each sweep reports the changes since the previous one, so keep both joins between two sweeps.
+        fixture.sleep_ms(2_000).await;
+        for epoch in [0, -1] {
+            for member in &members {
+                assert_eq!(member.heartbeat(epoch).await.error_code, 0);
+            }
+            fixture.sleep_ms(2_000).await;
+        }
+    });
+    let lines = log::take().into_iter().filter(|line| line.get("share_group") == "crew");
+    let keys = ["message", "epoch", "members", "joined", "left"];
+    let lines = lines.map(|line| format!("{} {}", line.level, keys.map(|key| line.get(key)).join("|")));
+    assert_eq!(
+        lines.collect::<Vec<_>>(),
+        ["INFO share group membership changed|2|2|2|0", "INFO share group membership changed|4|0|0|2"]
+    );
 }
