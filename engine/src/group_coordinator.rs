@@ -14,7 +14,7 @@ mod requests;
 mod settings;
 mod share_groups;
 
-use crate::groups::{Answer, CallId, Coordinator, Effect, Now, Settings, StoreReason};
+use crate::groups::{AnyGroupResponse, CallId, Coordinator, Effect, Now, Settings, StoreReason};
 use crate::metadata::MetadataView;
 use crate::offsets::{Bounds, Command, Generation, Offsets, Outcome, SetGeneration, SubscriptionName};
 use crate::oneshot::{Receiver, Sender, oneshot};
@@ -67,7 +67,7 @@ pub struct GroupCoordinator<B: IoBackend> {
     groups: RefCell<Coordinator>,
     shares: ShareGroups,
     /// Joins, syncs and heartbeats that wait for the state machine's response.
-    pending_calls: RefCell<BTreeMap<CallId, Sender<Result<Answer>>>>,
+    pending_calls: RefCell<BTreeMap<CallId, Sender<Result<AnyGroupResponse>>>>,
     next_call: Cell<u64>,
     pending_commits: PendingCommits,
     /// The term in which this node is the active coordinator and has loaded the durable groups. Membership is
@@ -130,7 +130,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         }
     }
 
-    fn register_call(&self) -> (CallId, Receiver<Result<Answer>>) {
+    fn register_call(&self) -> (CallId, Receiver<Result<AnyGroupResponse>>) {
         let call = CallId(self.next_call.get());
         self.next_call.set(call.0 + 1);
         let (sender, receiver) = oneshot();
@@ -138,7 +138,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         (call, receiver)
     }
 
-    fn respond(&self, call: CallId, response: Result<Answer>) {
+    fn respond(&self, call: CallId, response: Result<AnyGroupResponse>) {
         let sender = self.pending_calls.borrow_mut().remove(&call);
         if let Some(sender) = sender {
             sender.send(response);
@@ -167,10 +167,14 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let effects = self.groups.borrow_mut().take_effects();
         for effect in effects {
             match effect {
-                Effect::Joined(call, response) => self.respond(call, response.map(Answer::JoinGroup)),
-                Effect::Synced(call, response) => self.respond(call, response.map(Answer::SyncGroup)),
+                Effect::Joined(call, response) => {
+                    self.respond(call, response.map(AnyGroupResponse::JoinGroup))
+                }
+                Effect::Synced(call, response) => {
+                    self.respond(call, response.map(AnyGroupResponse::SyncGroup))
+                }
                 Effect::HeartbeatResponse(call, response) => {
-                    self.respond(call, response.map(Answer::ConsumerHeartbeat))
+                    self.respond(call, response.map(AnyGroupResponse::ConsumerHeartbeat))
                 }
                 Effect::Store { group, generation, reason } => {
                     self.store_generation(group, generation, reason)

@@ -3,7 +3,8 @@
 
 use super::GroupCoordinator;
 use crate::groups::{
-    Answer, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups, Now,
+    AnyGroupResponse, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups,
+    Now,
 };
 use crate::offsets::Subscription;
 use crate::shard::shutting_down;
@@ -16,7 +17,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         &self,
         now: Now,
         request: ConsumerHeartbeat,
-    ) -> Result<Answer> {
+    ) -> Result<AnyGroupResponse> {
         let (call, receiver) = self.register_call();
         let id_bits = self.random_member_id();
         self.offsets.with(|offsets| {

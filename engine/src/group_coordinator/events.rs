@@ -31,9 +31,15 @@ pub(super) fn log(events: Vec<GroupEvent>) {
         match event {
             GroupEvent::RebalanceStarted(rebalance) => log_rebalance!(debug, rebalance, "rebalance started"),
             GroupEvent::RebalanceSlow(rebalance) => {
-                log_rebalance!(warn, rebalance, "rebalance is taking long; check for slow or restarting members")
+                log_rebalance!(
+                    warn,
+                    rebalance,
+                    "rebalance is taking long; check for slow or restarting members"
+                )
             }
-            GroupEvent::RebalanceCompleted(rebalance) => log_rebalance!(info, rebalance, "rebalance completed"),
+            GroupEvent::RebalanceCompleted(rebalance) => {
+                log_rebalance!(info, rebalance, "rebalance completed")
+            }
             GroupEvent::ShareMembershipChanged(membership) => log_share_membership(&membership),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::GroupCoordinator;
 use crate::groups::{
-    Ask, ClearOffsets, CommitOffsets, CommittedOffset, DeleteOffsets, FetchOffsets, check_named,
+    AnyGroupRequest, ClearOffsets, CommitOffsets, CommittedOffset, DeleteOffsets, FetchOffsets, check_named,
     unknown_group,
 };
 use crate::offsets::{
@@ -98,7 +98,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 metadata: "".into(),
             });
         }
-        self.check_kind(&Ask::CommitOffsets(commit.clone()))?;
+        self.check_kind(&AnyGroupRequest::CommitOffsets(commit.clone()))?;
         self.check_queue_commit(&commit)?;
         self.groups.borrow_mut().check_commit(self.now(), &commit, is_known)?;
         commit.offsets.truncate(committed);

@@ -1,7 +1,7 @@
 //! Request dispatch of the group coordinator.
 
 use super::GroupCoordinator;
-use crate::groups::{Answer, Ask, GroupRequest};
+use crate::groups::{AnyGroupRequest, AnyGroupResponse, GroupRequest};
 use crate::offsets::Subscription;
 use crate::shard::shutting_down;
 use flumen_io::IoBackend;
@@ -21,7 +21,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
     ///
     /// # Errors
     /// As [`GroupCoordinator::request`].
-    pub async fn handle_request(&self, request: Ask) -> Result<Answer> {
+    pub async fn handle_request(&self, request: AnyGroupRequest) -> Result<AnyGroupResponse> {
+        use {AnyGroupRequest as Request, AnyGroupResponse as Response};
         // Corrupt offsets are never served, and membership is stored in the same log.
         let term = self.offsets.check_serving()?;
         if self.term.get() != Some(term) {
@@ -34,7 +35,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.shares.sweep(now.mono);
         self.check_kind(&request)?;
         Ok(match request {
-            Ask::JoinGroup(request) => {
+            Request::JoinGroup(request) => {
                 let (call, receiver) = self.register_call();
                 let id_bits = self.random_member_id();
                 self.offsets.with(|offsets| {
@@ -44,51 +45,57 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 self.apply_effects();
                 receiver.receive().await.ok_or_else(shutting_down)??
             }
-            Ask::SyncGroup(request) => {
+            Request::SyncGroup(request) => {
                 let (call, receiver) = self.register_call();
                 self.groups.borrow_mut().sync(now, call, request);
                 self.apply_effects();
                 receiver.receive().await.ok_or_else(shutting_down)??
             }
-            Ask::Heartbeat(request) => Answer::Heartbeat(self.groups.borrow_mut().heartbeat(now, &request)?),
-            Ask::LeaveGroup(request) => {
+            Request::Heartbeat(request) => {
+                Response::Heartbeat(self.groups.borrow_mut().heartbeat(now, &request)?)
+            }
+            Request::LeaveGroup(request) => {
                 let responses = self.groups.borrow_mut().leave(now, request);
                 self.apply_effects();
-                Answer::LeaveGroup(responses?)
+                Response::LeaveGroup(responses?)
             }
-            Ask::CommitOffsets(request) => Answer::CommitOffsets(self.commit_offsets(request).await?),
-            Ask::FetchOffsets(request) => Answer::FetchOffsets(self.fetch_offsets(&request).await?),
-            Ask::ListGroups(_) => Answer::ListGroups(self.list_groups()),
-            Ask::DescribeGroups(request) => {
+            Request::CommitOffsets(request) => Response::CommitOffsets(self.commit_offsets(request).await?),
+            Request::FetchOffsets(request) => Response::FetchOffsets(self.fetch_offsets(&request).await?),
+            Request::ListGroups(_) => Response::ListGroups(self.list_groups()),
+            Request::DescribeGroups(request) => {
                 let groups = request.groups.iter().map(|group| self.describe_group(group));
-                Answer::DescribeGroups(groups.collect())
+                Response::DescribeGroups(groups.collect())
             }
-            Ask::DeleteGroups(request) => {
+            Request::DeleteGroups(request) => {
                 let mut responses = Vec::with_capacity(request.groups.len());
                 for group in &request.groups {
                     responses.push(self.delete_group(group).await);
                 }
-                Answer::DeleteGroups(responses)
+                Response::DeleteGroups(responses)
             }
-            Ask::DeleteOffsets(request) => Answer::DeleteOffsets(self.delete_offsets(request).await?),
-            Ask::ConsumerHeartbeat(request) => self.handle_consumer_heartbeat(now, request).await?,
-            Ask::ListConsumerGroups(_) => Answer::ListConsumerGroups(self.list_consumer_groups()),
-            Ask::DescribeConsumerGroups(request) => {
-                Answer::DescribeConsumerGroups(self.describe_consumer_groups(&request))
+            Request::DeleteOffsets(request) => Response::DeleteOffsets(self.delete_offsets(request).await?),
+            Request::ConsumerHeartbeat(request) => self.handle_consumer_heartbeat(now, request).await?,
+            Request::ListConsumerGroups(_) => Response::ListConsumerGroups(self.list_consumer_groups()),
+            Request::DescribeConsumerGroups(request) => {
+                Response::DescribeConsumerGroups(self.describe_consumer_groups(&request))
             }
-            Ask::ShareHeartbeat(request) => {
-                Answer::ShareHeartbeat(self.handle_share_heartbeat(request).await?)
+            Request::ShareHeartbeat(request) => {
+                Response::ShareHeartbeat(self.handle_share_heartbeat(request).await?)
             }
-            Ask::DescribeShareGroups(request) => {
+            Request::DescribeShareGroups(request) => {
                 let groups = request.groups.iter().map(|group| self.describe_share_group(group, now.mono));
-                Answer::DescribeShareGroups(groups.collect())
+                Response::DescribeShareGroups(groups.collect())
             }
-            Ask::AlterShareGroup(request) => Answer::AlterShareGroup(self.alter_share_group(request).await?),
-            Ask::ClearOffsets(request) => Answer::ClearOffsets(self.clear_offsets(request).await?),
-            Ask::AlterGroupSettings(request) => {
-                Answer::AlterGroupSettings(self.alter_group_settings(request).await?)
+            Request::AlterShareGroup(request) => {
+                Response::AlterShareGroup(self.alter_share_group(request).await?)
             }
-            Ask::ListGroupSettings(request) => Answer::ListGroupSettings(self.list_group_settings(&request)),
+            Request::ClearOffsets(request) => Response::ClearOffsets(self.clear_offsets(request).await?),
+            Request::AlterGroupSettings(request) => {
+                Response::AlterGroupSettings(self.alter_group_settings(request).await?)
+            }
+            Request::ListGroupSettings(request) => {
+                Response::ListGroupSettings(self.list_group_settings(&request))
+            }
         })
     }
 }

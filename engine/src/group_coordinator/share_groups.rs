@@ -3,8 +3,8 @@
 
 use super::{GroupCoordinator, events};
 use crate::groups::{
-    AlterShareGroup, Ask, HeartbeatResponse, Settings, ShareChange, ShareGroup, ShareGroupDescription,
-    ShareHeartbeat, ShareMembers, check_named,
+    AlterShareGroup, AnyGroupRequest, HeartbeatResponse, Settings, ShareChange, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat, ShareMembers, check_named,
 };
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use flumen_io::local::Notify;
@@ -131,11 +131,11 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     /// Rejects consumer group requests that name a share group.
-    pub(super) fn check_kind(&self, request: &Ask) -> Result<()> {
+    pub(super) fn check_kind(&self, request: &AnyGroupRequest) -> Result<()> {
         let (group, code) = match request {
-            Ask::JoinGroup(request) => (&request.group, Code::InconsistentProtocol),
-            Ask::ConsumerHeartbeat(request) => (&request.group, Code::UnknownSubscription),
-            Ask::CommitOffsets(request) => (&request.group, Code::UnknownSubscription),
+            AnyGroupRequest::JoinGroup(request) => (&request.group, Code::InconsistentProtocol),
+            AnyGroupRequest::ConsumerHeartbeat(request) => (&request.group, Code::UnknownSubscription),
+            AnyGroupRequest::CommitOffsets(request) => (&request.group, Code::UnknownSubscription),
             _ => return Ok(()),
         };
         if self.is_share_group(group) || self.shares.changing.borrow().contains(group) {

@@ -28,13 +28,14 @@ pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, Consume
 pub use coordinator::{Coordinator, Effect, Now, Settings, StoreReason, check_named, unknown_group};
 pub use events::{GroupEvent, MembershipChanges, Rebalance, RebalanceReason, ShareMembership};
 pub use member::CallId;
+pub use requests::AnyGroupRequest as Ask;
 pub use requests::{
-    AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
-    DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing, GroupRequest,
-    GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup,
-    LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, SyncGroup,
-    SyncResponse, TopicOffsets,
+    AlterGroupSettings, AnyGroupRequest, AnyGroupResponse, ClearOffsets, CommitOffsets, CommittedOffset,
+    ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups,
+    DeleteOffsets, DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing,
+    GroupRequest, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember,
+    LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription,
+    SyncGroup, SyncResponse, TopicOffsets,
 };
 pub use share_group::{
     AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,

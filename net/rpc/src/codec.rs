@@ -6,7 +6,7 @@ mod values;
 
 use crate::request::{AnyRequest, AnyResponse};
 use bytes::{Buf, Bytes};
-use flumen_engine::groups::{Answer, Ask};
+use flumen_engine::groups::{AnyGroupRequest, AnyGroupResponse};
 use flumen_io::Mono;
 use flumen_model::node::limits::PEER_RPC_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
@@ -80,7 +80,7 @@ macro_rules! kinds {
             pub(crate) fn kind(&self) -> u16 {
                 match self {
                     $(AnyRequest::$name(_) => $number,)*
-                    $(AnyRequest::Groups(Ask::$question(_)) => $question_number,)*
+                    $(AnyRequest::Groups(AnyGroupRequest::$question(_)) => $question_number,)*
                 }
             }
 
@@ -92,7 +92,7 @@ macro_rules! kinds {
                 let kind = self.kind();
                 let frame = match self {
                     $(AnyRequest::$name(request) => encode_frame(id, kind, request),)*
-                    $(AnyRequest::Groups(Ask::$question(question)) => encode_frame(id, kind, question),)*
+                    $(AnyRequest::Groups(AnyGroupRequest::$question(question)) => encode_frame(id, kind, question),)*
                 };
                 check_size(&frame).map(|()| frame)
             }
@@ -100,7 +100,7 @@ macro_rules! kinds {
             fn of(frame: &RpcFrame) -> Result<AnyRequest> {
                 Ok(match frame.kind {
                     $($number => AnyRequest::$name(Codec::decode(frame)?),)*
-                    $($question_number => AnyRequest::Groups(Ask::$question(Codec::decode(frame)?)),)*
+                    $($question_number => AnyRequest::Groups(AnyGroupRequest::$question(Codec::decode(frame)?)),)*
                     kind => {
                         let message = format!("this node does not support RPC requests of kind {kind}; upgrade it");
                         return Err(Error::new(Code::Unsupported, message));
@@ -113,14 +113,14 @@ macro_rules! kinds {
             fn pack(self, id: u64) -> Vec<Bytes> {
                 match self {
                     $(AnyResponse::$name(response) => encode_frame(id, $number, response),)*
-                    $(AnyResponse::Groups(Answer::$question(response)) => encode_frame(id, $question_number, response),)*
+                    $(AnyResponse::Groups(AnyGroupResponse::$question(response)) => encode_frame(id, $question_number, response),)*
                 }
             }
 
             fn of(frame: &RpcFrame) -> Result<AnyResponse> {
                 Ok(match frame.kind {
                     $($number => AnyResponse::$name(Codec::decode(frame)?),)*
-                    $($question_number => AnyResponse::Groups(Answer::$question(Codec::decode(frame)?)),)*
+                    $($question_number => AnyResponse::Groups(AnyGroupResponse::$question(Codec::decode(frame)?)),)*
                     ERROR_KIND => return Err(Codec::decode(frame)?),
                     _ => return Err(malformed()),
                 })

@@ -7,7 +7,7 @@ use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
 use crate::router::{CONTROLLER, Router, shutting_down};
 use bytes::Bytes;
 use flumen_engine::Shard;
-use flumen_engine::groups::{Ask, GroupRequest};
+use flumen_engine::groups::{AnyGroupRequest, GroupRequest};
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, timeout};
@@ -322,16 +322,16 @@ fn is_idempotent(request: &AnyRequest) -> bool {
         | AnyRequest::Reassign(_) => true,
         AnyRequest::Groups(request) => matches!(
             request,
-            Ask::Heartbeat(_)
-                | Ask::FetchOffsets(_)
-                | Ask::ListGroups(_)
-                | Ask::DescribeGroups(_)
-                | Ask::ListConsumerGroups(_)
-                | Ask::DescribeConsumerGroups(_)
-                | Ask::DescribeShareGroups(_)
-                | Ask::AlterShareGroup(_)
-                | Ask::ListGroupSettings(_)
-                | Ask::AlterGroupSettings(_)
+            AnyGroupRequest::Heartbeat(_)
+                | AnyGroupRequest::FetchOffsets(_)
+                | AnyGroupRequest::ListGroups(_)
+                | AnyGroupRequest::DescribeGroups(_)
+                | AnyGroupRequest::ListConsumerGroups(_)
+                | AnyGroupRequest::DescribeConsumerGroups(_)
+                | AnyGroupRequest::DescribeShareGroups(_)
+                | AnyGroupRequest::AlterShareGroup(_)
+                | AnyGroupRequest::ListGroupSettings(_)
+                | AnyGroupRequest::AlterGroupSettings(_)
         ),
         _ => false,
     }
@@ -340,7 +340,10 @@ fn is_idempotent(request: &AnyRequest) -> bool {
 /// Whether the request must not wait for a leader: by then its client may have left and committed newer
 /// offsets elsewhere.
 fn must_not_wait(request: &AnyRequest) -> bool {
-    matches!(request, AnyRequest::Groups(Ask::CommitOffsets(_) | Ask::ClearOffsets(_)))
+    matches!(
+        request,
+        AnyRequest::Groups(AnyGroupRequest::CommitOffsets(_) | AnyGroupRequest::ClearOffsets(_))
+    )
 }
 
 fn no_leader() -> Error {

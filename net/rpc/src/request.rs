@@ -321,5 +321,5 @@ requests! {
     ChangeMetadata(ChangeMetadata) -> ();
     MetadataVersion(MetadataVersion) -> u64;
     // Handled by the group coordinator.
-    Groups(groups::Ask) -> groups::Answer;
+    Groups(groups::AnyGroupRequest) -> groups::AnyGroupResponse;
 }

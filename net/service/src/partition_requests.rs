@@ -155,13 +155,16 @@ impl<B: IoBackend> ShardService<B> {
         })
     }
 
-    pub(crate) async fn coordinator_request(self: Rc<Self>, request: groups::Ask) -> Result<groups::Answer> {
+    pub(crate) async fn coordinator_request(
+        self: Rc<Self>,
+        request: groups::AnyGroupRequest,
+    ) -> Result<groups::AnyGroupResponse> {
         self.allow_share_groups(&request).await?;
         match request {
-            groups::Ask::DeleteGroups(request) => {
+            groups::AnyGroupRequest::DeleteGroups(request) => {
                 let deleted =
                     self.each(request.groups, async |group| Box::pin(self.delete_group(group)).await).await;
-                deleted.map(groups::Answer::DeleteGroups)
+                deleted.map(groups::AnyGroupResponse::DeleteGroups)
             }
             request => self.shard.require_group_coordinator()?.handle_request(request).await,
         }

@@ -3,7 +3,7 @@
 
 use crate::ShardService;
 use crate::queue::AcquireMode;
-use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
+use flumen_engine::groups::{AnyGroupRequest, DeleteGroups, DescribeShareGroups};
 use flumen_engine::metadata::Command;
 use flumen_engine::shares::Share;
 use flumen_engine::{Feature, Partition};
@@ -89,10 +89,10 @@ impl<B: IoBackend> ShardService<B> {
 
     /// Enables the share-group feature before a request creates the first group: all nodes must be able to
     /// read its state.
-    pub(crate) async fn allow_share_groups(&self, request: &Ask) -> Result<()> {
+    pub(crate) async fn allow_share_groups(&self, request: &AnyGroupRequest) -> Result<()> {
         let group = match request {
-            Ask::ShareHeartbeat(request) if request.is_join()? => &request.group,
-            Ask::AlterShareGroup(request) => &request.group,
+            AnyGroupRequest::ShareHeartbeat(request) if request.is_join()? => &request.group,
+            AnyGroupRequest::AlterShareGroup(request) => &request.group,
             _ => return Ok(()),
         };
         let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);

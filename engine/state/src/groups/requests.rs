@@ -440,7 +440,7 @@ pub struct ConsumerDescription {
 }
 
 /// A request to the group coordinator, with its response type.
-pub trait GroupRequest: Into<Ask> {
+pub trait GroupRequest: Into<AnyGroupRequest> {
     /// The response if the request succeeds.
     type Response;
 
@@ -448,32 +448,32 @@ pub trait GroupRequest: Into<Ask> {
     ///
     /// # Panics
     /// If the response belongs to another request type.
-    fn from_response(response: Answer) -> Self::Response;
+    fn from_response(response: AnyGroupResponse) -> Self::Response;
 }
 
 macro_rules! requests {
     ($($request:ident -> $response:ty;)*) => {
         /// Any group request, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum Ask { $(#[doc = concat!("See [`", stringify!($request), "`].")] $request($request),)* }
+        pub enum AnyGroupRequest { $(#[doc = concat!("See [`", stringify!($request), "`].")] $request($request),)* }
 
         /// Any group response, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum Answer { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $request($response),)* }
+        pub enum AnyGroupResponse { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $request($response),)* }
 
         $(
-            impl From<$request> for Ask {
-                fn from(request: $request) -> Ask {
-                    Ask::$request(request)
+            impl From<$request> for AnyGroupRequest {
+                fn from(request: $request) -> AnyGroupRequest {
+                    AnyGroupRequest::$request(request)
                 }
             }
 
             impl GroupRequest for $request {
                 type Response = $response;
 
-                fn from_response(response: Answer) -> $response {
+                fn from_response(response: AnyGroupResponse) -> $response {
                     match response {
-                        Answer::$request(response) => response,
+                        AnyGroupResponse::$request(response) => response,
                         other => unreachable!("response does not match the request type: {other:?}"),
                     }
                 }

@@ -29,7 +29,7 @@ fn header(kind: u8, description_bytes: u8) -> [u8; 16] {
 #[test]
 fn requests_and_responses_match_their_golden_bytes() {
     assert_eq!(encoded(NewProducer)[..], header(36, 0));
-    assert_eq!(encoded(AnyRequest::Groups(Ask::ListGroups(ListGroups)))[..], header(70, 0));
+    assert_eq!(encoded(AnyRequest::Groups(AnyGroupRequest::ListGroups(ListGroups)))[..], header(70, 0));
     // The Raft group ids, then their relative offset and their count.
     let epochs = [&header(7, 16)[..], &[17, 0, 0, 0, 0, 0, 0, 0], &[0xf8, 0xff, 0xff, 0xff, 1, 0, 0, 0]];
     assert_eq!(encoded(LeaderEpochs(vec![RaftGroupId(17)]))[..], epochs.concat());

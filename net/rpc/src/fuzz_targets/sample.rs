@@ -16,13 +16,13 @@ use crate::request::{
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    AlterGroupSettings, AlterShareGroup, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset,
-    ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
-    DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse,
-    Joined, JoinedMember, LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups,
-    MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup,
-    SyncResponse, TopicOffsets,
+    AlterGroupSettings, AlterShareGroup, AnyGroupRequest, AnyGroupResponse, ClearOffsets, CommitOffsets,
+    CommittedOffset, ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings,
+    ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups,
+    FetchOffsets, GroupDescription, GroupListing, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup,
+    JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings,
+    ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat,
+    SyncGroup, SyncResponse, TopicOffsets,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
@@ -227,27 +227,27 @@ one_of! {
         Command::DeleteTopic { topic: Sample::draw(rng) },
         Command::AllocateProducers { count: Sample::draw(rng) },
         Command::FinalizeFeatures { features: Sample::draw(rng) },;
-    Ask: rng =>
-        Ask::JoinGroup(Sample::draw(rng)), Ask::SyncGroup(Sample::draw(rng)),
-        Ask::Heartbeat(Sample::draw(rng)), Ask::LeaveGroup(Sample::draw(rng)),
-        Ask::CommitOffsets(Sample::draw(rng)), Ask::FetchOffsets(Sample::draw(rng)),
-        Ask::ListGroups(ListGroups), Ask::DescribeGroups(Sample::draw(rng)),
-        Ask::DeleteGroups(Sample::draw(rng)), Ask::DeleteOffsets(Sample::draw(rng)),
-        Ask::ConsumerHeartbeat(Sample::draw(rng)), Ask::ListConsumerGroups(ListConsumerGroups),
-        Ask::DescribeConsumerGroups(Sample::draw(rng)),
-        Ask::ShareHeartbeat(Sample::draw(rng)), Ask::DescribeShareGroups(Sample::draw(rng)),
-        Ask::AlterShareGroup(Sample::draw(rng)), Ask::ClearOffsets(Sample::draw(rng)),
-        Ask::AlterGroupSettings(Sample::draw(rng)), Ask::ListGroupSettings(Sample::draw(rng)),;
-    Answer: rng =>
-        Answer::JoinGroup(Sample::draw(rng)), Answer::SyncGroup(Sample::draw(rng)), Answer::Heartbeat(()),
-        Answer::LeaveGroup(Sample::draw(rng)), Answer::CommitOffsets(()),
-        Answer::FetchOffsets(Sample::draw(rng)), Answer::ListGroups(Sample::draw(rng)),
-        Answer::DescribeGroups(Sample::draw(rng)), Answer::DeleteGroups(Sample::draw(rng)),
-        Answer::DeleteOffsets(Sample::draw(rng)), Answer::ConsumerHeartbeat(Sample::draw(rng)),
-        Answer::ListConsumerGroups(Sample::draw(rng)), Answer::DescribeConsumerGroups(Sample::draw(rng)),
-        Answer::ShareHeartbeat(Sample::draw(rng)), Answer::DescribeShareGroups(Sample::draw(rng)),
-        Answer::AlterShareGroup(Sample::draw(rng)), Answer::ClearOffsets(()),
-        Answer::AlterGroupSettings(()), Answer::ListGroupSettings(Sample::draw(rng)),;
+    AnyGroupRequest: rng =>
+        AnyGroupRequest::JoinGroup(Sample::draw(rng)), AnyGroupRequest::SyncGroup(Sample::draw(rng)),
+        AnyGroupRequest::Heartbeat(Sample::draw(rng)), AnyGroupRequest::LeaveGroup(Sample::draw(rng)),
+        AnyGroupRequest::CommitOffsets(Sample::draw(rng)), AnyGroupRequest::FetchOffsets(Sample::draw(rng)),
+        AnyGroupRequest::ListGroups(ListGroups), AnyGroupRequest::DescribeGroups(Sample::draw(rng)),
+        AnyGroupRequest::DeleteGroups(Sample::draw(rng)), AnyGroupRequest::DeleteOffsets(Sample::draw(rng)),
+        AnyGroupRequest::ConsumerHeartbeat(Sample::draw(rng)), AnyGroupRequest::ListConsumerGroups(ListConsumerGroups),
+        AnyGroupRequest::DescribeConsumerGroups(Sample::draw(rng)),
+        AnyGroupRequest::ShareHeartbeat(Sample::draw(rng)), AnyGroupRequest::DescribeShareGroups(Sample::draw(rng)),
+        AnyGroupRequest::AlterShareGroup(Sample::draw(rng)), AnyGroupRequest::ClearOffsets(Sample::draw(rng)),
+        AnyGroupRequest::AlterGroupSettings(Sample::draw(rng)), AnyGroupRequest::ListGroupSettings(Sample::draw(rng)),;
+    AnyGroupResponse: rng =>
+        AnyGroupResponse::JoinGroup(Sample::draw(rng)), AnyGroupResponse::SyncGroup(Sample::draw(rng)), AnyGroupResponse::Heartbeat(()),
+        AnyGroupResponse::LeaveGroup(Sample::draw(rng)), AnyGroupResponse::CommitOffsets(()),
+        AnyGroupResponse::FetchOffsets(Sample::draw(rng)), AnyGroupResponse::ListGroups(Sample::draw(rng)),
+        AnyGroupResponse::DescribeGroups(Sample::draw(rng)), AnyGroupResponse::DeleteGroups(Sample::draw(rng)),
+        AnyGroupResponse::DeleteOffsets(Sample::draw(rng)), AnyGroupResponse::ConsumerHeartbeat(Sample::draw(rng)),
+        AnyGroupResponse::ListConsumerGroups(Sample::draw(rng)), AnyGroupResponse::DescribeConsumerGroups(Sample::draw(rng)),
+        AnyGroupResponse::ShareHeartbeat(Sample::draw(rng)), AnyGroupResponse::DescribeShareGroups(Sample::draw(rng)),
+        AnyGroupResponse::AlterShareGroup(Sample::draw(rng)), AnyGroupResponse::ClearOffsets(()),
+        AnyGroupResponse::AlterGroupSettings(()), AnyGroupResponse::ListGroupSettings(Sample::draw(rng)),;
 }
 
 impl Sample for () {
