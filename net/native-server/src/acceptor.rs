@@ -88,7 +88,7 @@ impl<B: IoBackend> Acceptor<B> {
         drop(self.shard.backend().spawn(async move {
             let result = timeout(this.shard.backend(), this.handshake_timeout(), this.read_hello(&stream))
                 .await
-                .unwrap_or_else(|_| Err(Error::new(Code::Timeout, "no hello came in time")));
+                .unwrap_or_else(|_| Err(Error::new(Code::Timeout, "timed out waiting for the client's hello")));
             match result {
                 Ok((handshake, unread)) => {
                     let requested = handshake.hello.shard_wanted.filter(|shard| shard.0 < this.shards);
@@ -123,7 +123,7 @@ impl<B: IoBackend> Acceptor<B> {
                 Opening::Hello { correlation, hello, bytes } => {
                     hello.negotiate()?;
                     if self.is_waiting.get() && hello.client_id != flumen_wire::RECOVERY_CLIENT_ID {
-                        let message = "this node waits for most of its cluster: start the others, or \
+                        let message = "this node is waiting for a majority of its cluster; start the other nodes, or \
                                        see `flumen cluster recover` if they are lost";
                         return Err(Error::new(Code::NotReady, message));
                     }
@@ -135,7 +135,7 @@ impl<B: IoBackend> Acceptor<B> {
             let (read, buf) = stream.read(received).await;
             received = buf;
             if !matches!(read, Ok(Read::Bytes(_))) {
-                return Err(Error::new(Code::Closed, "the peer left before its hello"));
+                return Err(Error::new(Code::Closed, "the client disconnected before its hello"));
             }
         }
     }
@@ -150,7 +150,7 @@ impl<B: IoBackend> Acceptor<B> {
 
 fn limit_reached(connections_max: usize) -> Error {
     let message = format!(
-        "the node has the {connections_max} connections that it may have: close some, or raise connections_max"
+        "the node has reached its limit of {connections_max} connections; close some, or raise limits.connections_max"
     );
     Error::new(Code::LimitReached, message)
 }

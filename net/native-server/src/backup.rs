@@ -111,7 +111,7 @@ impl<B: IoBackend> Connection<B> {
         if let Some(offset) = described.corrupt_from {
             return Err(Error::new(
                 Code::Corrupt,
-                format!("it is damaged from offset {offset} on: see `flumen check`"),
+                format!("the partition is corrupt from offset {offset}; see `flumen check`"),
             ));
         }
         Ok((self.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))

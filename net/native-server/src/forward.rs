@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
-use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_model::{Code, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,10 +35,7 @@ impl<B: IoBackend> Connection<B> {
         match leader {
             Some(place) if place == here => None,
             Some(place) => Some(Ok(place)),
-            None => Some(Err(Error::new(
-                Code::NotReady,
-                format!("group {raft_group} is choosing a leader: try again after a moment"),
-            ))),
+            None => Some(Err(self.shard.partition_name(raft_group).error(Code::NotReady, "a leader election is in progress; retry"))),
         }
     }
 
@@ -49,8 +46,8 @@ impl<B: IoBackend> Connection<B> {
         Some(place.and_then(|(node, shard)| match self.follows_leaders() {
             false => Ok((node, shard)),
             true => {
-                let message = format!("shard {shard} of node {node} leads group {raft_group}: send it there");
-                Err(Error::new(Code::NotLeader, message))
+                let message = format!("the leader is shard {shard} of node {node}; send the request there");
+                Err(self.shard.partition_name(raft_group).error(Code::NotLeader, &message))
             }
         }))
     }

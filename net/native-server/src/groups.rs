@@ -21,7 +21,7 @@ impl<B: IoBackend> Connection<B> {
         let view = self.shard.view();
         let entry = |position: Position| {
             let home = view.partition_ref(position.group).ok_or_else(|| {
-                let message = format!("there is no group {}: refresh the metadata", position.group);
+                let message = format!("unknown partition (Raft group {}); its topic may have been deleted, so refresh metadata", position.group);
                 Error::new(Code::UnknownTopic, message)
             })?;
             Ok(offsets::Entry {

@@ -418,7 +418,7 @@ impl<B: IoBackend> Connection<B> {
 fn unexpected(kind: FrameKind) -> Error {
     Error::new(
         Code::InvalidRequest,
-        format!("{} is not expected here: see the protocol's document", kind.name()),
+        format!("unexpected {} request; see the protocol specification", kind.name()),
     )
 }
 

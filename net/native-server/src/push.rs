@@ -231,7 +231,7 @@ impl<B: IoBackend> Connection<B> {
         let Some(partition) = round.local.clone() else {
             // The topic was deleted, or the partition was reassigned to this shard. The client finds out
             // which when it resubscribes.
-            let moved = || Error::new(Code::NotReady, "the partition has moved: subscribe again");
+            let moved = || self.shard.partition_name(round.raft_group).error(Code::NotReady, "the partition was reassigned; subscribe again");
             return self.end(&round, &self.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
         match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices) {
