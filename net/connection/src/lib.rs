@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod accept;
+mod audit;
 mod close;
 mod protocol;
 mod reader;
@@ -25,6 +26,7 @@ mod transport;
 mod writer;
 
 pub use accept::{ConnectionLimit, Permit, accept};
+pub use audit::{TopicChange, log_topic_change};
 pub use close::{close, reject};
 pub use protocol::{AfterError, Frame, Framing, Protocol};
 pub use reader::{RECEIVE_BYTES, RECEIVE_BYTES_MIN, ReadPlan};

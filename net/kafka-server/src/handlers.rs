@@ -25,6 +25,7 @@ mod topics;
 use crate::connection::Connection;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
+use flumen_connection::{TopicChange, log_topic_change};
 use flumen_engine::metadata::{Partition, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -151,6 +152,11 @@ impl<B: IoBackend> Connection<B> {
         let leading = leader.filter(|(node, _)| *node == self.setup.node).map(|(_, shard)| shard);
         let here = leading.or_else(|| partition.on(self.setup.node).map(|replica| replica.shard));
         here.ok_or(codes::NOT_LEADER_OR_FOLLOWER)
+    }
+
+    /// Logs a committed change to a topic, with this connection's client.
+    fn log_topic_change(&self, topic: &str, change: TopicChange<'_>) {
+        log_topic_change(topic, change, &self.client_id.borrow(), self.transport.peer_addr());
     }
 
     /// Waits until this core knows the topic, at least `partitions` of its partitions, and their leaders,

@@ -63,14 +63,6 @@ impl<B: IoBackend> Connection<B> {
         self.router.call_node(node, shard, request).await
     }
 
-    /// Sends a metadata change to the controller, and waits until this shard has applied it.
-    pub(crate) async fn change_metadata<R: Request>(&self, change: R) -> Result<R::Response> {
-        self.shard.require_controller()?;
-        let response = self.router.call_controller(change).await?;
-        self.router.catch_up(&self.shard).await;
-        Ok(response)
-    }
-
     /// Waits until the connection is below its limit of forwarded bytes.
     pub(crate) async fn wait_for_forwarding_capacity(&self) {
         while self.forwarded_bytes.get() > FORWARDED_BYTES_MAX && !self.is_closed() {

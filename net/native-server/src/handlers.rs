@@ -6,14 +6,13 @@ use crate::connection::{Connection, disconnected};
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::DeleteGroups;
-use flumen_engine::metadata::{self, Topic};
+use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::node::topic::Change;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{
-    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, GrowTopic, NewProducer,
+    DeleteRecords, DescribePartitions, NewProducer,
     OffsetsByTime, PartitionDescription, single_result,
 };
 use flumen_wire::node::{AnyRequest, FrameKind, Request, encode_reply};
@@ -180,14 +179,10 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<CreateTopicRequest>(correlation, &self.create_topic(request).await?))
             }
             AnyRequest::AlterTopic(request) => {
-                let changes = changes(request.settings)?;
-                let alter = AlterTopic { name: request.name, changes, replace: false, validate_only: false };
-                self.change_metadata(alter).await?;
-                Ok(reply::<AlterTopicRequest>(correlation, &self.version_body()))
+                Ok(reply::<AlterTopicRequest>(correlation, &self.alter_topic(request).await?))
             }
             AnyRequest::DeleteTopic(request) => {
-                self.change_metadata(DeleteTopic(request.name)).await?;
-                Ok(reply::<DeleteTopicRequest>(correlation, &self.version_body()))
+                Ok(reply::<DeleteTopicRequest>(correlation, &self.delete_topic(request).await?))
             }
             AnyRequest::Describe(request) => {
                 Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
@@ -261,34 +256,11 @@ impl<B: IoBackend> Connection<B> {
                 let losses = flumen_controller::recover(&self.router, &lost, request.is_confirmed).await?;
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
-            AnyRequest::GrowTopic(GrowTopicRequest { name, partitions }) => {
-                self.change_metadata(GrowTopic { name, partitions, validate_only: false }).await?;
-                Ok(reply::<GrowTopicRequest>(correlation, &self.version_body()))
+            AnyRequest::GrowTopic(request) => {
+                Ok(reply::<GrowTopicRequest>(correlation, &self.grow_topic(request).await?))
             }
             other => Err(unexpected(other.kind())),
         }
-    }
-
-    async fn create_topic(&self, request: CreateTopicRequest) -> Result<CreateTopicReply> {
-        let CreateTopicRequest { name, partitions, mut settings } = request;
-        let replicas = take_replication_factor(&mut settings)?;
-        let partitions = match partitions {
-            0 if self.version >= VERSION_ORDERS => self.shard.limits().default_partitions,
-            requested => requested,
-        };
-        let create = CreateTopic { name: name.clone(), partitions, replicas, settings, validate_only: false };
-        self.change_metadata(create).await?;
-        let gone = || Error::new(Code::UnknownTopic, "the topic was deleted right after its creation");
-        let id = self.shard.view().topic(&name).ok_or_else(gone)?.id;
-        Ok(CreateTopicReply { id, metadata_version: self.metadata_version() })
-    }
-
-    fn metadata_version(&self) -> u64 {
-        self.shard.view().version()
-    }
-
-    fn version_body(&self) -> MetadataVersion {
-        MetadataVersion { metadata_version: self.metadata_version() }
     }
 
     fn metadata(&self, request: &MetadataRequest) -> MetadataReply {
@@ -428,14 +400,6 @@ fn distinct<T: Ord + Copy>(items: impl IntoIterator<Item = T>) -> impl Iterator<
     items.into_iter().filter(move |item| seen.insert(*item))
 }
 
-/// Removes `replication.factor`, which is not a topic setting, from the settings of a new topic. Without it
-/// the topic uses the cluster's default.
-fn take_replication_factor(settings: &mut Vec<(String, String)>) -> Result<i16> {
-    let Some(at) = settings.iter().position(|(key, _)| key == "replication.factor") else { return Ok(-1) };
-    let message = "replication.factor must be 1 to 3, or -1 for the cluster's default";
-    settings.remove(at).1.parse().map_err(|_| Error::new(Code::InvalidReplication, message))
-}
-
 /// The Raft group of the partition that a request reads or acknowledges.
 fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
     match request {
@@ -465,15 +429,6 @@ impl flumen_engine::Watcher for AppendWaker {
     fn on_progress(&self, _: u64) {
         self.0.notify_all();
     }
-}
-
-/// Parses setting changes. An empty value resets a setting to its default.
-fn changes(settings: Vec<(String, String)>) -> Result<Vec<(String, Change)>> {
-    // Rejects unknown and duplicate keys.
-    let pairs = settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-    metadata::AlterTopic::from_pairs(TopicId::INTERNAL, pairs)?;
-    let change = |value: String| if value.is_empty() { Change::Unset } else { Change::Set(value) };
-    Ok(settings.into_iter().map(|(key, value)| (key, change(value))).collect())
 }
 
 fn description(raft_group: RaftGroupId, found: &PartitionDescription) -> GroupDescription {

@@ -18,6 +18,7 @@ mod queue;
 mod routes;
 mod server;
 mod status;
+mod topics;
 
 pub use acceptor::{Acceptor, Handoff, Handshake};
 pub use server::{Server, ServerStatus};

@@ -12,6 +12,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod audit;
 mod backup;
 mod commands;
 mod consume;

@@ -10,6 +10,7 @@ use super::bounded::Repeats;
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
+use flumen_connection::TopicChange;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;
@@ -281,7 +282,12 @@ impl<B: IoBackend> Connection<B> {
         if !changes.iter().all(|(key, _)| keys.insert(key)) {
             return Err(Error::new(Code::InvalidRequest, "the request names a topic setting more than once"));
         }
-        self.router().call_controller(AlterTopic { name, changes, replace, validate_only }).await
+        let alter = AlterTopic { name: name.clone(), changes: changes.clone(), replace, validate_only };
+        self.router().call_controller(alter).await?;
+        if !validate_only {
+            self.log_topic_change(&name, TopicChange::Altered { changes: &changes, resets_others: replace });
+        }
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use crate::brokers::Brokers;
 use crate::connection::Connection;
 use crate::handlers::{name_of, text};
 use crate::{KafkaResult, kafka_code};
+use flumen_connection::TopicChange;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
@@ -151,7 +152,7 @@ impl<B: IoBackend> Connection<B> {
             // Another client has just created it.
             Err(error) if error.code == Code::TopicExists => {}
             Err(error) => return Err(kafka_code(Api::Metadata, &error)),
-            Ok(()) => {}
+            Ok(()) => self.log_topic_change(name, TopicChange::AutoCreated { partitions }),
         }
         self.wait_for_topic(name, 1).await;
         Ok(())

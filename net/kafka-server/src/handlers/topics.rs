@@ -4,6 +4,7 @@
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
+use flumen_connection::TopicChange;
 use flumen_engine::metadata::{Command, topic_exists};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
@@ -130,9 +131,10 @@ impl<B: IoBackend> Connection<B> {
             }
             settings.push((pair.name.as_str().to_owned(), value.to_owned()));
         }
-        let create = CreateTopic { name, partitions, replicas, settings, validate_only };
+        let create = CreateTopic { name, partitions, replicas, settings: settings.clone(), validate_only };
         self.router().call_controller(create).await.map_err(to_kafka)?;
         if !validate_only {
+            self.log_topic_change(&requested.name, TopicChange::Created { partitions, settings: &settings });
             self.wait_for_topic(requested.name.as_str(), 1).await;
             let assignments =
                 requested.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
@@ -166,6 +168,7 @@ impl<B: IoBackend> Connection<B> {
         let id = self.view().topic(name.as_str()).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
         let deleted = self.router().call_controller(DeleteTopic(name.as_str().to_owned())).await;
         if deleted.is_ok() {
+            self.log_topic_change(&name, TopicChange::Deleted);
             self.wait_for_topic_deletion(id).await;
         }
         deletion(Some(name), id, outcome(Api::DeleteTopics, &deleted))
@@ -180,15 +183,18 @@ impl<B: IoBackend> Connection<B> {
             return deletion(given_name, id, refused(OTHER_NAME));
         }
         let command = ChangeMetadata(Box::new(Command::DeleteTopic { topic: id }));
-        let to_kafka = match self.router().call_controller(command).await {
+        let result = match self.router().call_controller(command).await {
             Err(error) if error.code == Code::UnknownTopic => (codes::UNKNOWN_TOPIC_ID, None),
             Err(error) => outcome(Api::DeleteTopics, &Err::<(), _>(error)),
             Ok(()) => {
+                // This node may never have learned the name of a topic that was created a moment ago.
+                let topic = name.as_ref().map_or_else(|| id.0.to_string(), |name| name.as_str().to_owned());
+                self.log_topic_change(&topic, TopicChange::Deleted);
                 self.wait_for_topic_deletion(id).await;
                 (codes::NONE, None)
             }
         };
-        deletion(name.or(given_name), id, to_kafka)
+        deletion(name.or(given_name), id, result)
     }
 
     pub(super) async fn create_partitions(
@@ -233,6 +239,7 @@ impl<B: IoBackend> Connection<B> {
         let grown = self.router().call_controller(GrowTopic { name, partitions, validate_only }).await;
         let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
         if grown.is_ok() && !validate_only {
+            self.log_topic_change(&requested.name, TopicChange::PartitionsAdded { partitions });
             self.wait_for_topic(requested.name.as_str(), partitions as usize).await;
             let assignments = requested.assignments.iter().flatten().rev().map(|one| &one.broker_ids[..]);
             if let Err(error) =
