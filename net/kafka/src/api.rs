@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn rows_are_ordered_by_api_and_key() {
-        assert!(APIS.iter().enumerate().all(|(place, row)| row.api as usize == place));
+        assert!(APIS.iter().enumerate().all(|(index, row)| row.api as usize == index));
         assert!(APIS.is_sorted_by(|one, next| one.key < next.key));
     }
 

@@ -301,8 +301,8 @@ mod tests {
                     reply.end_topic();
                 }
                 let heads = reply.finish(&[]).concat().len() - 3 * 200 * records;
-                let said = request.heads_bytes();
-                assert!((heads..heads * 2).contains(&said), "version {version}: {heads}, not {said}");
+                let estimate = request.heads_bytes();
+                assert!((heads..heads * 2).contains(&estimate), "version {version}: {heads}, not {estimate}");
             }
         }
     }

@@ -48,37 +48,37 @@ impl ProduceRequest {
     /// [`flumen_model::Code::InvalidRequest`] for a truncated request or too many partitions.
     pub fn read(header: Header, mut body: BytesMut) -> Result<ProduceRequest> {
         let (version, flexible) = (header.version, header.api.is_flexible(header.version));
-        let mut cuts = Vec::new();
+        let mut ranges = Vec::new();
         let mut request = {
             let mut reader = Reader::new(&body, flexible);
             let _transactional_id = reader.text()?;
             let acks = reader.i16()?;
             let _timeout_ms = reader.i32()?;
             let topics = (0..reader.count(1)?.unwrap_or(0))
-                .map(|_| ProduceTopic::read(&mut reader, version >= IDS_FROM, &mut cuts))
+                .map(|_| ProduceTopic::read(&mut reader, version >= IDS_FROM, &mut ranges))
                 .collect::<Result<_>>()?;
             reader.skip_tags()?;
             ProduceRequest { acks, topics }
         };
-        let mut gone = 0;
+        let mut consumed = 0;
         let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for (partition, (from, bytes)) in partitions.zip(cuts) {
-            body.advance(from - gone);
+        for (partition, (from, bytes)) in partitions.zip(ranges) {
+            body.advance(from - consumed);
             partition.records = body.split_to(bytes);
-            gone = from + bytes;
+            consumed = from + bytes;
         }
         Ok(request)
     }
 }
 
 impl ProduceTopic {
-    fn read(reader: &mut Reader<'_>, by_id: bool, cuts: &mut Vec<(usize, usize)>) -> Result<ProduceTopic> {
+    fn read(reader: &mut Reader<'_>, by_id: bool, ranges: &mut Vec<(usize, usize)>) -> Result<ProduceTopic> {
         let topic = TopicRef::read(reader, by_id)?;
         let partitions = (0..reader.count(5)?.unwrap_or(0))
             .map(|_| {
                 let number = reader.i32()?;
                 let bytes = reader.blob()?.map_or(0, <[u8]>::len);
-                cuts.push((reader.position() - bytes, bytes));
+                ranges.push((reader.position() - bytes, bytes));
                 reader.skip_tags()?;
                 Ok(ProducePartition { number, records: BytesMut::new() })
             })

@@ -88,7 +88,9 @@ impl<B: IoBackend> Acceptor<B> {
         drop(self.shard.backend().spawn(async move {
             let result = timeout(this.shard.backend(), this.handshake_timeout(), this.read_hello(&stream))
                 .await
-                .unwrap_or_else(|_| Err(Error::new(Code::Timeout, "timed out waiting for the client's hello")));
+                .unwrap_or_else(|_| {
+                    Err(Error::new(Code::Timeout, "timed out waiting for the client's hello"))
+                });
             match result {
                 Ok((handshake, unread)) => {
                     let requested = handshake.hello.shard_wanted.filter(|shard| shard.0 < this.shards);

@@ -33,17 +33,20 @@ impl<B: IoBackend> Connection<B> {
             None => self.shard.view().first_place(raft_group)?.filter(|(node, _)| *node != here.0),
         };
         match leader {
-            Some(place) if place == here => None,
-            Some(place) => Some(Ok(place)),
-            None => Some(Err(self.shard.partition_name(raft_group).error(Code::NotReady, "a leader election is in progress; retry"))),
+            Some(leader) if leader == here => None,
+            Some(leader) => Some(Ok(leader)),
+            None => Some(Err(self
+                .shard
+                .partition_name(raft_group)
+                .error(Code::NotReady, "a leader election is in progress; retry"))),
         }
     }
 
     /// Like [`Connection::remote_leader`], for requests that carry records: a client that follows leaders is
     /// redirected with `NotLeader`.
     pub(crate) fn remote_leader_or_redirect(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
-        let place = self.remote_leader(raft_group)?;
-        Some(place.and_then(|(node, shard)| match self.follows_leaders() {
+        let leader = self.remote_leader(raft_group)?;
+        Some(leader.and_then(|(node, shard)| match self.follows_leaders() {
             false => Ok((node, shard)),
             true => {
                 let message = format!("the leader is shard {shard} of node {node}; send the request there");
@@ -97,14 +100,14 @@ impl<B: IoBackend> Connection<B> {
     /// disconnects.
     pub(crate) async fn fetch_from(
         &self,
-        place: ShardAddress,
+        leader: ShardAddress,
         (raft_group, offset): (RaftGroupId, Offset),
         (bytes_max, bytes_min): (usize, usize),
         wait: Duration,
     ) -> Option<Result<FetchedPart>> {
         let bounds = FetchBounds { bytes_max, bytes_min, wait, was_refused: false };
         let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
-        match select2(self.router.fetch_at(place, bounds, part), self.ended.notified()).await {
+        match select2(self.router.fetch_at(leader, bounds, part), self.ended.notified()).await {
             Either::Left(fetched) => Some(fetched),
             Either::Right(()) => None,
         }

@@ -21,7 +21,10 @@ impl<B: IoBackend> Connection<B> {
         let view = self.shard.view();
         let entry = |position: Position| {
             let home = view.partition_ref(position.group).ok_or_else(|| {
-                let message = format!("unknown partition (Raft group {}); its topic may have been deleted, so refresh metadata", position.group);
+                let message = format!(
+                    "unknown partition (Raft group {}); its topic may have been deleted, so refresh metadata",
+                    position.group
+                );
                 Error::new(Code::UnknownTopic, message)
             })?;
             Ok(offsets::Entry {
@@ -45,7 +48,7 @@ impl<B: IoBackend> Connection<B> {
         self.router.call_coordinator(commit).await
     }
 
-    pub(crate) async fn fetch_offsets(&self, request: FetchPositionsRequest) -> Result<FetchPositionsReply> {
+    pub(crate) async fn fetch_offsets(&self, request: FetchOffsetsRequest) -> Result<FetchOffsetsReply> {
         self.shard.require_controller()?;
         let name = request.subscription;
         let committed =
@@ -74,7 +77,7 @@ impl<B: IoBackend> Connection<B> {
                 metadata: position.metadata.into(),
             })
         };
-        Ok(FetchPositionsReply { positions: committed.into_iter().filter_map(position).collect() })
+        Ok(FetchOffsetsReply { positions: committed.into_iter().filter_map(position).collect() })
     }
 
     pub(crate) async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {

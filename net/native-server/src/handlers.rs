@@ -12,8 +12,7 @@ use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{
-    DeleteRecords, DescribePartitions, NewProducer,
-    OffsetsByTime, PartitionDescription, single_result,
+    DeleteRecords, DescribePartitions, NewProducer, OffsetsByTime, PartitionDescription, single_result,
 };
 use flumen_wire::node::{AnyRequest, FrameKind, Request, encode_reply};
 use flumen_wire::*;
@@ -162,7 +161,7 @@ impl<B: IoBackend> Connection<B> {
         match request {
             AnyRequest::Settle(request) => {
                 self.acknowledge(request).await?;
-                Ok(reply::<SettleRequest>(correlation, &Empty))
+                Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
             }
             AnyRequest::DescribeQueues(request) => {
                 Ok(reply::<DescribeQueuesRequest>(correlation, &self.describe_queues(&request).await?))
@@ -188,18 +187,18 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
             }
             AnyRequest::FetchPositions(request) => {
-                Ok(reply::<FetchPositionsRequest>(correlation, &self.fetch_offsets(request).await?))
+                Ok(reply::<FetchOffsetsRequest>(correlation, &self.fetch_offsets(request).await?))
             }
             AnyRequest::ListSubscriptions(_) => {
                 Ok(reply::<ListSubscriptionsRequest>(correlation, &self.list_subscriptions().await?))
             }
-            AnyRequest::CommitPositions(CommitPositionsRequest { subscription, positions }) => {
+            AnyRequest::CommitPositions(CommitOffsetsRequest { subscription, positions }) => {
                 // A commit without a member id is accepted only while the consumer group of that name is
                 // empty.
                 let request =
                     CommitAsMemberRequest { subscription, member: String::new(), epoch: -1, positions };
                 self.commit_offsets(request).await?;
-                Ok(reply::<CommitPositionsRequest>(correlation, &Empty))
+                Ok(reply::<CommitOffsetsRequest>(correlation, &Empty))
             }
             AnyRequest::DeleteSubscription(request) => {
                 // Equivalent to deleting the consumer group of that name, so it fails while the group has
@@ -246,7 +245,7 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Order(request) => {
                 let progress = self.router.call_controller(request.order).await?;
-                Ok(reply::<OrderRequest>(correlation, &OrderReply { progress }))
+                Ok(reply::<AdminOperationRequest>(correlation, &AdminOperationReply { progress }))
             }
             AnyRequest::Replicas(request) => {
                 Ok(reply::<ReplicasRequest>(correlation, &self.replicas(&request.topic)))
@@ -311,7 +310,7 @@ impl<B: IoBackend> Connection<B> {
         let mut described = BTreeMap::new();
         for &raft_group in distinct(&request.groups) {
             match self.remote_leader(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
-                Ok(place) => by_leader.entry(place).or_default().push(raft_group),
+                Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
                 Err(error) => drop(described.insert(raft_group, Err(error))),
             }
         }
@@ -339,8 +338,8 @@ impl<B: IoBackend> Connection<B> {
             OffsetOf::MaxTimestamp => -3,
             OffsetOf::Time(time) => time.0,
         };
-        let ask = OffsetsByTime(vec![(request.group, None, time)]);
-        let (offset, timestamp) = single_result(self.call_leader(request.group, ask).await?)?;
+        let lookup = OffsetsByTime(vec![(request.group, None, time)]);
+        let (offset, timestamp) = single_result(self.call_leader(request.group, lookup).await?)?;
         Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
     }
 
@@ -352,9 +351,9 @@ impl<B: IoBackend> Connection<B> {
         bytes_max: usize,
     ) -> Result<Vec<Bytes>> {
         let wait = Duration::from_millis(u64::from(request.wait_ms.min(FETCH_WAIT_MS_MAX)));
-        if let Some(place) = self.remote_leader_or_redirect(request.group) {
+        if let Some(leader) = self.remote_leader_or_redirect(request.group) {
             let bytes = (bytes_max, (request.bytes_min as usize).min(bytes_max));
-            let fetched = self.fetch_from(place?, (request.group, request.offset), bytes, wait).await;
+            let fetched = self.fetch_from(leader?, (request.group, request.offset), bytes, wait).await;
             let fetched = fetched.unwrap_or_else(|| Err(disconnected()))?;
             let batches = fit_to_frame(fetched.records)?;
             let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
@@ -441,9 +440,9 @@ fn description(raft_group: RaftGroupId, found: &PartitionDescription) -> GroupDe
         bytes: found.bytes,
         leader_epoch: found.leader_epoch,
         state: match (found.corrupt_from, found.is_full) {
-            (Some(_), _) => GroupState::Damaged,
-            (None, true) => GroupState::Full,
-            (None, false) => GroupState::Healthy,
+            (Some(_), _) => PartitionState::Damaged,
+            (None, true) => PartitionState::Full,
+            (None, false) => PartitionState::Healthy,
         },
         damaged_from: found.corrupt_from,
     }
@@ -459,7 +458,7 @@ fn undescribed(raft_group: RaftGroupId, code: Code) -> GroupDescription {
         log_end: zero,
         bytes: 0,
         leader_epoch: 0,
-        state: GroupState::Healthy,
+        state: PartitionState::Healthy,
         damaged_from: None,
     }
 }

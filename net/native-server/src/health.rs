@@ -83,7 +83,7 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         .flat_map(|partition| &partition.replicas)
         .for_each(|replica| *held.entry(replica.node).or_default() += 1);
     json!({
-        "id": view.identity().map(|birth| birth.cluster.to_string()),
+        "id": view.identity().map(|identity| identity.cluster.to_string()),
         "controller": shard.leader_of(RaftGroupId::METADATA).map(|node| node.0),
         "coordinator": shard.leader_of(RaftGroupId::OFFSETS).map(|node| node.0),
         "nodes": view.nodes().iter().map(|node| node_status(node, held.get(&node.id).copied().unwrap_or(0))).collect::<Vec<_>>(),

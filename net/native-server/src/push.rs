@@ -231,7 +231,11 @@ impl<B: IoBackend> Connection<B> {
         let Some(partition) = round.local.clone() else {
             // The topic was deleted, or the partition was reassigned to this shard. The client finds out
             // which when it resubscribes.
-            let moved = || self.shard.partition_name(round.raft_group).error(Code::NotReady, "the partition was reassigned; subscribe again");
+            let moved = || {
+                self.shard
+                    .partition_name(round.raft_group)
+                    .error(Code::NotReady, "the partition was reassigned; subscribe again")
+            };
             return self.end(&round, &self.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
         match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices) {
@@ -258,12 +262,12 @@ impl<B: IoBackend> Connection<B> {
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             let fetched = match leader {
-                Ok(place) => {
+                Ok(leader) => {
                     // Divide the limit among the subscriptions, since all their fetches may complete at once.
                     let count = this.subscriptions.borrow().by_handle.len().max(1);
                     let share = (this.push_bytes_max() / count).clamp(REMOTE_FETCH_BYTES_MIN, PUSH_BYTES_MAX);
                     let bytes = (round.bytes_max.min(share), 1);
-                    this.fetch_from(place, (round.raft_group, round.from), bytes, REMOTE_FETCH_WAIT).await
+                    this.fetch_from(leader, (round.raft_group, round.from), bytes, REMOTE_FETCH_WAIT).await
                 }
                 Err(error) => Some(Err(error)),
             };

@@ -4,14 +4,14 @@
 use crate::connection::{Connection, disconnected};
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
-use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
+use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_wire::{
-    DescribeQueuesReply, DescribeQueuesRequest, LentRecords, QueueDescription, SettleRequest, TakeRequest,
-    Verdict, encode_take_reply_header, frame,
+    AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, QueueDescription,
+    Verdict, encode_acquire_reply_header, frame,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,7 +30,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn acquire(
         self: &Rc<Self>,
         correlation: u32,
-        request: TakeRequest,
+        request: AcquireRequest,
     ) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
         let mut raft_groups = request.groups;
@@ -38,11 +38,11 @@ impl<B: IoBackend> Connection<B> {
             Error::new(Code::InvalidRequest, "an acquire request must name at least one partition")
         })?;
         let here = (self.shard.node(), self.shard.id());
-        let place = self.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
+        let leader = self.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
         let mut named = BTreeSet::new();
         raft_groups.retain(|raft_group| named.insert(*raft_group));
         let requested = raft_groups.len();
-        raft_groups.retain(|raft_group| self.remote_leader(*raft_group).unwrap_or(Ok(here)) == Ok(place));
+        raft_groups.retain(|raft_group| self.remote_leader(*raft_group).unwrap_or(Ok(here)) == Ok(leader));
         let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(ACQUIRE_WAIT_MS_MAX)));
         if raft_groups.len() < requested {
             wait = wait.min(SHARED_WAIT_MAX);
@@ -50,7 +50,7 @@ impl<B: IoBackend> Connection<B> {
         let holder = Holder { member: Member(request.worker), connection: self.id };
         let bounds = (request.records_max, (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
         let result =
-            self.router.acquire_at(place, raft_groups, holder, bounds, wait, self.ended.notified()).await;
+            self.router.acquire_at(leader, raft_groups, holder, bounds, wait, self.ended.notified()).await;
         let AcquiredRecords { raft_group, acquired, records } =
             result.unwrap_or_else(|| Err(disconnected()))?;
         if !acquired.is_empty() {
@@ -66,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
             // queue.
             let unseen = acquired
                 .iter()
-                .map(|acquired| (acquired.first, acquired.end, Meant::Release(None)))
+                .map(|acquired| (acquired.first, acquired.end, EngineVerdict::Release(None)))
                 .collect();
             let acknowledge = Acknowledge { raft_group, member: holder.member, acknowledgements: unseen };
             let _ = self.call_leader(raft_group, acknowledge).await;
@@ -74,7 +74,7 @@ impl<B: IoBackend> Connection<B> {
         }
         let acquired: Vec<_> = acquired
             .into_iter()
-            .map(|acquired| LentRecords {
+            .map(|acquired| flumen_wire::AcquiredRecords {
                 first: acquired.first,
                 end: acquired.end,
                 deliveries: acquired.deliveries,
@@ -82,12 +82,12 @@ impl<B: IoBackend> Connection<B> {
             .collect();
         let mut out = BytesMut::new();
         let bytes = records.iter().map(Bytes::len).sum();
-        encode_take_reply_header(correlation, raft_group, &acquired, bytes, &mut out);
+        encode_acquire_reply_header(correlation, raft_group, &acquired, bytes, &mut out);
         Ok(std::iter::once(out.freeze()).chain(records).collect())
     }
 
     /// Applies a worker's acknowledgements.
-    pub(crate) async fn acknowledge(&self, request: SettleRequest) -> Result<()> {
+    pub(crate) async fn acknowledge(&self, request: AcknowledgeRequest) -> Result<()> {
         let acknowledgements = request.settlements.into_iter();
         let acknowledgements = acknowledgements
             .map(|acknowledgement| {
@@ -130,7 +130,7 @@ impl<B: IoBackend> Connection<B> {
                 .remote_leader(raft_group)
                 .unwrap_or_else(|| Ok(self.router.leader_of(&view, raft_group).unwrap_or(here)))
             {
-                Ok(place) => by_leader.entry(place).or_default().push(raft_group),
+                Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
                 Err(error) => drop(found.insert(raft_group, Err(error))),
             }
         }
@@ -155,13 +155,13 @@ fn check_count(raft_groups: usize) -> Result<()> {
     Err(Error::new(Code::InvalidRequest, message))
 }
 
-fn engine_verdict(verdict: Verdict) -> Meant {
+fn engine_verdict(verdict: Verdict) -> EngineVerdict {
     match verdict {
-        Verdict::Accept => Meant::Accept,
-        Verdict::Release(after) => Meant::Release(after),
-        Verdict::Reject => Meant::Reject,
-        Verdict::Renew => Meant::Renew,
-        Verdict::Return => Meant::Return,
+        Verdict::Accept => EngineVerdict::Accept,
+        Verdict::Release(after) => EngineVerdict::Release(after),
+        Verdict::Reject => EngineVerdict::Reject,
+        Verdict::Renew => EngineVerdict::Renew,
+        Verdict::Return => EngineVerdict::Return,
     }
 }
 

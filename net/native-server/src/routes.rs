@@ -9,7 +9,7 @@ use flumen_io::local::select2;
 use flumen_model::{Error, Kind, RaftGroupId, ShardId, TopicId};
 use flumen_wire::{
     Leader, NodeRoute, PartitionReplicas, ReplicasReply, RoutesReply, RoutesRequest, TopicRoutes,
-    VERSION_FOLLOWING, encode_led,
+    VERSION_FOLLOWING, encode_leader_updates,
 };
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -76,11 +76,11 @@ impl<B: IoBackend> Connection<B> {
     /// The partition's leader, as far as this node knows.
     fn leader(&self, raft_group: RaftGroupId) -> Leader {
         let known = self.router.leaders().of(raft_group);
-        let place = match known.filter(|_| !self.router.is_alone()) {
+        let leader = match known.filter(|_| !self.router.is_alone()) {
             Some(known) => known.leader,
             None => self.shard.view().first_place(raft_group).flatten(),
         };
-        let (node, shard) = place.map_or((None, ShardId(0)), |(node, shard)| (Some(node), shard));
+        let (node, shard) = leader.map_or((None, ShardId(0)), |(node, shard)| (Some(node), shard));
         Leader { group: raft_group, node, shard, epoch: known.map_or(0, |known| known.epoch) }
     }
 
@@ -98,7 +98,7 @@ impl<B: IoBackend> Connection<B> {
                 select2(self.router.leaders().changed(), self.ended.notified()).await;
                 continue;
             }
-            self.send(|out| out.pack(|pack| encode_led(&updates, pack)));
+            self.send(|out| out.pack(|pack| encode_leader_updates(&updates, pack)));
             self.shard.backend().sleep(COALESCE_DELAY).await;
         }
     }

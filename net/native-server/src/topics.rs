@@ -9,8 +9,8 @@ use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, Result, TopicId};
 use flumen_rpc::{AlterTopic, CreateTopic, DeleteTopic, GrowTopic, Request};
 use flumen_wire::{
-    AlterTopicRequest, CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest, MetadataVersion,
-    VERSION_ADMIN_OPERATIONS,
+    AlterTopicRequest, CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest,
+    MetadataVersion, VERSION_ADMIN_OPERATIONS,
 };
 
 impl<B: IoBackend> Connection<B> {
@@ -21,19 +21,27 @@ impl<B: IoBackend> Connection<B> {
             0 if self.version >= VERSION_ADMIN_OPERATIONS => self.shard.limits().default_partitions,
             requested => requested,
         };
-        let create =
-            CreateTopic { name: name.clone(), partitions, replicas, settings: settings.clone(), validate_only: false };
+        let create = CreateTopic {
+            name: name.clone(),
+            partitions,
+            replicas,
+            settings: settings.clone(),
+            validate_only: false,
+        };
         let created = TopicChange::Created { partitions, settings: &settings };
         let MetadataVersion { metadata_version } = self.change_topic(&name, create, created).await?;
-        let deleted = || Error::new(Code::UnknownTopic, format!("topic {name} was deleted right after its creation"));
+        let deleted =
+            || Error::new(Code::UnknownTopic, format!("topic {name} was deleted right after its creation"));
         let id = self.shard.view().topic(&name).ok_or_else(deleted)?.id;
         Ok(CreateTopicReply { id, metadata_version })
     }
 
     pub(crate) async fn alter_topic(&self, request: AlterTopicRequest) -> Result<MetadataVersion> {
         let (name, changes) = (request.name, changes(request.settings)?);
-        let alter = AlterTopic { name: name.clone(), changes: changes.clone(), replace: false, validate_only: false };
-        self.change_topic(&name, alter, TopicChange::Altered { changes: &changes, resets_others: false }).await
+        let alter =
+            AlterTopic { name: name.clone(), changes: changes.clone(), replace: false, validate_only: false };
+        self.change_topic(&name, alter, TopicChange::Altered { changes: &changes, resets_others: false })
+            .await
     }
 
     pub(crate) async fn grow_topic(&self, request: GrowTopicRequest) -> Result<MetadataVersion> {
@@ -47,7 +55,12 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Sends a change to the controller, logs it once it is committed, and waits until this shard has applied it.
-    async fn change_topic(&self, topic: &str, request: impl Request, change: TopicChange<'_>) -> Result<MetadataVersion> {
+    async fn change_topic(
+        &self,
+        topic: &str,
+        request: impl Request,
+        change: TopicChange<'_>,
+    ) -> Result<MetadataVersion> {
         self.shard.require_controller()?;
         self.router.call_controller(request).await?;
         log_topic_change(topic, change, &self.client_id, self.transport.peer_addr());

@@ -27,7 +27,12 @@ fn text(text: &'static str) -> StrBytes {
 }
 
 /// Creates, alters and grows the topic `orders`, and returns the three error codes.
-fn change_orders(stream: &mut TcpStream, partitions: i32, value: &'static str, validate_only: bool) -> [i16; 3] {
+fn change_orders(
+    stream: &mut TcpStream,
+    partitions: i32,
+    value: &'static str,
+    validate_only: bool,
+) -> [i16; 3] {
     let setting = create_topics_request::CreatableTopicConfig::default().with_name(text("retention.ms"));
     let topic = create_topics_request::CreatableTopic::default()
         .with_name(TopicName(text("orders")))
@@ -37,7 +42,8 @@ fn change_orders(stream: &mut TcpStream, partitions: i32, value: &'static str, v
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_validate_only(validate_only);
     let created: CreateTopicsResponse = call(stream, Api::CreateTopics, 7, &request);
 
-    let setting = incremental_alter_configs_request::AlterableConfig::default().with_name(text("retention.ms"));
+    let setting =
+        incremental_alter_configs_request::AlterableConfig::default().with_name(text("retention.ms"));
     let resource = incremental_alter_configs_request::AlterConfigsResource::default()
         .with_resource_type(2)
         .with_resource_name(text("orders"))
@@ -50,14 +56,17 @@ fn change_orders(stream: &mut TcpStream, partitions: i32, value: &'static str, v
         .with_name(TopicName(text("orders")))
         .with_count(partitions)
         .with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_validate_only(validate_only);
+    let request =
+        CreatePartitionsRequest::default().with_topics(vec![topic]).with_validate_only(validate_only);
     let grown: CreatePartitionsResponse = call(stream, Api::CreatePartitions, 3, &request);
-    [created.topics[0].error_code, altered.responses[0].error_code, grown.results[0].error_code].map(i16::signum)
+    [created.topics[0].error_code, altered.responses[0].error_code, grown.results[0].error_code]
+        .map(i16::signum)
 }
 
 fn auto_create(stream: &mut TcpStream) -> MetadataResponse {
     let topic = metadata_request::MetadataRequestTopic::default().with_name(Some(TopicName(text("auto"))));
-    let request = MetadataRequest::default().with_topics(Some(vec![topic])).with_allow_auto_topic_creation(true);
+    let request =
+        MetadataRequest::default().with_topics(Some(vec![topic])).with_allow_auto_topic_creation(true);
     call(stream, Api::Metadata, 12, &request)
 }
 
@@ -78,7 +87,8 @@ fn events(node: Node) -> Vec<Value> {
 }
 
 fn summaries(events: &[Value]) -> Value {
-    let summary = |event: &Value| json!(["message", "topic", "partitions", "settings"].map(|key| &event[key]));
+    let summary =
+        |event: &Value| json!(["message", "topic", "partitions", "settings"].map(|key| &event[key]));
     events.iter().map(summary).collect()
 }
 
@@ -109,7 +119,10 @@ fn committed_kafka_topic_changes_are_logged_with_their_client() {
         ["deleted topic", "auto", null, null],
     ]);
     assert_eq!(summaries(&events), expected);
-    assert!(events.iter().all(|event| event["client_id"] == CLIENT_ID && event["peer"] == peer), "{events:?}");
+    assert!(
+        events.iter().all(|event| event["client_id"] == CLIENT_ID && event["peer"] == peer),
+        "{events:?}"
+    );
 }
 
 #[test]

@@ -69,27 +69,27 @@ impl<B: IoBackend> Connection<B> {
     /// full partition list replaces the request's.
     fn enter_session(&self, version: i16, mut request: FetchRequest) -> std::result::Result<FetchPlan, i16> {
         drop_repeats(&mut request.topics);
-        let mut kept = self.session.borrow_mut();
-        match (request.session, kept.take()) {
+        let mut current = self.session.borrow_mut();
+        match (request.session, current.take()) {
             (SessionMode::Sessionless, _) => Ok(FetchPlan { request, session: 0, fetch_order: Vec::new() }),
             (SessionMode::Create, _) => {
-                *kept = self.server.reserve_session(FetchSession::begin(
+                *current = self.server.reserve_session(FetchSession::begin(
                     self.server.next_session_id(),
                     version,
                     &request,
                 ));
-                let session = kept.as_ref().map_or(0, |(session, _)| session.id());
+                let session = current.as_ref().map_or(0, |(session, _)| session.id());
                 Ok(FetchPlan { request, session, fetch_order: Vec::new() })
             }
             (SessionMode::Incremental { .. }, None) => Err(codes::FETCH_SESSION_ID_NOT_FOUND),
-            (SessionMode::Incremental { id, epoch }, Some((mut session, mut share))) => {
+            (SessionMode::Incremental { id, epoch }, Some((mut session, mut reservation))) => {
                 session.advance(id, epoch, version, &request)?;
-                if !share.resize(session.bytes()) {
+                if !reservation.resize(session.bytes()) {
                     return Err(codes::FETCH_SESSION_ID_NOT_FOUND);
                 }
                 let fetch_order;
                 (request.topics, fetch_order) = session.partitions_to_fetch();
-                *kept = Some((session, share));
+                *current = Some((session, reservation));
                 Ok(FetchPlan { request, session: id, fetch_order })
             }
         }

@@ -50,9 +50,10 @@ impl<B: IoBackend> Connection<B> {
         let (since, bytes) = (self.server.backend().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
         let (acks, overhead) = (acks_of(request.acks), overhead(&request));
-        let (mut response, appends) = self.sort(header.version, request, acks.as_ref().err()).await;
+        let (mut response, appends) =
+            self.batches_by_shard(header.version, request, acks.as_ref().err()).await;
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
-        let share = self.server.budgets().appends.reserve(bytes + overhead).await;
+        let reservation = self.server.budgets().appends.reserve(bytes + overhead).await;
         drop(received);
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
@@ -91,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
                     }
                 }
             }
-            drop(share);
+            drop(reservation);
             let failed = response.iter().flat_map(|(_, parts)| parts).any(|part| part.error != 0);
             match slot {
                 Some(slot) => {
@@ -123,7 +124,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Validates the batches and groups them by shard. Errors that are already known go into the results;
     /// `all` rejects every batch.
-    async fn sort(
+    async fn batches_by_shard(
         &self,
         version: i16,
         request: ProduceRequest,

@@ -124,7 +124,7 @@ impl<B: IoBackend> Connection<B> {
         for topic in &request.topics {
             let mut responses = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
-                let mut answer = ReassignablePartitionResponse::default()
+                let mut entry = ReassignablePartitionResponse::default()
                     .with_partition_index(requested.partition_index)
                     .with_error_message(None);
                 let found = find(&view, &topic.name, requested.partition_index);
@@ -136,12 +136,12 @@ impl<B: IoBackend> Connection<B> {
                         response_indexes.push((raft_group, response.responses.len(), responses.len()));
                     }
                     Ok(None) => {}
-                    Err((code, why)) => {
-                        (answer.error_code, answer.error_message) =
-                            (code, Some(StrBytes::from_static_str(why)));
+                    Err((code, message)) => {
+                        (entry.error_code, entry.error_message) =
+                            (code, Some(StrBytes::from_static_str(message)));
                     }
                 }
-                responses.push(answer);
+                responses.push(entry);
                 self.pace(responses.len()).await;
             }
             response.responses.push(
@@ -158,14 +158,14 @@ impl<B: IoBackend> Connection<B> {
         }
         let done = done.unwrap_or_default();
         for (raft_group, topic, part) in response_indexes {
-            let (Some(result), answer) =
+            let (Some(result), entry) =
                 (done.get(&raft_group), &mut response.responses[topic].partitions[part])
             else {
                 continue;
             };
-            (answer.error_code, answer.error_message) = outcome(Api::AlterPartitionReassignments, result);
+            (entry.error_code, entry.error_message) = outcome(Api::AlterPartitionReassignments, result);
             if result.as_ref().is_err_and(|error| error.code == Code::InvalidReplication) {
-                answer.error_code = codes::INVALID_REPLICA_ASSIGNMENT;
+                entry.error_code = codes::INVALID_REPLICA_ASSIGNMENT;
             }
         }
         response
@@ -284,7 +284,7 @@ impl<B: IoBackend> Connection<B> {
                 let result = PartitionResult::default()
                     .with_partition_id(number)
                     .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
-                    .with_error_message(refusal.map(|(_, why)| StrBytes::from_static_str(why)));
+                    .with_error_message(refusal.map(|(_, message)| StrBytes::from_static_str(message)));
                 // A request for all partitions reports only those that needed an election.
                 if !is_for_all || refusal != Some(NOT_NEEDED) {
                     self.push(&mut results, result).await;

@@ -124,8 +124,9 @@ impl<B: IoBackend> Connection<B> {
         for topic in request.topics {
             let mut partitions = EncodedList::new(header);
             for numbers in topic.partition_indexes.chunks(SLICE) {
-                let places: Vec<_> = numbers.iter().map(|number| self.locate(&topic.name, *number)).collect();
-                let distinct: BTreeSet<_> = places
+                let locations: Vec<_> =
+                    numbers.iter().map(|number| self.locate(&topic.name, *number)).collect();
+                let distinct: BTreeSet<_> = locations
                     .iter()
                     .flatten()
                     .copied()
@@ -133,9 +134,9 @@ impl<B: IoBackend> Connection<B> {
                     .collect();
                 let found = self.call_shards(distinct.iter().copied().collect(), Producers).await;
                 let found: BTreeMap<_, _> = distinct.into_iter().zip(found).collect();
-                for (number, place) in numbers.iter().zip(places) {
+                for (number, location) in numbers.iter().zip(locations) {
                     let entry = PartitionResponse::default().with_partition_index(*number);
-                    match place.map(|place| (place.1, found.get(&place))) {
+                    match location.map(|location| (location.1, found.get(&location))) {
                         Err(code) => _ = partitions.push(&entry.with_error_code(code)),
                         Ok((raft_group, Some(Ok(producers)))) if repeats.allows(&raft_group) => {
                             let entry = entry.with_active_producers(producers.iter().map(shown).collect());

@@ -45,9 +45,9 @@ impl<B: IoBackend> Connection<B> {
             for (number, part) in parts {
                 let moved = codes::NOT_LEADER_OR_FOLLOWER;
                 if [part.fetched.0, part.acknowledged.0].contains(&moved) {
-                    let place = self.share_place((*topic, *number));
+                    let location = self.locate_share_partition((*topic, *number));
                     part.leader =
-                        place.ok().and_then(|(_, raft_group)| brokers.new_leader(raft_group, moved));
+                        location.ok().and_then(|(_, raft_group)| brokers.new_leader(raft_group, moved));
                     leaders.extend(part.leader);
                 }
             }
@@ -93,7 +93,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    fn share_place(&self, (topic, number): SharePartition) -> KafkaResult<(ShardId, RaftGroupId)> {
+    fn locate_share_partition(&self, (topic, number): SharePartition) -> KafkaResult<(ShardId, RaftGroupId)> {
         let topic = self.topic(&TopicRef::Id(topic))?;
         let partition = partition(&topic, number)?;
         Ok((self.shard_of(partition)?, partition.raft_group))
@@ -104,7 +104,7 @@ impl<B: IoBackend> Connection<B> {
         let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
         for (named, acknowledgements) in &request.partitions {
             let part = reply.part(*named);
-            match (self.share_place(*named), session.verdicts(acknowledgements)) {
+            match (self.locate_share_partition(*named), session.verdicts(acknowledgements)) {
                 _ if acknowledgements.is_empty() => {}
                 (Err(code), _) => part.acknowledged = KafkaError(code, None),
                 (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
@@ -129,7 +129,7 @@ impl<B: IoBackend> Connection<B> {
         let is_new = self.refresh_group(&request.group, session).await;
         let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
         for named in &session.partitions.clone() {
-            match (self.share_place(*named), &is_new) {
+            match (self.locate_share_partition(*named), &is_new) {
                 (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
                     if let Err(error) =
                         self.open_if_added(&request.group, session, *named, (shard, raft_group)).await
@@ -173,7 +173,7 @@ impl<B: IoBackend> Connection<B> {
             reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
         }
         for AcquiredRecords { raft_group, acquired, records } in found.acquired {
-            session.acquired_from.extend(self.share_place(names[&raft_group]));
+            session.acquired_from.extend(self.locate_share_partition(names[&raft_group]));
             let part = reply.part(names[&raft_group]);
             part.acquired =
                 acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
@@ -205,8 +205,7 @@ impl<B: IoBackend> Connection<B> {
             if let Ok(Ok(described)) =
                 timeout(backend, SETTINGS_REFRESH_TIMEOUT, backend.spawn(requested)).await
             {
-                session.group =
-                    single_result(described).map(|raft_group| raft_group.stored).unwrap_or_default();
+                session.group = single_result(described).map(|group| group.stored).unwrap_or_default();
             }
         }
         session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);

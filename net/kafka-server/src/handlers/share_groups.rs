@@ -17,12 +17,12 @@ use flumen_kafka::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
 };
 use flumen_kafka::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
-use flumen_kafka::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as AskedGroup;
+use flumen_kafka::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestedGroup;
 use flumen_kafka::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicName,
-    share_group_describe_response as described, share_group_heartbeat_response as heard,
+    share_group_describe_response as described, share_group_heartbeat_response as heartbeat,
 };
 use flumen_kafka::share::KafkaError;
 use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
@@ -54,9 +54,11 @@ impl<B: IoBackend> Connection<B> {
         let Ok(result) = result else { return response };
         let assignment = result.assigned.map(|assigned| {
             let topics = assigned.into_iter().map(|(topic, partitions)| {
-                heard::TopicPartitions::default().with_topic_id(topic.0).with_partitions(numbers(partitions))
+                heartbeat::TopicPartitions::default()
+                    .with_topic_id(topic.0)
+                    .with_partitions(numbers(partitions))
             });
-            heard::Assignment::default().with_topic_partitions(topics.collect())
+            heartbeat::Assignment::default().with_topic_partitions(topics.collect())
         });
         response
             .with_member_id(Some(text(result.member)))
@@ -126,7 +128,7 @@ impl<B: IoBackend> Connection<B> {
 
     async fn share_offsets(
         &self,
-        requested: &AskedGroup,
+        requested: &RequestedGroup,
     ) -> Result<Vec<(String, TopicId, Vec<PartitionOffset>)>> {
         let view = &self.view();
         let named: Vec<(String, Vec<i32>)> = match &requested.topics {

@@ -105,14 +105,14 @@ impl<B: IoBackend> Connection<B> {
         if self.topic(&TopicRef::Name(name.clone())).is_ok() {
             // Check with the controller: the topic may just have been deleted through another node.
             let settings = Vec::new();
-            let again = CreateTopic {
+            let probe = CreateTopic {
                 name: name.clone(),
                 partitions: 1,
                 replicas: -1,
                 settings,
                 validate_only: true,
             };
-            match self.router().call_controller(again).await {
+            match self.router().call_controller(probe).await {
                 Err(error) if error.code != Code::TopicExists => return Err(to_kafka(error)),
                 Err(_) => return Err(to_kafka(topic_exists(&name))),
                 Ok(()) => {}
@@ -140,8 +140,9 @@ impl<B: IoBackend> Connection<B> {
                 requested.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
             self.follow_assignments(&requested.name, assignments).await.map_err(misplaced)?;
         }
-        let most = if replicas == -1 { self.shard().limits().default_replicas } else { replicas as usize };
-        Ok((partitions, factor.replicas(view.size()).min(most) as i16))
+        let replicas_max =
+            if replicas == -1 { self.shard().limits().default_replicas } else { replicas as usize };
+        Ok((partitions, factor.replicas(view.size()).min(replicas_max) as i16))
     }
 
     pub(super) async fn delete_topics(

@@ -44,8 +44,8 @@ pub(super) fn fetch(version: i16) -> Vec<u8> {
 
 pub(super) fn acknowledge(version: i16) -> Vec<u8> {
     use share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
-    let said = AcknowledgementBatch::default().with_last_offset(2).with_acknowledge_types(vec![1, 2, 3]);
-    let part = AcknowledgePartition::default().with_acknowledgement_batches(vec![said]);
+    let batch = AcknowledgementBatch::default().with_last_offset(2).with_acknowledge_types(vec![1, 2, 3]);
+    let part = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
     let request = ShareAcknowledgeRequest::default()
         .with_group_id(Some(group()))
         .with_member_id(Some(text(MEMBER)))
