@@ -5,7 +5,7 @@
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
-use flumen_engine::groups::{Ask, FetchOffsets};
+use flumen_engine::groups::{AnyGroupRequest, FetchOffsets};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
@@ -71,7 +71,7 @@ impl<B: IoBackend> Connection<B> {
         if raft_group == RaftGroupId::METADATA {
             self.router.call_node(node, shard, MetadataVersion).await?;
         } else {
-            let barrier = Ask::from(FetchOffsets { group: String::new(), partitions: None });
+            let barrier = AnyGroupRequest::from(FetchOffsets { group: String::new(), partitions: None });
             self.router.call_node(node, shard, barrier).await?;
         }
         Ok((node, shard))
