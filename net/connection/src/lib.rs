@@ -3,7 +3,7 @@
 //!
 //! The life of a connection:
 //!
-//! 1. [`accept`] takes it from a listener on the first core, together with a [`Permit`].
+//! 1. [`accept()`] takes it from a listener on the first core, together with a [`Permit`].
 //! 2. The server sends it to the core that should serve it, as a [`Handoff`].
 //! 3. [`serve`] on that core wraps the socket in a [`Transport`] and spawns a reader task and a writer task.
 //! 4. The reader dispatches requests in order. Each reserves a slot in the [`ResponseQueue`], so that the writer sends
