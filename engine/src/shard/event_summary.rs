@@ -8,6 +8,7 @@ use crate::PartitionName;
 use flumen_model::{Error, ShardId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use tracing::Level;
 
 /// Events are collected for this many Raft ticks: one second.
 const INTERVAL_TICKS: u64 = 100;
@@ -22,6 +23,16 @@ pub(super) enum Severity {
     Error,
 }
 
+impl Severity {
+    pub(super) const fn level(self) -> Level {
+        match self {
+            Severity::Info => Level::INFO,
+            Severity::Warn => Level::WARN,
+            Severity::Error => Level::ERROR,
+        }
+    }
+}
+
 /// A kind of event. Events that are equal share a summary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Event {
@@ -30,13 +41,41 @@ pub(super) struct Event {
     pub(super) severity: Severity,
 }
 
-#[derive(Default)]
-struct Summary {
-    count: u64,
-    examples: Vec<PartitionName>,
+/// The events of one kind since the last flush.
+pub(super) struct Summary {
+    pub(super) shard: ShardId,
+    pub(super) event: Event,
+    pub(super) count: u64,
+    pub(super) examples: Vec<PartitionName>,
     /// The error of the first example.
-    error: Option<Error>,
+    pub(super) error: Option<Error>,
+    log: fn(&Summary),
 }
+
+/// Logs a summary. A summary of one partition has the usual fields `topic`, `partition` and `group` instead of
+/// `examples`. This is a macro so that the line has the log target of the module that calls it.
+macro_rules! log_summary {
+    ($severity:ident, $summary:expr) => {{
+        use $crate::shard::event_summary::{Severity, Summary};
+        let Summary { shard, event, count, examples, error, .. } = $summary;
+        let only = examples.first().filter(|_| examples.len() == 1);
+        let names: Vec<String> = examples.iter().map(ToString::to_string).collect();
+        tracing::event!(
+            Severity::$severity.level(),
+            shard = shard.0,
+            count,
+            cause = event.cause,
+            topic = only.map(|name| display(name.topic())),
+            partition = only.map($crate::PartitionName::partition),
+            group = only.map(|name| name.raft_group().0),
+            examples = only.is_none().then(|| display(names.join(","))),
+            error = error.as_ref().map(display),
+            "{}",
+            event.message
+        )
+    }};
+}
+pub(super) use log_summary;
 
 /// The events of one shard that have not been summarized yet.
 pub(super) struct EventSummaries {
@@ -51,11 +90,20 @@ impl EventSummaries {
         EventSummaries { shard, pending: RefCell::default(), pending_since: Cell::new(None) }
     }
 
-    /// Counts one partition's event.
+    /// Counts one partition's event, for a summary with this module's log target.
     pub(super) fn record(&self, event: Event, partition: &PartitionName, error: Option<&Error>) {
+        self.record_with(event, partition, error, |summary| match summary.event.severity {
+            Severity::Info => log_summary!(Info, summary),
+            Severity::Warn => log_summary!(Warn, summary),
+            Severity::Error => log_summary!(Error, summary),
+        });
+    }
+
+    /// Counts one partition's event, for a summary that `log` writes.
+    pub(super) fn record_with(&self, event: Event, partition: &PartitionName, error: Option<&Error>, log: fn(&Summary)) {
         let mut pending = self.pending.borrow_mut();
         let summary =
-            pending.entry(event).or_insert_with(|| Summary { error: error.cloned(), ..Summary::default() });
+            pending.entry(event).or_insert_with(|| Summary { shard: self.shard, event, count: 0, examples: Vec::new(), error: error.cloned(), log });
         summary.count += 1;
         if summary.examples.len() < EXAMPLES_MAX && !summary.examples.contains(partition) {
             summary.examples.push(partition.clone());
@@ -77,49 +125,24 @@ impl EventSummaries {
     /// Writes the summaries now.
     pub(super) fn flush(&self) {
         self.pending_since.set(None);
-        for (event, summary) in self.pending.take() {
-            summary.log(self.shard, event);
-        }
-    }
+        for summary in self.pending.take().values() {
+(summary.log)(summary);
 }
-
-impl Summary {
-    /// A summary of one partition has the usual fields `topic`, `partition` and `group` instead of `examples`.
-    fn log(&self, shard: ShardId, event: Event) {
-        let only = self.examples.first().filter(|_| self.examples.len() == 1);
-        let names: Vec<String> = self.examples.iter().map(ToString::to_string).collect();
-        macro_rules! log_at {
-            ($level:ident) => {
-                tracing::$level!(
-                    shard = shard.0,
-                    count = self.count,
-                    cause = event.cause,
-                    topic = only.map(|name| display(name.topic())),
-                    partition = only.map(PartitionName::partition),
-                    group = only.map(|name| name.raft_group().0),
-                    examples = only.is_none().then(|| display(names.join(","))),
-                    error = self.error.as_ref().map(display),
-                    "{}",
-                    event.message
-                )
-            };
-        }
-        match event.severity {
-            Severity::Info => log_at!(info),
-            Severity::Warn => log_at!(warn),
-            Severity::Error => log_at!(error),
-        }
     }
 }
 
 /// Logs one partition's event at `debug` and counts it for its summary. The message is followed by either
-/// `error = …` or fields for the `debug` line alone.
+/// `error = …` or fields for the `debug` line alone. Both lines have the caller's log target, so a `log_level`
+/// filter for that module applies to the summary too.
 macro_rules! summarize {
     (@record $summaries:expr, $severity:ident, $name:expr, $message:literal, $error:expr, $($fields:tt)*) => {{
         use $crate::shard::event_summary::{Event, Severity};
         let name: &$crate::PartitionName = &$name;
         $crate::partition_name::log_partition!(debug, name, $($fields)* $message);
-        $summaries.record(Event { message: $message, cause: None, severity: Severity::$severity }, name, $error);
+        let event = Event { message: $message, cause: None, severity: Severity::$severity };
+        $summaries.record_with(event, name, $error, |summary| {
+            $crate::shard::event_summary::log_summary!($severity, summary)
+        });
     }};
     ($summaries:expr, $severity:ident, $name:expr, $message:literal, error = $error:expr) => {
         summarize!(@record $summaries, $severity, $name, $message, Some(&$error), error = %$error,)
