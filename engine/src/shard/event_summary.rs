@@ -100,10 +100,22 @@ impl EventSummaries {
     }
 
     /// Counts one partition's event, for a summary that `log` writes.
-    pub(super) fn record_with(&self, event: Event, partition: &PartitionName, error: Option<&Error>, log: fn(&Summary)) {
+    pub(super) fn record_with(
+        &self,
+        event: Event,
+        partition: &PartitionName,
+        error: Option<&Error>,
+        log: fn(&Summary),
+    ) {
         let mut pending = self.pending.borrow_mut();
-        let summary =
-            pending.entry(event).or_insert_with(|| Summary { shard: self.shard, event, count: 0, examples: Vec::new(), error: error.cloned(), log });
+        let summary = pending.entry(event).or_insert_with(|| Summary {
+            shard: self.shard,
+            event,
+            count: 0,
+            examples: Vec::new(),
+            error: error.cloned(),
+            log,
+        });
         summary.count += 1;
         if summary.examples.len() < EXAMPLES_MAX && !summary.examples.contains(partition) {
             summary.examples.push(partition.clone());
@@ -126,8 +138,8 @@ impl EventSummaries {
     pub(super) fn flush(&self) {
         self.pending_since.set(None);
         for summary in self.pending.take().values() {
-(summary.log)(summary);
-}
+            (summary.log)(summary);
+        }
     }
 }
 

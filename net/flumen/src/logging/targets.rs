@@ -50,10 +50,11 @@ pub(super) const RELEASED: &[(&str, &str)] = &[
     ("flumen_cores::desk::orders", "flumen_controller::admin_operations"),
     ("flumen_cores::recover", "flumen_controller::recover"),
     ("flumen_cores::steward", "flumen_controller::reassignment_manager"),
-    ("flumen_engine::control", "flumen_engine::controller"),
+    ("flumen_engine::control", "flumen_engine::shard::metadata_follower"),
+    ("flumen_engine::control", "flumen_engine::shard::roles"),
     ("flumen_engine::control::away", "flumen_engine::controller::liveness"),
-    ("flumen_engine::control::features", "flumen_engine::controller::features"),
-    ("flumen_engine::groups::leading", "flumen_engine::groups::leadership"),
+    ("flumen_engine::control::features", "flumen_engine::shard::features"),
+    ("flumen_engine::groups::leading", "flumen_engine::group_coordinator::leadership"),
     ("flumen_engine::partition::offset_gap", "flumen_engine::partition::offset_gap"),
     ("flumen_engine::shard::fill", "flumen_engine::shard::backfill"),
     ("flumen_engine::shard::follow", "flumen_engine::shard::apply_metadata"),
@@ -193,7 +194,11 @@ mod tests {
             let file = crates.get(name)?.join("src").join(path.replace("::", "/"));
             let files = [file.with_extension("rs"), file.join("mod.rs")];
             let source = files.iter().find_map(|file| std::fs::read_to_string(file).ok())?;
-            Some(source.contains("tracing::") || source.contains("_event!("))
+            Some(
+                ["tracing::", "partition_event!", "log_partition!", "summarize!"]
+                    .iter()
+                    .any(|call| source.contains(call)),
+            )
         };
         let stale: Vec<_> = RELEASED.iter().filter(|(_, module)| logs(module) != Some(true)).collect();
         assert!(stale.is_empty(), "these modules are gone or no longer log; update their rows: {stale:#?}");
