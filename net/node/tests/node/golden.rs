@@ -88,11 +88,11 @@ fn opens(golden: &Golden) {
     let world = &put(golden);
     let (text, before) = described(world);
     same(&golden.name, &text, &golden.text);
-    let damage = checked(world).corruption;
+    let corruption = checked(world).corruption;
     serve(world, go_on);
     let after = read(world);
     went_on(&golden.name, &before, &after);
-    assert_eq!(checked(world).corruption, damage, "{}: no new damage", golden.name);
+    assert_eq!(checked(world).corruption, corruption, "{}: no new corruption", golden.name);
 }
 
 /// Does a little of everything on a node.
@@ -134,7 +134,7 @@ fn went_on(name: &str, before: &Listing, after: &Listing) {
         assert_eq!(before.topics[topic], after.topics[topic]);
         let now = &after.partitions[&(topic.clone(), *number)];
         let what = format!("{name}: partition {topic}/{number}");
-        let (was, is) = (up_to_damage(&partition.records), up_to_damage(&now.records));
+        let (was, is) = (up_to_corruption(&partition.records), up_to_corruption(&now.records));
         assert_eq!(was.iter().zip(is).find(|(was, is)| was != is), None, "{what} keeps its records");
         let whole = partition.head.contains("Healthy") && was.len() == partition.records.len();
         let added = if whole { 3 } else { 0 };
@@ -148,9 +148,9 @@ fn went_on(name: &str, before: &Listing, after: &Listing) {
 
 /// The lines before the one that reports corruption. A node that has already found the corruption reports it
 /// in the partition's state instead.
-fn up_to_damage(records: &[String]) -> &[String] {
-    let damage = records.iter().position(|line| line.ends_with("Corrupt"));
-    &records[..damage.unwrap_or(records.len())]
+fn up_to_corruption(records: &[String]) -> &[String] {
+    let corruption = records.iter().position(|line| line.ends_with("Corrupt"));
+    &records[..corruption.unwrap_or(records.len())]
 }
 
 #[test]

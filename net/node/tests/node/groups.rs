@@ -167,11 +167,11 @@ fn consumer_protocol_groups_are_listed_and_described_with_their_type_and_assignm
             .with_subscribed_topic_regex(Some(text("ord.*")))
             .with_topic_partitions(Some(vec![]));
         let api = Api::ConsumerGroupHeartbeat;
-        let told: ConsumerGroupHeartbeatResponse = client.0.call_version(api, 1, &joins).await;
-        assert_eq!((told.error_code, told.member_epoch), (codes::NONE, 2), "{:?}", told.error_message);
-        assert_eq!(told.assignment.unwrap().topic_partitions[0].partitions, [0, 1, 2]);
-        let nobody = joins.clone().with_member_id(text("")).with_member_epoch(4);
-        let refused: ConsumerGroupHeartbeatResponse = client.0.call_version(api, 1, &nobody).await;
+        let joined: ConsumerGroupHeartbeatResponse = client.0.call_version(api, 1, &joins).await;
+        assert_eq!((joined.error_code, joined.member_epoch), (codes::NONE, 2), "{:?}", joined.error_message);
+        assert_eq!(joined.assignment.unwrap().topic_partitions[0].partitions, [0, 1, 2]);
+        let without_id = joins.clone().with_member_id(text("")).with_member_epoch(4);
+        let refused: ConsumerGroupHeartbeatResponse = client.0.call_version(api, 1, &without_id).await;
         assert_eq!(refused.error_code, 42);
 
         let groups = vec![GroupId(text("billing")), GroupId(text("classic"))];

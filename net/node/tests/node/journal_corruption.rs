@@ -50,7 +50,7 @@ fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted()
     let report = checked(&world);
     assert_eq!(report.corruption.len(), 1);
     assert_eq!(report.corruption[0].file, file);
-    assert_eq!(report.partitions[0].corrupt.map(|damaged| damaged.from), Some(Offset(20)));
+    assert_eq!(report.partitions[0].corrupt.map(|corrupted| corrupted.from), Some(Offset(20)));
     assert_eq!(report.partitions[1].corrupt, None, "the other topic is unharmed");
 
     // Twice: the corruption is remembered even when the journal has moved on.
@@ -104,10 +104,10 @@ fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted()
 
 #[test]
 fn a_reader_of_the_lost_end_of_a_log_skips_nothing_after_a_repair() {
-    for damaged in [&["order 29."][..], &["order 20.", "order 29."]] {
+    for corrupted in [&["order 29."][..], &["order 20.", "order 29."]] {
         let world = MemWorld::new();
         fill(&world, 30);
-        damaged.iter().for_each(|record| drop(corrupt(&world, record)));
+        corrupted.iter().for_each(|record| drop(corrupt(&world, record)));
         // The node runs once before the repair, and checkpoints what it has found.
         run_one(&world, 2, |_| async {});
         let machine = MemMachine::new(world.clone(), 3);

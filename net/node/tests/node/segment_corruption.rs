@@ -162,7 +162,7 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
     let report = checked(&world);
     assert_eq!(report.corruption.len(), 1);
     assert_eq!(report.corruption[0].owner, Some(("orders".into(), PartitionNumber(0))));
-    assert_eq!(report.partitions[0].corrupt.map(|damaged| damaged.from), Some(Offset(lost.start)));
+    assert_eq!(report.partitions[0].corrupt.map(|corrupted| corrupted.from), Some(Offset(lost.start)));
     assert_eq!(report.partitions[0].lost, [(Offset(lost.start), Offset(lost.end))]);
     assert_eq!(report.partitions[1].corrupt, None, "the other topic is unharmed");
 
@@ -329,8 +329,8 @@ fn corruption_in_the_last_segment_costs_its_chunk_and_appends_continue_at_the_ol
 /// A run in which a reader hits corruption while a producer has many batches in flight, killed after `polls`
 /// polls. Returns the acked records with their offsets, and whether the reader hit the corruption.
 fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BTreeSet<(u64, String)>, bool) {
-    let (acked, hear) = mpsc::channel();
-    let (met, heard) = mpsc::channel();
+    let (acked, receiver) = mpsc::channel();
+    let (met, met_receiver) = mpsc::channel();
     let client = move |backend: MemHost| async move {
         let connection = NativeClient::connect(&backend, 0).await;
         let orders = connection.groups("orders").await[0];
@@ -357,7 +357,7 @@ fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BT
     };
     run_node(world, seed, 1, config(1), |machine| machine.stop_after_polls(polls), client);
     world.crash(seed);
-    (hear.try_iter().collect(), heard.try_iter().next().is_some())
+    (receiver.try_iter().collect(), met_receiver.try_iter().next().is_some())
 }
 
 #[test]
@@ -373,13 +373,13 @@ fn records_acked_while_corruption_is_detected_survive_kills_and_a_repair() {
         met_and_acked += u64::from(has_met && !new.is_empty());
         acked.extend(new);
         given_up.extend(repair(&world, round + 200).unwrap());
-        let (say, hear) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         run(&world, round + 100, move |_, connection, orders, _| async move {
             let (served, at) = read_up(&connection, orders).await;
             assert_eq!(at, None);
-            say.send(served).unwrap();
+            sender.send(served).unwrap();
         });
-        let served: BTreeSet<(u64, String)> = hear.recv().unwrap().into_iter().collect();
+        let served: BTreeSet<(u64, String)> = receiver.recv().unwrap().into_iter().collect();
         assert!(acked.is_subset(&served), "{:?}", acked.difference(&served).collect::<Vec<_>>());
         let is_lost = |offset| given_up.iter().any(|(from, to)| (from.0..to.0).contains(&offset));
         assert!(served.iter().all(|(offset, _)| !is_lost(*offset)));

@@ -34,8 +34,8 @@ impl LinkHandler for FakeInbound {
         self.0.upgrade().iter().for_each(|router| router.fail_calls_to((node, shard), has_left));
     }
 
-    fn on_response(&self, node: NodeId, shard: ShardId, parcel: Bytes) -> Result<()> {
-        self.0.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), parcel))
+    fn on_response(&self, node: NodeId, shard: ShardId, frame: Bytes) -> Result<()> {
+        self.0.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), frame))
     }
 }
 
@@ -53,8 +53,8 @@ impl FakeNode {
         let router = Router::new(nodes.backend.clone(), 0, 1, |_, _| false);
         let links =
             Links::new(nodes.backend.clone(), roster.clone(), Rc::new(FakeInbound(Rc::downgrade(&router))));
-        router.connect_nodes(me.node.unwrap(), move |(node, shard), parcel| {
-            links.send_request(node, shard, parcel)
+        router.connect_nodes(me.node.unwrap(), move |(node, shard), frame| {
+            links.send_request(node, shard, frame)
         });
         FakeNode { roster, router, controller }
     }

@@ -15,19 +15,19 @@ async fn served(backend: &MemHost, responses: i32, forgets: bool) -> BTreeMap<i3
     let options = FetchOptions { part_bytes_max: 5_000, ..FetchOptions::default() };
     let all: Vec<(i32, i64)> = (0..12).map(|part| (part, 0)).collect();
     let first = client.fetch(FetchOptions { session: (0, 0), ..options }, &all, &[]).await;
-    let (session, mut news) = (first.session, first.served());
+    let (session, mut updated) = (first.session, first.served());
     let mut count = BTreeMap::new();
-    let mut away: Vec<(i32, i64)> = Vec::new();
+    let mut paused: Vec<(i32, i64)> = Vec::new();
     for epoch in 1..=responses {
-        news.iter().for_each(|(part, _)| *count.entry(*part).or_default() += 1);
+        updated.iter().for_each(|(part, _)| *count.entry(*part).or_default() += 1);
         // Java's consumer forgets a partition while its application has records of it, and names it again then.
         let (wanted, forgotten) = match forgets {
             true => {
-                (std::mem::replace(&mut away, news.clone()), news.iter().map(|(part, _)| *part).collect())
+                (std::mem::replace(&mut paused, updated.clone()), updated.iter().map(|(part, _)| *part).collect())
             }
-            false => (news, Vec::new()),
+            false => (updated, Vec::new()),
         };
-        news = client
+        updated = client
             .fetch(FetchOptions { session: (session, epoch), ..options }, &wanted, &forgotten)
             .await
             .served();
@@ -69,14 +69,14 @@ fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
         }
         let before = backend.world().bytes_read();
         let options = FetchOptions { part_bytes_max: 4 * BATCH as i32 + 1000, ..FetchOptions::default() };
-        let mut news: Vec<(i32, i64)> = (0..PARTS).map(|part| (part, 0)).collect();
+        let mut updated: Vec<(i32, i64)> = (0..PARTS).map(|part| (part, 0)).collect();
         let (mut session, mut left) = ((0, 0), PARTS as i64 * BATCHES);
         while left > 0 {
-            let fetched = client.fetch(FetchOptions { session, ..options }, &news, &[]).await;
+            let fetched = client.fetch(FetchOptions { session, ..options }, &updated, &[]).await;
             session = (fetched.session, session.1 + 1);
             left -= fetched.parts.iter().map(|part| part.values.len() as i64).sum::<i64>();
-            news = fetched.served();
-            assert!(!news.is_empty(), "a fetch always makes progress");
+            updated = fetched.served();
+            assert!(!updated.is_empty(), "a fetch always makes progress");
         }
         let (read, stored) =
             (backend.world().bytes_read() - before, PARTS as u64 * BATCHES as u64 * BATCH as u64);

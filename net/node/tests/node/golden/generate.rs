@@ -228,7 +228,7 @@ fn killed() -> MemWorld {
         run_node(&world, seed, 1, config(1), limit, client);
         world.crash(seed);
         let report = checked(&world);
-        assert_eq!(report.corruption, [], "a crash is no damage");
+        assert_eq!(report.corruption, [], "a crash causes no corruption");
         let written = report.partitions.len() == 4 && report.partitions.iter().all(|one| one.end.0 > 8);
         let spread = world.files().iter().any(|(path, _)| path.to_string_lossy().contains("/t/"));
         if report.torn > 0 && written && spread {
@@ -343,7 +343,7 @@ fn damaged() -> MemWorld {
 fn discard_corrupt(world: &MemWorld, topic: &str) {
     let machine = MemMachine::new(world.clone(), 4);
     let limits = Limits::simulation();
-    accept_loss(machine, DATA.into(), limits, topic.into(), PartitionNumber(0)).expect("there is damage");
+    accept_loss(machine, DATA.into(), limits, topic.into(), PartitionNumber(0)).expect("the partition is corrupt");
 }
 
 /// Flips a bit in the one place of such files where these bytes are.

@@ -238,15 +238,15 @@ pub fn check_text(report: &Report, data: &Path) -> String {
             one.shard, one.log_start, one.end
         )
         .unwrap();
-        if let Some(damaged) = one.corrupt {
-            write!(out, " damaged from {} to {}", damaged.from, damaged.to).unwrap();
+        if let Some(corrupted) = one.corrupt {
+            write!(out, " damaged from {} to {}", corrupted.from, corrupted.to).unwrap();
         }
         one.lost.iter().for_each(|(from, to)| write!(out, " lost {from} to {to}").unwrap());
         out.push('\n');
     }
-    for damage in &report.corruption {
-        let file = damage.file.strip_prefix(data).unwrap_or(&damage.file);
-        writeln!(out, "  damage in {} at {}", file.display(), damage.position).unwrap();
+    for corruption in &report.corruption {
+        let file = corruption.file.strip_prefix(data).unwrap_or(&corruption.file);
+        writeln!(out, "  damage in {} at {}", file.display(), corruption.position).unwrap();
     }
     out
 }
