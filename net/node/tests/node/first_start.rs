@@ -41,7 +41,7 @@ fn a_port_in_use_is_reported_before_anything_is_written() {
         machine.run(all).unwrap();
         let error = seen.failed.get().unwrap();
         assert_eq!(error.code, Code::Busy, "{error}");
-        assert!(error.message.contains(&format!("cannot listen on {taken}")), "{error}");
+        assert!(error.message.contains(&format!("failed to listen on {taken}")), "{error}");
         let files: Vec<_> = world.files().into_iter().filter(|(_, bytes)| *bytes > 0).collect();
         assert_eq!(files, []);
     }

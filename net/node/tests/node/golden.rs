@@ -2,9 +2,9 @@
 //! with its listing, checked, written to and restarted. The `flumen` crate has a test of the same name for
 //! the real machine.
 //!
-//! Each folder in `tests/golden` holds the set for one format version. Its files never change: a version that cannot open
-//! them is broken. After a format change, write a new set into a new folder with `FLUMEN_GOLDEN_WRITE=v2
-//! cargo test -p flumen-node --test node -- a_new_set`.
+//! Each folder in `tests/golden` holds the set for one format version. Its files never change: a version that
+//! cannot open them is broken. After a format change, write a new set into a new folder with
+//! `FLUMEN_GOLDEN_WRITE=v2 cargo test -p flumen-node --test node -- a_new_set`.
 #![allow(clippy::disallowed_methods, reason = "the golden files are on the real disk")]
 
 mod generate;
@@ -141,9 +141,9 @@ fn went_on(name: &str, before: &Listing, after: &Listing) {
         assert_eq!(is.len(), was.len() + added, "{what}: a batch of two records");
     }
     for line in &before.positions {
-        assert!(after.positions.contains(line), "{name}: the position {line} is kept");
+        assert!(after.positions.contains(line), "{name}: the committed offset {line} is kept");
     }
-    assert!(after.positions.iter().any(|line| line.contains("after/0")), "{name}: positions are taken");
+    assert!(after.positions.iter().any(|line| line.contains("after/0")), "{name}: new commits are stored");
 }
 
 /// The lines before the one that reports corruption. A node that has already found the corruption reports it

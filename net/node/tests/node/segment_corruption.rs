@@ -402,7 +402,7 @@ fn a_mark_without_corruption_is_cleared_by_a_repair_that_discards_nothing() {
     let report = checked(&world);
     assert!(report.partitions[0].corrupt.is_some(), "it is still marked");
     assert!(
-        report.corruption.len() == 1 && report.corruption[0].what.contains("marked it"),
+        report.corruption.len() == 1 && report.corruption[0].what.contains("marked the partition as corrupt"),
         "{:?}",
         report.corruption
     );

@@ -32,15 +32,15 @@ fn a_wrong_secret_another_cluster_and_used_directories_or_numbers_are_rejected_w
         };
         is_refused(|config| cluster(config).secret = Secret::from_file(&[b'y'; 32]).ok(), "another secret")
             .await;
-        is_refused(|config| cluster(config).node = Some(NodeId(2)), "no number is given twice").await;
+        is_refused(|config| cluster(config).node = Some(NodeId(2)), "numbers are never reused").await;
         nodes.start_with(3, |config| config.cluster = None);
         nodes.wait_ready().await;
         nodes.kill(3);
-        is_refused(|_| {}, "let the others --join it").await;
+        is_refused(|_| {}, "let the other nodes --join it").await;
         nodes.start_with(3, |config| cluster(config).join.clear());
         nodes.wait_ready().await;
         nodes.kill(3);
-        is_refused(|_| {}, "is a cluster of its own").await;
+        is_refused(|_| {}, "belongs to a cluster of its own").await;
         assert!(
             nodes
                 .admin_operation(AdminOperation::Remove(NodeId(1), false))
@@ -55,7 +55,7 @@ fn a_wrong_secret_another_cluster_and_used_directories_or_numbers_are_rejected_w
                 .await
                 .unwrap_err()
                 .message
-                .contains("there is no node 4")
+                .contains("node 4 is not in the cluster")
         );
     });
 }
@@ -146,7 +146,7 @@ fn two_replicas_on_one_node_are_one_disk_while_a_partition_moves_between_its_cor
         let placed = nodes.call_with_retry(&ReplicasRequest { topic: "orders".to_owned() }).await.unwrap();
         let [(voter, shard), (copy, its)] = placed.partitions[0].wanted[..] else { panic!("{placed:?}") };
         let refused = nodes.admin_operation(nodes.reassignment_of("orders", &[copy.0, voter.0]).await).await;
-        assert!(refused.unwrap_err().message.contains("name it first"));
+        assert!(refused.unwrap_err().message.contains("the voter must be the leader"));
         nodes.kill(copy.0 as usize - 1);
         let AdminOperation::Move(raft_group, _) = nodes.reassignment_of("orders", &[]).await else {
             unreachable!()

@@ -40,11 +40,13 @@ fn the_last_of_three_nodes_reports_losses_recovers_and_grows_again_despite_a_pow
         nodes.create_filled("scratch", 1, 2).await;
         nodes.run_operation(nodes.reassignment_of("scratch", &[3]).await).await;
         nodes.backend.sleep(ms(500)).await;
-        assert!(nodes.recover(&[2, 3], true).await.unwrap_err().message.contains("node 2 answers"));
+        assert!(
+            nodes.recover(&[2, 3], true).await.unwrap_err().message.contains("node 2 is still responding")
+        );
         let producer = nodes.new_producer().await;
         (0..3).for_each(|node| nodes.lose_power(node));
         nodes.start(0);
-        assert!(nodes.recover(&[2], true).await.unwrap_err().message.contains("node 3 does not answer"));
+        assert!(nodes.recover(&[2], true).await.unwrap_err().message.contains("node 3 does not respond"));
         for _ in 0..2 {
             let losses = nodes.recover(&[2, 3], false).await.unwrap();
             assert_eq!(

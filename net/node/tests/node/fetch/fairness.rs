@@ -22,9 +22,10 @@ async fn served(backend: &MemHost, responses: i32, forgets: bool) -> BTreeMap<i3
         updated.iter().for_each(|(part, _)| *count.entry(*part).or_default() += 1);
         // Java's consumer forgets a partition while its application has records of it, and names it again then.
         let (wanted, forgotten) = match forgets {
-            true => {
-                (std::mem::replace(&mut paused, updated.clone()), updated.iter().map(|(part, _)| *part).collect())
-            }
+            true => (
+                std::mem::replace(&mut paused, updated.clone()),
+                updated.iter().map(|(part, _)| *part).collect(),
+            ),
             false => (updated, Vec::new()),
         };
         updated = client

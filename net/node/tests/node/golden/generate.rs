@@ -343,7 +343,8 @@ fn damaged() -> MemWorld {
 fn discard_corrupt(world: &MemWorld, topic: &str) {
     let machine = MemMachine::new(world.clone(), 4);
     let limits = Limits::simulation();
-    accept_loss(machine, DATA.into(), limits, topic.into(), PartitionNumber(0)).expect("the partition is corrupt");
+    accept_loss(machine, DATA.into(), limits, topic.into(), PartitionNumber(0))
+        .expect("the partition is corrupt");
 }
 
 /// Flips a bit in the one place of such files where these bytes are.

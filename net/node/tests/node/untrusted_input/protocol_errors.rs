@@ -14,9 +14,9 @@ fn a_client_of_another_protocol_gets_an_error_and_is_disconnected() {
         let mut long = changed(0, b'F');
         long[8..12].copy_from_slice(&(HELLO_BYTES_MAX as u32 + 1).to_le_bytes());
         let cases: [(Vec<u8>, Code, &str); 8] = [
-            (b"GET / HTTP/1.1\r\n\r\n".to_vec(), Code::InvalidRequest, "no Flumen client"),
-            (vec![0; 3000], Code::InvalidRequest, "no Flumen client"),
-            (changed(7, 2), Code::InvalidRequest, "no Flumen client"),
+            (b"GET / HTTP/1.1\r\n\r\n".to_vec(), Code::InvalidRequest, "not a Flumen client"),
+            (vec![0; 3000], Code::InvalidRequest, "not a Flumen client"),
+            (changed(7, 2), Code::InvalidRequest, "not a Flumen client"),
             (changed(12, 0x13), Code::InvalidRequest, "must be a Hello"),
             (changed(14, 9), Code::Unsupported, "version"),
             (changed(15, 1), Code::InvalidRequest, "flags"),
@@ -96,7 +96,7 @@ fn an_invalid_frame_closes_its_connection_with_the_reason() {
 }
 
 #[test]
-fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
+fn a_malformed_request_is_rejected_and_its_connection_stays_open() {
     attack(4, |backend, _| async move {
         let raw = RawClient::handshaken(&backend, 0).await;
         for kind in 1..=0x14_u16 {
@@ -107,9 +107,9 @@ fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
             let mut bytes = header(4096, kind, 1, 0, 0);
             bytes.resize(16 + 4096, 0xff);
             raw.send(bytes).await.unwrap();
-            let received_frame = raw.frame().await.unwrap().expect("it is answered");
+            let received_frame = raw.frame().await.unwrap().expect("the request gets a response");
             assert_eq!((received_frame.kind, received_frame.correlation), (kind | 0x8000, 7));
-            let error = received_frame.refusal().expect("it is refused");
+            let error = received_frame.refusal().expect("the response is an error");
             assert_eq!(error.code, Code::InvalidRequest, "{kind}: {error}");
             assert!(!error.message.is_empty());
         }
@@ -119,7 +119,7 @@ fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
 }
 
 #[test]
-fn half_a_frame_and_then_silence_costs_little_and_ends_at_the_idle_limit() {
+fn an_incomplete_frame_uses_little_memory_and_hits_the_idle_timeout() {
     attack(5, |backend, _| async move {
         let before = allocator::live_bytes();
         let mut raws = Vec::new();
