@@ -207,7 +207,7 @@ fn partitions_beyond_the_limit_per_shard_are_refused_with_the_numbers() {
 }
 
 #[test]
-fn partitions_are_added_on_the_least_loaded_shards_and_never_taken_away() {
+fn partitions_are_added_on_the_least_loaded_shards_and_never_removed() {
     let mut fixture = Fixture::standalone(3);
     let topic = fixture.create("orders", 2);
     assert_eq!(fixture.refused(Fixture::add(topic.id, 2)).code, Code::InvalidPartitions);

@@ -56,11 +56,11 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
 }
 
 #[test]
-fn records_that_would_crowd_the_journal_in_checkpoints_go_to_their_segments() {
+fn records_too_large_to_carry_in_checkpoints_are_flushed_to_segments() {
     assert_eq!(journal_files_with(400, 30_000), JOURNAL_FILES);
 }
 
 #[test]
-fn a_journal_grows_that_is_too_small_for_what_checkpoints_must_carry() {
+fn a_journal_too_small_for_its_checkpoints_grows() {
     assert!((JOURNAL_FILES + 1..=2 * JOURNAL_FILES).contains(&journal_files_with(3_000, 3_500)));
 }

@@ -41,7 +41,7 @@ async fn assert_records(connection: &NativeClient, groups: &[RaftGroupId], count
 }
 
 #[test]
-fn a_node_without_descriptors_goes_on_acking_and_stores_everything_once_there_are_some() {
+fn a_node_out_of_file_descriptors_keeps_acking_and_flushes_once_some_are_free() {
     let world = MemWorld::new();
     let seen = run_one(&world, 1, |backend| async move {
         let connection = NativeClient::connect(&backend, 0).await;

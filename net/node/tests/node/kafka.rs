@@ -94,7 +94,7 @@ fn both_protocols_read_and_write_the_same_log() {
 }
 
 #[test]
-fn appends_to_partitions_of_all_cores_are_answered_in_the_order_of_the_requests() {
+fn responses_to_appends_on_all_cores_keep_the_request_order() {
     on_a_node(|backend| async move {
         let client = KafkaClient::connect(&backend).await;
         assert_eq!(client.partitions("orders").await, 4, "auto-created");
@@ -132,7 +132,7 @@ fn a_connection_that_moves_to_the_owning_core_takes_its_requests_along() {
 }
 
 #[test]
-fn what_is_read_ahead_from_disk_is_what_comes_next() {
+fn read_ahead_from_disk_returns_the_next_records() {
     const RECORDS: i64 = 400;
     on_a_node(|backend| async move {
         let client = KafkaClient::connect(&backend).await;
@@ -383,7 +383,7 @@ fn topics_are_described_page_by_page() {
 }
 
 #[test]
-fn a_client_may_place_partitions_where_they_lie_anyway_and_names_each_topic_once() {
+fn a_manual_assignment_must_match_the_placement_and_name_each_topic_once() {
     use create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
     use create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 
@@ -435,7 +435,7 @@ fn a_client_may_place_partitions_where_they_lie_anyway_and_names_each_topic_once
 }
 
 #[test]
-fn a_newer_api_versions_is_answered_in_version_0_and_the_connection_lives() {
+fn a_newer_api_versions_request_gets_a_version_0_response_and_the_connection_stays_open() {
     on_a_node(|backend| async move {
         let client = KafkaClient::connect(&backend).await;
         let header = Header { api: Api::ApiVersions, version: newest(Api::ApiVersions), correlation: 5 };
@@ -450,7 +450,7 @@ fn a_newer_api_versions_is_answered_in_version_0_and_the_connection_lives() {
 }
 
 #[test]
-fn every_api_is_answered_in_every_version() {
+fn every_api_responds_in_every_version() {
     on_a_node(|backend| async move {
         for row in APIS {
             for version in row.versions.clone() {

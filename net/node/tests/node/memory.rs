@@ -77,7 +77,7 @@ fn a_record_costs_no_allocation_on_produce_and_push_and_a_batch_a_small_number()
 }
 
 #[test]
-fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
+fn memory_stays_bounded_while_ten_times_the_cache_size_is_written() {
     run_node(
         &MemWorld::new(),
         2,

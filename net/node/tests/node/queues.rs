@@ -72,7 +72,7 @@ fn a_topic_cannot_become_a_queue_if_its_dead_letter_topic_name_would_be_too_long
 }
 
 #[test]
-fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_with_what_is_left() {
+fn committed_records_of_a_queue_are_deleted_and_a_new_consumer_starts_at_the_log_start() {
     on_a_node(|backend| async move {
         let native = NativeClient::connect(&backend, 0).await;
         let raft_group = queue(&native, &[]).await;

@@ -389,7 +389,7 @@ fn describing_controller_endpoints_at_a_broker_is_rejected() {
 }
 
 #[test]
-fn a_client_with_transactions_is_told_at_once_that_there_are_none() {
+fn a_transactional_client_gets_an_error_immediately() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         for (kind, code) in [(0, 0), (1, 53), (2, INVALID_REQUEST)] {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[test]
-fn records_come_back_as_they_went_in_on_one_core_and_on_two() {
+fn records_are_fetched_unchanged_on_one_core_and_on_two() {
     for (cores, shards) in [(1, 1), (1, 2), (2, 2)] {
         let world = MemWorld::new();
         run_node(

@@ -245,7 +245,7 @@ fn retention_set_later_deletes_whole_segments_and_their_files() {
 }
 
 #[test]
-fn of_two_trims_at_once_the_further_holds_whichever_commits_last() {
+fn the_further_of_two_concurrent_trims_wins_in_either_commit_order() {
     // The seed decides which comes first, and whether both arrive before either commits.
     for seed in 0..10 {
         run_node(
@@ -359,7 +359,7 @@ fn a_time_finds_its_first_record_in_memory_on_disk_and_after_a_restart() {
 }
 
 #[test]
-fn a_time_does_not_find_what_a_trim_has_taken_from_a_batch() {
+fn a_timestamp_lookup_skips_the_trimmed_records_of_a_batch() {
     let world = MemWorld::new();
     run_one(&world, 5, move |backend| async move {
         let connection = NativeClient::connect(&backend, 0).await;
@@ -413,7 +413,7 @@ fn a_trim_while_a_time_is_looked_up_is_no_reason_to_refuse_the_lookup() {
 }
 
 #[test]
-fn a_waiting_fetch_is_answered_by_enough_bytes_or_its_time() {
+fn a_waiting_fetch_completes_with_enough_bytes_or_at_its_timeout() {
     run_node(
         &MemWorld::new(),
         5,
@@ -498,7 +498,7 @@ fn thousands_of_empty_partitions_cost_no_file_and_one_more_than_the_limit_is_ref
 }
 
 #[test]
-fn a_second_node_on_a_directory_is_refused_and_the_first_goes_on() {
+fn a_second_node_on_a_directory_is_refused_and_the_first_keeps_running() {
     let world = MemWorld::new();
     let mut machine = MemMachine::new(world.clone(), 8).poll_budget(5_000_000);
     let (first, second) = (Arc::new(NodeEvents::default()), Arc::new(NodeEvents::default()));

@@ -649,7 +649,7 @@ impl Drop for SeedReporter {
 }
 
 #[test]
-fn what_was_acked_survives_kills_and_power_losses_at_any_moment() {
+fn acked_data_survives_kills_and_power_losses_at_any_moment() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 24) {
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (1, 1)][seed as usize % 4];

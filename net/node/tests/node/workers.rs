@@ -207,7 +207,7 @@ fn an_unprocessable_record_becomes_a_dead_letter_and_blocks_no_other() {
 }
 
 #[test]
-fn a_waiting_worker_gets_a_record_as_soon_as_it_is_there_and_stats_say_where_all_are() {
+fn a_waiting_worker_gets_a_new_record_immediately_and_stats_count_records_by_state() {
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[], 0).await;
         let worker = Worker::new(&backend, queue, 1).await;

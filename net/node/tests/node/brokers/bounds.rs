@@ -88,7 +88,7 @@ fn large_fetch_requests_that_wait_for_records_hold_up_no_producer() {
 }
 
 #[test]
-fn a_topic_or_partition_that_a_request_repeats_is_answered_once() {
+fn a_topic_or_partition_repeated_in_a_request_appears_once_in_the_response() {
     on_three(27, |three| async move {
         three.make(topic("orders", 1, 3, &[])).await;
         let client = three.client(three.leader("orders").await).await;

@@ -7,7 +7,7 @@ use flumen_io::IoBackend;
 use std::rc::Rc;
 
 #[test]
-fn writes_go_on_with_the_next_leader_and_every_record_is_read_once_and_in_order() {
+fn writes_continue_after_a_failover_and_every_record_is_read_once_and_in_order() {
     for seed in 0..2 {
         on_three(seed, move |three| async move {
             three.make(topic("orders", 1, 3, &[])).await;

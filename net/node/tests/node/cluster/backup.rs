@@ -106,7 +106,7 @@ fn a_power_loss_leaves_a_backup_consistent_and_never_shorter() {
 }
 
 #[test]
-fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
+fn a_lagging_node_serves_a_backup_all_acked_data_or_a_retriable_error() {
     each(1, |nodes| async move {
         // Each node in turn, so that it hits leaders and followers.
         for lagging in 0..3 {

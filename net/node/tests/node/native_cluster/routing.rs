@@ -59,7 +59,7 @@ fn requests_for_unreachable_leaders_are_forwarded_by_the_reachable_node() {
 }
 
 #[test]
-fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
+fn a_subscriber_is_notified_when_the_log_start_of_a_queue_passes_it() {
     // A node that forwards the subscription learns of the gap when its fetch times out.
     for (hidden, seconds) in [(None, 1), (Some("10.0.0.66"), 12)] {
         on_three_advertising(3, hidden, move |nodes| async move {

@@ -32,7 +32,7 @@ fn only_the_queues_own_group_starts_at_the_earliest_record_deletes_and_writes_de
 }
 
 #[test]
-fn a_group_begins_where_its_setting_says() {
+fn a_group_starts_at_the_offset_that_its_setting_selects() {
     on_a_node(|fixture| async move {
         fixture.create(1, &[]).await;
         fixture.produce(0, 1).await;
@@ -48,7 +48,7 @@ fn a_group_begins_where_its_setting_says() {
 }
 
 #[test]
-fn after_a_power_loss_a_group_goes_on_in_the_middle_of_a_batch_with_its_settings() {
+fn after_a_power_loss_a_group_resumes_within_a_batch_and_keeps_its_settings() {
     let world = MemWorld::new();
     in_world(&world, |fixture| async move {
         fixture.create(1, &[]).await;
@@ -182,7 +182,7 @@ fn turning_the_queue_setting_on_or_off_loses_no_record() {
 }
 
 #[test]
-fn a_delayed_record_comes_when_its_time_is_there_or_the_delay_is_taken_away() {
+fn a_delayed_record_is_delivered_when_it_is_due_or_the_delay_is_removed() {
     on_a_node(|fixture| async move {
         fixture.create(2, &[QUEUE[0], ("queue.delay.ms", "3000")]).await;
         let (mut member, began) = (fixture.member(TOPIC).await, fixture.backend.now());

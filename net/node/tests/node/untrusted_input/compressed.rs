@@ -121,7 +121,7 @@ fn transactional_and_control_batches_are_refused_on_both_protocols() {
 }
 
 #[test]
-fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
+fn the_topic_setting_turns_validation_off_and_stored_batches_stay_readable() {
     attack_with(with_kafka(), 32, |backend, raft_group| async move {
         let (client, kafka_client) =
             (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
