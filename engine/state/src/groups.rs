@@ -28,7 +28,6 @@ pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, Consume
 pub use coordinator::{Coordinator, Effect, Now, Settings, StoreReason, check_named, unknown_group};
 pub use events::{GroupEvent, MembershipChanges, Rebalance, RebalanceReason, ShareMembership};
 pub use member::CallId;
-pub use requests::AnyGroupRequest as Ask;
 pub use requests::{
     AlterGroupSettings, AnyGroupRequest, AnyGroupResponse, ClearOffsets, CommitOffsets, CommittedOffset,
     ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups,
