@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// The number of latency buckets; the last one has no upper bound.
 pub const BUCKETS: usize = 40;
-/// The upper bound of the first bucket, in microseconds. The bounds go 32, 48, 64, 96, 128 and so on, to 16.8 s.
+/// The upper bound of the first bucket, in microseconds. The bounds go 32, 48, 64, 96, 128 and so on, to 16.8
+/// s.
 const FIRST_US: u64 = 32;
 /// The label for client software names beyond the limit.
 const OTHERS: &str = "other";

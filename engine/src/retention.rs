@@ -1,6 +1,6 @@
-//! The rules that limit deletion by retention. A node's own configuration and clock are not enough to delete records:
-//! both may be wrong, and a deletion reaches every replica. Pure; the node gathers the inputs, and each shard applies the
-//! resulting [`RetentionPolicy`].
+//! The rules that limit deletion by retention. A node's own configuration and clock are not enough to delete
+//! records: both may be wrong, and a deletion reaches every replica. Pure; the node gathers the inputs, and
+//! each shard applies the resulting [`RetentionPolicy`].
 
 mod announcements;
 mod append_times;

@@ -71,7 +71,6 @@ use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, To
 use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -221,23 +220,16 @@ impl<B: IoBackend> Shard<B> {
         };
         let (topic, number) = (topic.name.as_str(), placed.number.0);
         let replica = placed.at((self.node, self.id)).or(placed.on(self.node));
-        // Clients with stale metadata get these routinely, so avoid growing the buffer.
-        let mut message = String::with_capacity(topic.len() + 96);
-        let (code, _) = match replica.map(|replica| replica.shard) {
+        let (code, message) = match replica.map(|replica| replica.shard) {
             None => (
                 Code::NotLeader,
-                write!(
-                    message,
-                    "this node has no replica of partition {topic}/{number}; refresh metadata and retry"
-                ),
+                format!("this node has no replica of partition {topic}/{number}; refresh metadata and retry"),
             ),
             Some(shard) if shard != self.id => (
                 Code::WrongShard,
-                write!(message, "partition {topic}/{number} is on shard {shard}; connect to that shard"),
+                format!("partition {topic}/{number} is on shard {shard}; connect to that shard"),
             ),
-            Some(_) => {
-                (Code::NotReady, write!(message, "partition {topic}/{number} is being created; retry"))
-            }
+            Some(_) => (Code::NotReady, format!("partition {topic}/{number} is being created; retry")),
         };
         Error::new(code, message)
     }

@@ -18,7 +18,8 @@ pub enum LeaderChangeCause {
     NewerTerm,
     /// An operator made this replica the only voter.
     ForcedReconfiguration,
-    /// The leader transferred its leadership. Only the old leader knows the reason, which is one of those below.
+    /// The leader transferred its leadership. Only the old leader knows the reason, which is one of those
+    /// below.
     Transfer,
     /// The partition returned to its preferred leader.
     PreferredLeader,

@@ -62,7 +62,8 @@ macro_rules! shown {
 shown!(ReplicaId Index Term);
 
 impl Term {
-    /// The least by which a recovery from data loss raises the term. Lost replicas may have had newer terms, and clients refuse a
-    /// leader epoch below one that they know. Elections alone do not get this far, so the step also marks the loss in the log.
+    /// The least by which a recovery from data loss raises the term. Lost replicas may have had newer terms,
+    /// and clients refuse a leader epoch below one that they know. Elections alone do not get this far, so
+    /// the step also marks the loss in the log.
     pub const LOSS_STEP: u32 = 1 << 15;
 }

@@ -45,8 +45,8 @@ impl<B: IoBackend> Controller<B> {
         }
     }
 
-    /// Logs the nodes that have gone offline or come online since the last published view. Every node does this, not only the
-    /// active controller.
+    /// Logs the nodes that have gone offline or come online since the last published view. Every node does
+    /// this, not only the active controller.
     pub(super) fn log_liveness_changes(&self, view: &MetadataView) {
         let before = self.published.replace(view.clone());
         for node in view.nodes() {

@@ -1,8 +1,10 @@
-//! The offset gap after a data loss. Consumers may hold offsets of the lost records, so those offsets are never assigned again:
-//! the first batch after the loss starts far beyond them, and a read at an older offset continues with that batch.
+//! The offset gap after a data loss. Consumers may hold offsets of the lost records, so those offsets are
+//! never assigned again: the first batch after the loss starts far beyond them, and a read at an older offset
+//! continues with that batch.
 //!
-//! The gap needs no command and no stored state. Every recovery from a loss raises the term by at least [`Term::LOSS_STEP`], so
-//! any leader detects one by comparing its term with that of the last batch. Followers take the offsets from the batch itself.
+//! The gap needs no command and no stored state. Every recovery from a loss raises the term by at least
+//! [`Term::LOSS_STEP`], so any leader detects one by comparing its term with that of the last batch.
+//! Followers take the offsets from the batch itself.
 
 use super::{Partition, move_log_start_command};
 use crate::partition_name::log_partition;
@@ -10,11 +12,12 @@ use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_replication::{Driver, EntryKind, Term};
 
-/// Offsets skipped for each [`Term::LOSS_STEP`]. A lost log is assumed to have had fewer records than half of this.
+/// Offsets skipped for each [`Term::LOSS_STEP`]. A lost log is assumed to have had fewer records than half of
+/// this.
 const OFFSET_STEP: u64 = 1_000_000_000_000;
 
-/// Where the log resumes in `term`, if data was lost after its last batch. The result grows with the term, and so also exceeds
-/// the gaps of the lost log.
+/// Where the log resumes in `term`, if data was lost after its last batch. The result grows with the term,
+/// and so also exceeds the gaps of the lost log.
 fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offset> {
     (term.0.saturating_sub(last_batch_term.0) >= Term::LOSS_STEP).then(|| {
         let by_term = u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP;
@@ -34,8 +37,8 @@ impl<B: IoBackend> Partition<B> {
         self.next_offset.get().max(self.resume_offset(term).unwrap_or_default())
     }
 
-    /// Completes the gap in front of a batch that was just proposed, if there is one. Where no record precedes it, the log start
-    /// moves to the batch, so that record counts and lag do not include the gap.
+    /// Completes the gap in front of a batch that was just proposed, if there is one. Where no record
+    /// precedes it, the log start moves to the batch, so that record counts and lag do not include the gap.
     pub(super) fn note_gap(&self, driver: &mut Driver, base_offset: Offset) {
         let end = self.next_offset.get();
         if base_offset == end {
@@ -54,8 +57,9 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Whether an offset beyond the log end lies in the gap that the next batch will leave. Its reader waits for that batch:
-    /// after an out-of-range error, many clients would reset to the latest offset and skip records.
+    /// Whether an offset beyond the log end lies in the gap that the next batch will leave. Its reader waits
+    /// for that batch: after an out-of-range error, many clients would reset to the latest offset and skip
+    /// records.
     pub(super) fn is_in_pending_gap(&self, offset: Offset) -> bool {
         self.resume_offset(self.leader_epoch()).is_some_and(|resume| offset < resume)
     }

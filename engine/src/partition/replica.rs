@@ -15,7 +15,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 impl<B: IoBackend> Partition<B> {
-    /// `min.insync.replicas`, capped as in Kafka at the assigned replicas, whether they vote or not and are online or not.
+    /// `min.insync.replicas`, capped as in Kafka at the assigned replicas, whether they vote or not and are
+    /// online or not.
     pub(super) fn min_insync(&self) -> usize {
         let (configured, replicas) = (self.settings.borrow().replicas_min(), self.replicas.borrow());
         match configured <= 1 || replicas.is_empty() {

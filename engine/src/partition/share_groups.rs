@@ -191,7 +191,8 @@ impl<B: IoBackend> Partition<B> {
         owners.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
-    /// After a read at `from` returned nothing: the end of the offsets that a repair has left without records, or `from`.
+    /// After a read at `from` returned nothing: the end of the offsets that a repair has left without
+    /// records, or `from`.
     pub(crate) fn gap_end(&self, from: Offset) -> Offset {
         let Some(segments) = self.log.segments() else { return from };
         let next = segments.after_loss(from);
@@ -199,8 +200,8 @@ impl<B: IoBackend> Partition<B> {
         if next >= segments.end_offset() { self.high_watermark() } else { next }
     }
 
-    /// Whether this is a queue whose remaining records have reached `retention.bytes`. Finished records do not count, although
-    /// they stay on disk until their whole segment is deleted.
+    /// Whether this is a queue whose remaining records have reached `retention.bytes`. Finished records do
+    /// not count, although they stay on disk until their whole segment is deleted.
     pub(super) fn is_full_queue(&self) -> bool {
         let Some((segments, bytes_max)) = self.log.segments().zip(self.reached_queue_limit()) else {
             return false;
@@ -219,7 +220,8 @@ impl<B: IoBackend> Partition<B> {
         self.reached_queue_limit().is_some() && self.is_serving()
     }
 
-    /// Finds the log start in the segments. After a failed read the previous result stays, which overstates the queue's size.
+    /// Finds the log start in the segments. After a failed read the previous result stays, which overstates
+    /// the queue's size.
     pub(crate) async fn measure_deleted(&self, backend: &B, budget: &ReadBudget) {
         let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
         let previous = self.shares.deleted.get();

@@ -59,7 +59,8 @@ impl Waiters {
         !self.appends.borrow().is_empty() || !self.duplicates.borrow().is_empty()
     }
 
-    /// Completes the appends up to a committed entry, or holds them if the topic `wants_more` replicas. An append whose entry was replaced gets the error `replaced`.
+    /// Completes the appends up to a committed entry, or holds them if the topic `wants_more` replicas. An
+    /// append whose entry was replaced gets the error `replaced`.
     pub(super) fn committed(
         &self,
         entry: &Entry,

@@ -1,5 +1,5 @@
-//! The defaults that each node announced last. Nodes pass the whole table on, so the defaults of an offline node also reach
-//! a node that joins later.
+//! The defaults that each node announced last. Nodes pass the whole table on, so the defaults of an offline
+//! node also reach a node that joins later.
 
 use super::Retention;
 use flumen_model::NodeId;

@@ -1,5 +1,6 @@
-//! When the records of a partition were appended, as far as the retention grace period needs it. The log stores only the
-//! producers' timestamps, so each replica samples its high watermark. After a restart, all records count as just appended.
+//! When the records of a partition were appended, as far as the retention grace period needs it. The log
+//! stores only the producers' timestamps, so each replica samples its high watermark. After a restart, all
+//! records count as just appended.
 
 use flumen_model::{Mono, Offset};
 use std::collections::VecDeque;
@@ -13,7 +14,8 @@ const SAMPLES_MAX: u32 = 64;
 pub(crate) struct AppendTimes(VecDeque<(Mono, Offset)>);
 
 impl AppendTimes {
-    /// Notes that all records below `end` were appended by `now`. `window` is the longest age that will be asked for.
+    /// Notes that all records below `end` were appended by `now`. `window` is the longest age that will be
+    /// asked for.
     pub(crate) fn record(&mut self, now: Mono, end: Offset, window: Duration) {
         let samples = &mut self.0;
         match samples.back() {

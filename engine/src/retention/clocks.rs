@@ -4,8 +4,8 @@ use flumen_model::node::limits::{CLOCK_SAMPLE_AGE_MAX, CLOCK_SKEW_MS_MAX};
 use flumen_model::{Mono, NodeId, UnixMillis};
 use std::collections::BTreeMap;
 
-/// A wall clock's reading at a monotonic instant. It is advanced by the monotonic clock, so a jump of the local wall clock
-/// does not move it.
+/// A wall clock's reading at a monotonic instant. It is advanced by the monotonic clock, so a jump of the
+/// local wall clock does not move it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockSample {
     wall: UnixMillis,
@@ -40,8 +40,8 @@ impl ClusterTime {
         }
     }
 
-    /// The time to store with records and committed offsets. A local clock that is far behind is corrected, or the other
-    /// nodes would take fresh data for expired. One that is ahead only delays deletion.
+    /// The time to store with records and committed offsets. A local clock that is far behind is corrected,
+    /// or the other nodes would take fresh data for expired. One that is ahead only delays deletion.
     pub fn for_timestamps(self, now: Mono, local: UnixMillis) -> UnixMillis {
         let majority = self.for_expiry(now, local);
         majority.filter(|time| time.0.saturating_sub(local.0) > CLOCK_SKEW_MS_MAX).unwrap_or(local)

@@ -1,8 +1,9 @@
-//! The source of a node's [`RetentionPolicy`]. It collects the defaults and clocks of the other nodes, notices when the
-//! defaults in force are lowered, and encodes what must survive a restart (`engine/log/FORMAT.md`).
+//! The source of a node's [`RetentionPolicy`]. It collects the defaults and clocks of the other nodes,
+//! notices when the defaults in force are lowered, and encodes what must survive a restart
+//! (`engine/log/FORMAT.md`).
 //!
-//! None of this is in the replicated metadata: that would need a feature bit, and the protection would not work in the
-//! middle of an upgrade.
+//! None of this is in the replicated metadata: that would need a feature bit, and the protection would not
+//! work in the middle of an upgrade.
 
 use super::announcements::{Announcement, Announcements, Mismatch};
 use super::clocks::{Clocks, ClusterTime};
@@ -48,7 +49,8 @@ struct Stored {
 pub struct RetentionCoordinator {
     announcements: Announcements,
     clocks: Clocks,
-    /// Nodes whose release predates announcements. They count neither for the defaults nor for the majority of clocks.
+    /// Nodes whose release predates announcements. They count neither for the defaults nor for the majority
+    /// of clocks.
     older_releases: BTreeSet<NodeId>,
     /// A majority has responded since the start, so the announcements are current.
     is_synced: bool,
@@ -70,8 +72,8 @@ impl RetentionCoordinator {
         }
     }
 
-    /// For an existing data directory, from what [`RetentionCoordinator::encode`] returned in the last run. If that is
-    /// missing or corrupt, the last run is assumed to have had the built-in defaults.
+    /// For an existing data directory, from what [`RetentionCoordinator::encode`] returned in the last run.
+    /// If that is missing or corrupt, the last run is assumed to have had the built-in defaults.
     pub fn restore(own: Announcement, stored: &[u8]) -> RetentionCoordinator {
         let built_in = Some(Retention::of(&TopicSettings::default()));
         let unknown = Stored { in_force: built_in, holds: Vec::new(), announcements: Vec::new() };
@@ -128,7 +130,8 @@ impl RetentionCoordinator {
         self.older_releases.insert(node);
     }
 
-    /// Computes the policy after a round of requests. `members` are the nodes of the cluster, none for a single node.
+    /// Computes the policy after a round of requests. `members` are the nodes of the cluster, none for a
+    /// single node.
     pub fn update(
         &mut self,
         members: &BTreeSet<NodeId>,
@@ -182,7 +185,8 @@ impl RetentionCoordinator {
         self.announcements.mismatches()
     }
 
-    /// How many milliseconds the clock of each responding node, this one included, is ahead of the cluster's median.
+    /// How many milliseconds the clock of each responding node, this one included, is ahead of the cluster's
+    /// median.
     pub fn clock_skews(&self, now: Mono, local: UnixMillis) -> BTreeMap<NodeId, i64> {
         let clocks: Vec<_> = self.clocks.read(now).chain([(self.announcements.own().node, local)]).collect();
         let mut times: Vec<_> = clocks.iter().map(|(_, time)| time.0).collect();

@@ -38,12 +38,14 @@ impl Retention {
     }
 }
 
-/// A default that was lowered. The previous one stays in force for a while, so that an operator can correct a mistake.
+/// A default that was lowered. The previous one stays in force for a while, so that an operator can correct a
+/// mistake.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hold {
     /// The defaults before the change.
     pub previous: Retention,
-    /// The id of the first partition created after the change. It and later ones never had the previous defaults.
+    /// The id of the first partition created after the change. It and later ones never had the previous
+    /// defaults.
     pub next_partition: RaftGroupId,
     /// When the hold ends.
     pub until: UnixMillis,

@@ -142,8 +142,8 @@ impl<B: IoBackend> Shard<B> {
                         true => initial_point(partition.initial_replicas.ids(), partition.leader_epoch_base),
                         false => SnapshotPoint::default(),
                     };
-                    // If the Raft group exists here, or returns while the shard runs, the orphan frames belong to
-                    // its previous replica.
+                    // If the Raft group exists here, or returns while the shard runs, the orphan frames
+                    // belong to its previous replica.
                     let is_same_replica = known.is_none() && (is_first || !self.has_view.get());
                     let lost = self
                         .orphan_frames

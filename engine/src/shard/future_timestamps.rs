@@ -1,5 +1,5 @@
-//! The warning about producers whose timestamps lie far in the future. Such a record keeps its segment, and all later
-//! ones, from expiring.
+//! The warning about producers whose timestamps lie far in the future. Such a record keeps its segment, and
+//! all later ones, from expiring.
 
 use super::Shard;
 use flumen_io::IoBackend;
@@ -14,8 +14,8 @@ use std::time::Duration;
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 impl<B: IoBackend> Shard<B> {
-    /// Logs a warning if a batch that a client produces is stamped more than an hour ahead and its topic accepts that. The
-    /// partition may be on any shard or node. `client` returns the client's id and address.
+    /// Logs a warning if a batch that a client produces is stamped more than an hour ahead and its topic
+    /// accepts that. The partition may be on any shard or node. `client` returns the client's id and address.
     pub fn warn_of_future_timestamp(
         &self,
         partition: RaftGroupId,

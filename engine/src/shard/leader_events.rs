@@ -1,8 +1,8 @@
 //! The log events for elections and leader changes, with their cause.
 //!
-//! Changes of partition leaders are summarized, because a failover changes many at once. The first election of a
-//! new or restarted replica is logged only at `debug`. Each change of the controller or the group coordinator
-//! has its own line on every node of a cluster.
+//! Changes of partition leaders are summarized, because a failover changes many at once. The first election
+//! of a new or restarted replica is logged only at `debug`. Each change of the controller or the group
+//! coordinator has its own line on every node of a cluster.
 
 use super::Shard;
 use super::event_summary::{Event, Severity};

@@ -1,4 +1,5 @@
-//! The log warning for a topic whose `min.insync.replicas` exceeds its replicas. The partition caps the setting, as Kafka does.
+//! The log warning for a topic whose `min.insync.replicas` exceeds its replicas. The partition caps the
+//! setting, as Kafka does.
 
 use super::Shard;
 use crate::metadata::Topic;
@@ -6,7 +7,8 @@ use flumen_io::IoBackend;
 use flumen_model::node::topic::TopicSettings;
 
 impl<B: IoBackend> Shard<B> {
-    /// Warns once per node: at its start, and when a change causes the mismatch. Call it before the view is replaced.
+    /// Warns once per node: at its start, and when a change causes the mismatch. Call it before the view is
+    /// replaced.
     pub(super) fn warn_of_capped_min_insync(&self, topic: &Topic, settings: &TopicSettings) {
         let Some((min_insync_replicas, replicas)) = self.controller().and_then(|_| capped(topic, settings))
         else {

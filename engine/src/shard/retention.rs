@@ -193,7 +193,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// The end of a queue's expired batches. Its `retention.ms` is a time to live, so it cannot wait for whole segments.
+    /// The end of a queue's expired batches. Its `retention.ms` is a time to live, so it cannot wait for
+    /// whole segments.
     async fn expired_jobs(
         &self,
         partition: &Partition<B>,
@@ -211,7 +212,8 @@ impl<B: IoBackend> Shard<B> {
         Some(state.oldest.map_or(end, |(offset, _)| offset))
     }
 
-    /// Compares what the node's own configuration and clock would delete with what each rule of the policy allows.
+    /// Compares what the node's own configuration and clock would delete with what each rule of the policy
+    /// allows.
     fn count_held(
         &self,
         partition: &Partition<B>,

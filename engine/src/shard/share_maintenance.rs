@@ -56,8 +56,8 @@ pub struct DeadLetterRange<B: IoBackend> {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// The time for delays and retries. A retry time from a clock that is ahead would be stored, and the next leader would hold
-    /// the job back until it expires.
+    /// The time for delays and retries. A retry time from a clock that is ahead would be stored, and the next
+    /// leader would hold the job back until it expires.
     pub(super) fn delivery_time(&self) -> Now {
         Now { mono: self.backend.now(), wall: self.corrected_time() }
     }
@@ -128,8 +128,9 @@ impl<B: IoBackend> Shard<B> {
         self.is_full_for(partition.raft_group())
     }
 
-    /// Whether the disk is too full for a partition's batches. A queue's dead-letter topic may use part of the remaining space:
-    /// until a dead letter is written, no segment after its job can be deleted, so the disk would stay full.
+    /// Whether the disk is too full for a partition's batches. A queue's dead-letter topic may use part of
+    /// the remaining space: until a dead letter is written, no segment after its job can be deleted, so the
+    /// disk would stay full.
     pub(super) fn is_full_for(&self, raft_group: RaftGroupId) -> bool {
         let is_dead_letter_topic = || {
             let view = self.view.borrow();
@@ -172,8 +173,8 @@ impl<B: IoBackend> Shard<B> {
         is_used || lags
     }
 
-    /// Waits for the next records that need dead letters, at or after the offset that `from` returns for their partition. `None`
-    /// when the shard ends.
+    /// Waits for the next records that need dead letters, at or after the offset that `from` returns for
+    /// their partition. `None` when the shard ends.
     pub async fn next_dead_letters(
         &self,
         from: impl Fn(RaftGroupId) -> Offset,

@@ -21,7 +21,8 @@ pub struct ShardStatus {
     pub leads: usize,
     /// Those of them that are available: the leader has all records and a majority responds.
     pub available: usize,
-    /// Partitions with a replica here that have no leader, or are led here by a replica that cannot serve before its backfill ends.
+    /// Partitions with a replica here that have no leader, or are led here by a replica that cannot serve
+    /// before its backfill ends.
     pub leaderless: usize,
     /// Replicas here that are still copying records from other nodes.
     pub catching_up: usize,

@@ -199,7 +199,8 @@ impl Driver {
         self.transfer_leader_for(to, LeaderChangeCause::Transfer);
     }
 
-    /// Like [`Driver::transfer_leader`], with the reason that [`Driver::leader_change_cause`] reports afterwards.
+    /// Like [`Driver::transfer_leader`], with the reason that [`Driver::leader_change_cause`] reports
+    /// afterwards.
     pub fn transfer_leader_for(&mut self, to: ReplicaId, cause: LeaderChangeCause) {
         if self.is_leader() && self.conf().is_voter(to) && self.responses.abstains(to) != Some(true) {
             self.quiesce = None;

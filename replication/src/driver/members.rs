@@ -85,14 +85,17 @@ impl Driver {
         self.responses.advance(ticks, self.config.election_ticks, self.commit());
     }
 
-    /// Whether this replica leads, and a majority has responded so recently that no other replica can have been elected. The
-    /// caller must account for all elapsed time, with [`Driver::tick`] or [`Driver::miss_ticks`].
+    /// Whether this replica leads, and a majority has responded so recently that no other replica can have
+    /// been elected. The caller must account for all elapsed time, with [`Driver::tick`] or
+    /// [`Driver::miss_ticks`].
     pub fn has_lease(&self) -> bool {
-        // A follower's election timer starts before its response arrives: the last fifth is the margin for that.
+        // A follower's election timer starts before its response arrives: the last fifth is the margin for
+        // that.
         let lease_ticks = self.config.election_ticks as u64 * 4 / 5;
         let is_recent =
             |id: &&ReplicaId| **id == self.config.id || self.responses.is_within(**id, lease_ticks);
-        // The target of a leadership transfer campaigns as soon as it has caught up, without an election timeout.
+        // The target of a leadership transfer campaigns as soon as it has caught up, without an election
+        // timeout.
         let transferee = self.raw.raft.lead_transferee.map(ReplicaId);
         let is_transferred = transferee.is_some_and(|to| self.matched(to) == Some(self.last_index()));
         let has_majority =
@@ -120,7 +123,8 @@ impl Driver {
         self.responsive().filter(move |id| *id == self.config.id || keeps_up(id))
     }
 
-    /// The members of [`Driver::in_sync`] that could take over: they report neither missing records nor a full or slow disk.
+    /// The members of [`Driver::in_sync`] that could take over: they report neither missing records nor a
+    /// full or slow disk.
     pub fn caught_up(&self) -> impl Iterator<Item = ReplicaId> {
         self.in_sync().filter(|id| *id == self.config.id || self.responses.abstains(*id) == Some(false))
     }
