@@ -50,6 +50,8 @@ pub fn log_topic_change(topic: &str, change: TopicChange<'_>, client_id: &str, p
         TopicChange::AutoCreated { partitions } => {
             tracing::info!(%topic, partitions, client_id, %peer, "auto-created topic");
         }
+        // `flumen topic alter --partitions` sends an empty list, which changes nothing.
+        TopicChange::Altered { changes: [], resets_others: false } => {}
         TopicChange::Altered { changes, resets_others } => {
             let settings = changes.iter().map(describe).collect::<Vec<_>>().join(", ");
             let resets_others = resets_others.then_some(true);
