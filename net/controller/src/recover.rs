@@ -5,6 +5,7 @@
 
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::replica_reports::ReplicaReports;
+use flumen_engine::PartitionName;
 use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{QuorumLoss, ReplicaReport, ReplicaReportScope};
@@ -34,16 +35,16 @@ pub async fn recover<B: IoBackend>(
     is_confirmed: bool,
 ) -> Result<Vec<QuorumLoss>> {
     let shard = router.local_shard(CONTROLLER)?;
-    let control = shard.require_controller()?;
-    let mut found = plan_losses(router, &control.view(), lost).await?;
+    let controller = shard.require_controller()?;
+    let mut plans = plan_losses(router, &controller.view(), lost).await?;
     if is_confirmed {
         tracing::warn!(?lost, "forced recovery: marking nodes as lost; data that only they had is discarded");
-        found.retain(|(loss, ..)| loss.group.is_state());
-        force_reconfigurations(router, &control.view(), &found).await?;
-        mark_lost(router, &control.view(), lost).await?;
+        plans.retain(|(loss, ..)| loss.group.is_state());
+        force_reconfigurations(router, &controller.view(), &plans).await?;
+        mark_lost(router, &controller.view(), lost).await?;
         let version = router.call_controller(MetadataVersion).await?;
         router.backend().sleep(FENCING_DELAY).await;
-        let view = control.view();
+        let view = controller.view();
         if view.version() < version {
             return Err(Error::new(
                 Code::Timeout,
@@ -52,9 +53,9 @@ pub async fn recover<B: IoBackend>(
         }
         let partitions = plan_losses(router, &view, lost).await?;
         force_reconfigurations(router, &view, &partitions).await?;
-        found.extend(partitions);
+        plans.extend(partitions);
     }
-    Ok(found.into_iter().map(|(loss, ..)| loss).collect())
+    Ok(plans.into_iter().map(|(loss, ..)| loss).collect())
 }
 
 async fn plan_losses<B: IoBackend>(
@@ -62,21 +63,22 @@ async fn plan_losses<B: IoBackend>(
     view: &MetadataView,
     lost: &[NodeId],
 ) -> Result<Vec<LossPlan>> {
-    let refused = |message: String| Err(Error::new(Code::InvalidRequest, message));
+    let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
     if let Some(node) = lost.iter().find(|node| view.node(**node).is_none() && !view.is_removed(**node)) {
-        return refused(format!("node {node} is not in this cluster; see `flumen cluster status`"));
+        return reject(format!("node {node} is not in this cluster; see `flumen cluster status`"));
     }
     let nodes = || view.nodes().iter().filter(|node| node.state != NodeState::Lost);
-    let found = ReplicaReports::collect(router, nodes(), ReplicaReportScope::All).await;
-    match nodes().map(|node| node.id).find(|node| lost.contains(node) != found.unresponsive.contains(node)) {
+    let reports = ReplicaReports::collect(router, nodes(), ReplicaReportScope::All).await;
+    match nodes().map(|node| node.id).find(|node| lost.contains(node) != reports.unresponsive.contains(node))
+    {
         Some(node) if lost.contains(&node) => {
-            return refused(format!(
+            return reject(format!(
                 "node {node} is still responding; `flumen cluster remove {node}` removes it \
                  without data loss"
             ));
         }
         Some(node) => {
-            return refused(format!(
+            return reject(format!(
                 "node {node} does not respond and may have newer records; start it, or list it as \
                  lost too"
             ));
@@ -94,7 +96,7 @@ async fn plan_losses<B: IoBackend>(
         .filter(|one| one.reassignment.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node)));
     Ok(state
         .chain(affected.map(|partition| partition.raft_group))
-        .filter_map(|raft_group| loss_of(view, raft_group, &found))
+        .filter_map(|raft_group| loss_of(view, raft_group, &reports))
         .collect())
 }
 
@@ -123,50 +125,58 @@ async fn force_reconfigurations<B: IoBackend>(
         let id = node.id;
         (0..node.shards).map(move |shard| (id, ShardId(shard)))
     };
-    let mut homes = view.nodes().iter().filter(|node| node.is_eligible()).flat_map(shards).cycle();
-    let (mut kept, mut empty) = (BTreeMap::<Place, Vec<_>>::new(), Vec::new());
-    for (loss, survivor, gone) in losses {
-        tracing::warn!(?loss, "forced recovery: continuing without a majority of the voters");
+    let mut candidates = view.nodes().iter().filter(|node| node.is_eligible()).flat_map(shards).cycle();
+    let (mut by_survivor, mut empty) = (BTreeMap::<Place, Vec<_>>::new(), Vec::new());
+    for (loss, survivor, unrecoverable) in losses {
+        let name = PartitionName::in_view(view, loss.group);
+        tracing::warn!(
+            topic = %name.topic(),
+            partition = name.partition(),
+            ?loss,
+            "forced recovery: continuing without a majority of the voters"
+        );
         match survivor {
-            Some(place) => kept.entry(*place).or_default().push((loss.group, gone.clone())),
-            None => empty.extend(homes.next().map(|place| (loss.group, place))),
+            Some(place) => by_survivor.entry(*place).or_default().push((loss.group, unrecoverable.clone())),
+            None => empty.extend(candidates.next().map(|place| (loss.group, place))),
         }
     }
-    for ((node, shard), raft_groups) in kept {
+    for ((node, shard), raft_groups) in by_survivor {
         router.call_node(node, shard, ForceReconfigure(raft_groups)).await?;
     }
-    for some in empty.chunks(PARTITIONS_PER_COMMAND) {
-        commit(router, TopologyChange::RecreateEmpty(some.to_vec()).into()).await?;
+    for chunk in empty.chunks(PARTITIONS_PER_COMMAND) {
+        commit(router, TopologyChange::RecreateEmpty(chunk.to_vec()).into()).await?;
     }
     Ok(())
 }
 
 /// What a Raft group loses; `None` if the responding replicas can elect a leader and have all records. A Raft
 /// group whose only remaining replica is corrupt is left unchanged, since an operator may want its files.
-fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports) -> Option<LossPlan> {
-    let placed = view.partition(raft_group);
-    let counts = |one: &ReplicaReport| {
-        placed.is_none_or(|(_, placed)| placed.replicas.iter().any(|replica| replica.id.0 == one.replica))
+fn loss_of(view: &MetadataView, raft_group: RaftGroupId, reports: &ReplicaReports) -> Option<LossPlan> {
+    let assigned = view.partition(raft_group);
+    let is_current = |one: &ReplicaReport| {
+        assigned
+            .is_none_or(|(_, assigned)| assigned.replicas.iter().any(|replica| replica.id.0 == one.replica))
     };
-    let left = || found.of(raft_group).iter().filter(|(_, one)| counts(one) && one.last.1 > 0);
-    let best = left().max_by_key(|(_, one)| (one.last, one.is_whole, one.applied));
+    let survivors = || reports.of(raft_group).iter().filter(|(_, one)| is_current(one) && one.last.1 > 0);
+    let best = survivors().max_by_key(|(_, one)| (one.last, one.is_whole, one.applied));
     let has_majority = |voters: &Vec<u64>| {
-        2 * left().filter(|(_, one)| voters.contains(&one.replica)).count() > voters.len()
+        2 * survivors().filter(|(_, one)| voters.contains(&one.replica)).count() > voters.len()
     };
-    let gone = best.map(|(_, best)| missing_everywhere(best, left().map(|(_, one)| one))).unwrap_or_default();
+    let unrecoverable =
+        best.map(|(_, best)| missing_everywhere(best, survivors().map(|(_, one)| one))).unwrap_or_default();
     let needs_no_action = match best {
-        Some((_, best)) => best.voters.iter().all(has_majority) && gone.is_empty(),
-        None => found.of(raft_group).iter().any(|(_, one)| one.is_damaged),
+        Some((_, best)) => best.voters.iter().all(has_majority) && unrecoverable.is_empty(),
+        None => reports.of(raft_group).iter().any(|(_, one)| one.is_damaged),
     };
     if needs_no_action
-        || found.leader(raft_group).is_some_and(|leader| leader.voters.iter().all(has_majority))
+        || reports.leader(raft_group).is_some_and(|leader| leader.voters.iter().all(has_majority))
     {
         return None;
     }
     let (topic, partition) =
-        placed.map(|(topic, placed)| (topic.name.to_string(), placed.number)).unwrap_or_default();
+        assigned.map(|(topic, assigned)| (topic.name.to_string(), assigned.number)).unwrap_or_default();
     let end = best.map(|(_, best)| best.end).unwrap_or_default();
-    let records_missing = gone.iter().map(|(from, to)| to.0 - from.0).sum();
+    let records_missing = unrecoverable.iter().map(|(from, to)| to.0 - from.0).sum();
     let survivor = best.map(|(place, _)| *place);
     Some((
         QuorumLoss {
@@ -178,14 +188,14 @@ fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports)
             records_missing,
         },
         survivor,
-        gone,
+        unrecoverable,
     ))
 }
 
 /// The offset ranges that a replica has yet to backfill and that no other replica has.
 fn missing_everywhere<'a>(
     survivor: &ReplicaReport,
-    left: impl Iterator<Item = &'a ReplicaReport>,
+    survivors: impl Iterator<Item = &'a ReplicaReport>,
 ) -> Vec<(Offset, Offset)> {
     let missing = |one: &ReplicaReport| {
         one.missing
@@ -194,10 +204,10 @@ fn missing_everywhere<'a>(
             .map(|(from, to)| *from..*to)
             .collect::<RangeSet<_>>()
     };
-    let mut gone = missing(survivor);
+    let mut unrecoverable = missing(survivor);
     // A replica that is incomplete without missing any range is corrupt somewhere, so it does not count.
-    for one in left.filter(|one| one.is_whole || !one.missing.is_empty()) {
-        missing(one).gaps(&(Offset(0)..one.end)).for_each(|had| gone.remove(had));
+    for one in survivors.filter(|one| one.is_whole || !one.missing.is_empty()) {
+        missing(one).gaps(&(Offset(0)..one.end)).for_each(|had| unrecoverable.remove(had));
     }
-    gone.iter().map(|range| (range.start, range.end)).collect()
+    unrecoverable.iter().map(|range| (range.start, range.end)).collect()
 }

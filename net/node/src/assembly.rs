@@ -132,13 +132,13 @@ async fn serve<B: IoBackend>(
     channels.broadcast(|| CoreMessage::Open(Box::new(superblock.clone())));
     let core_shards =
         Rc::new(CoreShards::open(backend, context, &superblock, router, channels, membership.peers()).await?);
-    let control = core_shards.control().clone();
-    let retention = RetentionTask::load(context, &control, router, channels, directory.is_new).await;
-    let proposals = control.require_controller()?.proposals().clone();
+    let first_shard = core_shards.first_shard().clone();
+    let retention = RetentionTask::load(context, &first_shard, router, channels, directory.is_new).await;
+    let proposals = first_shard.require_controller()?.proposals().clone();
     drop(backend.spawn(forward_proposals(backend.clone(), router.clone(), proposals)));
-    control.require_controller()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
+    first_shard.require_controller()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
     drop(backend.spawn(receive_messages(core_shards.clone(), channels.clone())));
-    let mut startup = pin!(membership.start(backend, context, &control, router, channels));
+    let mut startup = pin!(membership.start(backend, context, &first_shard, router, channels));
     let started = match context.config.cluster {
         Some(_) => timeout(backend, CONTROLLER_TIMEOUT, &mut startup).await.ok().transpose()?,
         None => Some((&mut startup).await?),
@@ -147,7 +147,8 @@ async fn serve<B: IoBackend>(
     let listener = Rc::new(ports::listen(backend, context.config.native).await?);
     let (routes, to) = (router.clone(), channels.clone());
     let send = move |shard, handoff| to.send(routes.core_of(shard), CoreMessage::Serve(shard, handoff));
-    let acceptor = Acceptor::new(control.clone(), superblock.shards, context.open_connections.clone(), send);
+    let acceptor =
+        Acceptor::new(first_shard.clone(), superblock.shards, context.open_connections.clone(), send);
     let handle = context.handle.clone();
     drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
     if started.is_none() {
@@ -161,13 +162,13 @@ async fn serve<B: IoBackend>(
     drop(backend.spawn(run_queue_trimmer(
         backend.clone(),
         router.clone(),
-        control.clone(),
+        first_shard.clone(),
         context.handle.clone(),
     )));
-    let listeners = open_kafka_listeners(backend, context, &superblock, &control, channels).await?;
+    let listeners = open_kafka_listeners(backend, context, &superblock, &first_shard, channels).await?;
     let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
-    membership.announce(backend, context, &control, &listening).await;
+    membership.announce(backend, context, &first_shard, &listening).await;
     context.observer.ready(listening);
     while !context.handle.is_stopped() {
         context.handle.beat(router.core());
@@ -216,8 +217,8 @@ fn inboxes<B: IoBackend>(
             let (core, channels, queue) = (router.core_of(id), channels.clone(), LocalQueue::unbounded());
             let updates = queue.clone();
             drop(backend.spawn(async move {
-                while let Some(follow) = updates.pop().await {
-                    channels.send(core, CoreMessage::Follow(id, follow));
+                while let Some(update) = updates.pop().await {
+                    channels.send(core, CoreMessage::Metadata(id, update));
                 }
             }));
             queue
@@ -231,7 +232,7 @@ async fn open_kafka_listeners<B: IoBackend>(
     backend: &B,
     context: &NodeContext,
     superblock: &Superblock,
-    control: &Rc<Shard<B>>,
+    first_shard: &Rc<Shard<B>>,
     channels: &Channels<B>,
 ) -> Result<Option<KafkaListeners<B>>> {
     let Some(config) = &context.config.kafka else { return Ok(None) };
@@ -240,7 +241,7 @@ async fn open_kafka_listeners<B: IoBackend>(
     let listeners = KafkaListeners::open(backend, config, context.cores, superblock, data).await;
     let listeners = listeners.map_err(|error| Error::new(Code::Busy, error.message))?;
     let handle = context.handle.clone();
-    listeners.accept(control, context, channels, move || handle.is_stopped());
+    listeners.accept(first_shard, context, channels, move || handle.is_stopped());
     Ok(Some(listeners))
 }
 

@@ -71,7 +71,7 @@ pub async fn back_up<B: IoBackend>(
     let committed = Offsets::restore(&offsets.machine)?;
     let metadata = snapshot(source, RaftGroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
-    let of = machine.view().identity().map(|birth| birth.cluster).unwrap_or_default();
+    let of = machine.view().identity().map(|identity| identity.cluster).unwrap_or_default();
     let superblock = superblock(backend, config, of).await?;
     let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });

@@ -193,7 +193,10 @@ fn add_lost(
     report.corruption.push(CorruptionReport {
         file: journal_dir.to_path_buf(),
         position: 0,
-        what: format!("no file has a checkpoint of group {raft_group}: what the partition held is lost"),
+        what: format!(
+            "no journal file has a checkpoint of partition {name}/{}; its records are lost",
+            partition.number
+        ),
         owner: Some((name.clone(), partition.number)),
     });
     report.partitions.push(PartitionReport {

@@ -58,8 +58,8 @@ impl ClusterConfig {
 
 /// The address to advertise for a listener.
 pub(crate) fn advertised_address(advertised: Option<&Advertised>, at: SocketAddr) -> Address {
-    let backend = advertised.map_or_else(|| at.ip().to_string(), |advertised| advertised.host.clone());
-    Address { host: backend, port: advertised.and_then(|advertised| advertised.port).unwrap_or(at.port()) }
+    let host = advertised.map_or_else(|| at.ip().to_string(), |advertised| advertised.host.clone());
+    Address { host, port: advertised.and_then(|advertised| advertised.port).unwrap_or(at.port()) }
 }
 
 /// The identity that a node presents to its peers.

@@ -20,7 +20,7 @@ pub(crate) enum CoreMessage<P> {
     /// Open your shards of the directory with this superblock.
     Open(Box<Superblock>),
     /// A metadata update for one of your shards.
-    Follow(ShardId, MetadataUpdate),
+    Metadata(ShardId, MetadataUpdate),
     /// The retention policy for all of your shards.
     Retention(Box<RetentionPolicy>),
     /// A connection for one of your shards.

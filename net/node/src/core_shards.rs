@@ -81,7 +81,7 @@ impl<B: IoBackend> CoreShards<B> {
     }
 
     /// Shard 0, which has the metadata and offsets Raft groups. First core only.
-    pub(crate) fn control(&self) -> &Rc<Shard<B>> {
+    pub(crate) fn first_shard(&self) -> &Rc<Shard<B>> {
         &self.shards[&CONTROLLER].shard
     }
 
@@ -98,7 +98,7 @@ impl<B: IoBackend> CoreShards<B> {
     /// then stalled, which the watchdog detects.
     pub(crate) fn handle(&self, message: CoreMessage<B::Parts>) {
         match message {
-            CoreMessage::Follow(shard, follow) => drop(self.shards[&shard].inbox.try_push(follow)),
+            CoreMessage::Metadata(shard, update) => drop(self.shards[&shard].inbox.try_push(update)),
             CoreMessage::Retention(policy) => {
                 self.shards
                     .values()
@@ -119,7 +119,7 @@ impl<B: IoBackend> CoreShards<B> {
                 }
             }
             CoreMessage::Report(report) => {
-                if let Some(controller) = self.control().controller() {
+                if let Some(controller) = self.first_shard().controller() {
                     controller.handle_report(report);
                 }
             }

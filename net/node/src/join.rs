@@ -59,7 +59,7 @@ impl MemberList {
             address: node.peer_address().cloned(),
         });
         MemberList {
-            cluster: view.identity().map(|birth| birth.cluster).unwrap_or_default(),
+            cluster: view.identity().map(|identity| identity.cluster).unwrap_or_default(),
             version: view.version(),
             nodes: nodes.collect(),
         }
@@ -115,8 +115,8 @@ impl<B: IoBackend> InquiryHandler<B> {
         else {
             return Err(Error::new(Code::Closed, "the node is shutting down"));
         };
-        let control = shard.require_controller()?;
-        let (view, id) = (control.view(), identity.node.unwrap_or_default());
+        let controller = shard.require_controller()?;
+        let (view, id) = (controller.view(), identity.node.unwrap_or_default());
         peers.discover(&self.cluster, &view, &identity, address.clone());
         if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
             return Err(Error::new(Code::NotReady, "the node at that address is still starting"));
@@ -138,7 +138,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         let join = async move { router.call_controller(ChangeMetadata(Box::new(join.into()))).await };
         match identity.cluster {
             None => join.await?,
-            Some(cluster) if Some(cluster) != view.identity().map(|birth| birth.cluster) => {}
+            Some(cluster) if Some(cluster) != view.identity().map(|identity| identity.cluster) => {}
             Some(_) if is_removed_or_lost(&view, id) => return Ok(InquiryResponse::Removed),
             // The sender cannot announce its new address before the controller reaches it. The response must
             // not wait for a controller.
@@ -147,8 +147,8 @@ impl<B: IoBackend> InquiryHandler<B> {
         }
         // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
         Ok(InquiryResponse::Nodes(match shard.leader_of(RaftGroupId::METADATA) {
-            Some(_) => MemberList::of(&control.view()),
-            None => peers.member_list_with_discovered(&control.view()),
+            Some(_) => MemberList::of(&controller.view()),
+            None => peers.member_list_with_discovered(&controller.view()),
         }))
     }
 }
@@ -241,7 +241,7 @@ impl<B: IoBackend> Inquirer<B> {
             let Some(shard) = self.shard.upgrade().filter(|_| !self.context.handle.is_stopped()) else {
                 return;
             };
-            let Some(view) = shard.controller().map(|control| control.view()) else { return };
+            let Some(view) = shard.controller().map(|controller| controller.view()) else { return };
             if let Some(message) =
                 self.fatal.take().or_else(|| is_removed_or_lost(&view, shard.node()).then(|| self.removed()))
             {

@@ -157,10 +157,12 @@ async fn listen<B: IoBackend>(
         }
         let listener = ports::listen_for_kafka(backend, address).await?;
         let bound = listener.local_addr();
-        let port = advertised.as_ref().and_then(|told| told.port);
+        let port = advertised.as_ref().and_then(|advertised_as| advertised_as.port);
         let port = port.map_or(bound.port(), |port| port.saturating_add(port_index));
-        let backend = advertised.as_ref().map_or_else(|| bound.ip().to_string(), |told| told.host.clone());
-        brokers.push(Broker { id: first + i32::from(port_index), host: backend, port });
+        let host = advertised
+            .as_ref()
+            .map_or_else(|| bound.ip().to_string(), |advertised_as| advertised_as.host.clone());
+        brokers.push(Broker { id: first + i32::from(port_index), host, port });
         listeners.push(listener);
     }
     Ok((listeners, brokers))

@@ -104,27 +104,27 @@ impl<B: IoBackend> Membership<B> {
         &self,
         backend: &B,
         context: &NodeContext,
-        control: &Rc<Shard<B>>,
+        first_shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
     ) -> Result<()> {
         let Superblock { directory_id, shards, .. } = self.superblock;
         let Some(member) = &self.cluster else {
-            return control.start_standalone(directory_id, directory_id, shards).await;
+            return first_shard.start_standalone(directory_id, directory_id, shards).await;
         };
         context.observer.waiting_for_peers();
         let readers = member.peers.roster().clone();
-        control.require_controller()?.connect_peer_features(move |node| readers.features_of(node));
+        first_shard.require_controller()?.connect_peer_features(move |node| readers.features_of(node));
         let (context, superblock) = (context.clone(), self.superblock.clone());
         let keep = publish_members(
             backend.clone(),
             context.clone(),
             (superblock.clone(), member.peers.clone()),
-            Rc::downgrade(control),
+            Rc::downgrade(first_shard),
             channels.clone(),
         );
         drop(backend.spawn(keep));
-        let shard = Rc::downgrade(control);
+        let shard = Rc::downgrade(first_shard);
         drop(backend.spawn(
             Inquirer::new(backend.clone(), context.clone(), member.peers.clone(), shard.clone()).run(),
         ));
@@ -144,9 +144,9 @@ impl<B: IoBackend> Membership<B> {
             context,
             superblock,
             member.peers.clone(),
-            Rc::downgrade(control),
+            Rc::downgrade(first_shard),
         )));
-        control.start_in_cluster().await
+        first_shard.start_in_cluster().await
     }
 
     /// Announces this node's addresses and waits briefly for the commit: once the node reports that it is
@@ -155,7 +155,7 @@ impl<B: IoBackend> Membership<B> {
         &self,
         backend: &B,
         context: &NodeContext,
-        control: &Shard<B>,
+        first_shard: &Shard<B>,
         listening: &Listening,
     ) {
         let Some(cluster) = &context.config.cluster else { return };
@@ -166,19 +166,19 @@ impl<B: IoBackend> Membership<B> {
         let peers = cluster.own_address();
         let native = advertised_address(cluster.native_advertised.as_ref(), listening.native);
         let announcement = Announcement {
-            node: control.node(),
+            node: first_shard.node(),
             directory: self.superblock.directory_id,
             batch_bytes_max: identity(cluster.node, &self.superblock).batch_bytes_max,
             rack: cluster.rack.clone(),
             addresses: Addresses { peers, native, kafka: kafka.collect() },
         };
-        let Some(control) = control.controller() else { return };
+        let Some(controller) = first_shard.controller() else { return };
         let is_known = || {
-            let view = control.metadata.with(|metadata| metadata.view());
+            let view = controller.metadata.with(|metadata| metadata.view());
             view.node(announcement.node)
                 .is_some_and(|node| node.addresses.as_ref() == Some(&announcement.addresses))
         };
-        let _ = control.proposals().try_push(Command::Announce(announcement.clone()));
+        let _ = controller.proposals().try_push(Command::Announce(announcement.clone()));
         let until = backend.now().plus(ANNOUNCE_TIMEOUT);
         while !is_known() && backend.now() < until && !context.handle.is_stopped() {
             backend.sleep(ANNOUNCE_POLL_INTERVAL).await;
@@ -224,11 +224,11 @@ async fn bootstrap_metadata<B: IoBackend>(
     let Some(cluster) = &context.config.cluster else { return };
     let mut last_logged = String::new();
     while let Some(shard) = shard.upgrade().filter(|_| !context.handle.is_stopped()) {
-        let Some(control) = shard.controller() else { return };
-        if control.view().is_cluster() {
+        let Some(controller) = shard.controller() else { return };
+        if controller.view().is_cluster() {
             return;
         }
-        if control.metadata.is_serving()
+        if controller.metadata.is_serving()
             && let Err(error) = propose_bootstrap(&backend, cluster, &superblock, &peers, &shard).await
             && last_logged != error.message
         {
@@ -315,8 +315,8 @@ async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard
         if known.filter(|node| node.id != shard.node()).count() + 1 >= REPLICAS_MAX {
             let features = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
             // The controller may be another node by now.
-            if let Some(control) = shard.controller() {
-                let _ = control.proposals().try_push(Command::FinalizeFeatures { features });
+            if let Some(controller) = shard.controller() {
+                let _ = controller.proposals().try_push(Command::FinalizeFeatures { features });
             }
             return;
         }

@@ -86,7 +86,7 @@ impl<B: IoBackend> PeerLinks<B> {
         }
     }
 
-    /// Records the address of a node that has just proven its identity, if it is a member and the metadata have another one.
+    /// Records the address of a node that has just proven its identity, if it is a member and the metadata has another one.
     pub(crate) fn discover(
         &self,
         cluster: &ClusterConfig,
@@ -298,7 +298,7 @@ pub(crate) async fn publish_members<B: IoBackend>(
     let Some(cluster) = &context.config.cluster else { return };
     let mut published = (Vec::new(), 0);
     while let Some(shard) = shard.upgrade().filter(|_| !context.handle.is_stopped()) {
-        let view = shard.controller().map(|control| control.metadata.with(|metadata| metadata.view()));
+        let view = shard.controller().map(|controller| controller.metadata.with(|metadata| metadata.view()));
         drop(shard);
         let view = view.unwrap_or_default();
         let now = (peers.members(cluster, &superblock, &view), view.features());

@@ -22,10 +22,10 @@ type Deletions = Vec<(RaftGroupId, Option<Offset>)>;
 pub(crate) async fn run_queue_trimmer<B: IoBackend>(
     backend: B,
     router: Rc<Router<B>>,
-    control: Rc<Shard<B>>,
+    first_shard: Rc<Shard<B>>,
     handle: Arc<Handle>,
 ) {
-    let Some(coordinator) = control.group_coordinator() else { return };
+    let Some(coordinator) = first_shard.group_coordinator() else { return };
     let mut done: BTreeMap<RaftGroupId, Offset> = BTreeMap::new();
     // The version of the committed offsets for which all deletions are done.
     let mut finished = None;
@@ -35,7 +35,7 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
         if finished == Some(version) {
             continue;
         }
-        let (mut consumed, view) = (coordinator.consumed_offsets(), control.view());
+        let (mut consumed, view) = (coordinator.consumed_offsets(), first_shard.view());
         // Another node is the group coordinator, or there are no queues.
         if consumed.is_empty() {
             done.clear();

@@ -49,20 +49,20 @@ pub async fn accept<B: IoBackend>(
             format!("partition {partition} of topic {topic} does not exist in this directory"),
         )
     })?;
-    let alone = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
-    if place.replicas.iter().any(|replica| replica.node != alone) {
+    let node = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
+    if place.replicas.iter().any(|replica| replica.node != node) {
         let message = "this directory belongs to a node of a cluster, and other replicas have the records; \
              nothing was discarded";
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let (raft_group, home) = (place.raft_group, place.shard());
+    let (raft_group, shard_id) = (place.raft_group, place.shard());
     // The node's configuration is unknown here. It may retain forever what the built-in default would delete
     // during the repair.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;
     let config = ShardConfig {
-        node: alone,
-        members: vec![alone],
-        log: spec(home),
+        node,
+        members: vec![node],
+        log: spec(shard_id),
         topic_defaults,
         seed: backend.entropy(),
     };

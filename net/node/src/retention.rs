@@ -73,7 +73,7 @@ impl<B: IoBackend> RetentionTask<B> {
     /// Runs until the node stops. The metadata must be known.
     pub(crate) async fn run(mut self) {
         let shard = self.shard.clone();
-        let (backend, control) =
+        let (backend, controller) =
             (shard.backend(), shard.controller().expect("shard 0 has the metadata and offsets Raft groups"));
         while !self.context.handle.is_stopped() {
             self.exchange().await;
@@ -81,7 +81,7 @@ impl<B: IoBackend> RetentionTask<B> {
             self.log_missing_majority(has_majority);
             let due = backend.now().plus(if has_majority { EXCHANGE_EVERY } else { RETRY_EVERY });
             // A node that restarts with a longer retention must not wait for this node's next round.
-            while timeout(backend, due.since(backend.now()), control.defaults_changed.notified())
+            while timeout(backend, due.since(backend.now()), controller.defaults_changed.notified())
                 .await
                 .is_ok()
             {
@@ -112,8 +112,9 @@ impl<B: IoBackend> RetentionTask<B> {
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut RetentionCoordinator) -> T) -> T {
-        let control = self.shard.controller().and_then(|control| control.with_retention_coordinator(access));
-        control.expect("it was set when the task was loaded")
+        let controller =
+            self.shard.controller().and_then(|controller| controller.with_retention_coordinator(access));
+        controller.expect("it was set when the task was loaded")
     }
 
     async fn exchange(&self) {

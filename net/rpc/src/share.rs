@@ -5,6 +5,7 @@ use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStatus};
 use crate::remote::is_retriable;
 use crate::request::{CompleteFetch, Request};
 use crate::router::Router;
+use flumen_engine::PartitionName;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::shares::{Holder, Share};
 use flumen_io::IoBackend;
@@ -192,9 +193,10 @@ impl<B: IoBackend> Router<B> {
         raft_groups: impl Iterator<Item = RaftGroupId>,
         request: impl Fn(Vec<RaftGroupId>) -> R,
     ) -> BTreeMap<RaftGroupId, Result<A>> {
-        let no_leader = || Err(Error::new(Code::NotReady, "the partition has no leader; retry in a moment"));
+        let no_leader =
+            |id| Err(PartitionName::in_view(view, id).error(Code::NotReady, "no leader; retry in a moment"));
         let mut responses: BTreeMap<RaftGroupId, Result<A>> =
-            raft_groups.map(|raft_group| (raft_group, no_leader())).collect();
+            raft_groups.map(|raft_group| (raft_group, no_leader(raft_group))).collect();
         for rank in 0.. {
             let mut by_place: BTreeMap<_, Vec<RaftGroupId>> = BTreeMap::new();
             let open = responses.iter().filter(|(_, response)| response.as_ref().is_err_and(is_retriable));

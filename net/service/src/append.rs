@@ -45,6 +45,7 @@ impl Proposal {
         };
         let in_order = sequence.map_or(Ok(()), |sequence| {
             gaps.check(self.raft_group, &sequence, || is_known(sequence.producer))
+                .map_err(|error| shard.partition_name(self.raft_group).error(error.code, &error.message))
         });
         let proposed = in_order.and_then(|()| {
             let ack = Ack { sink: self.collector.clone(), slot: self.slot };

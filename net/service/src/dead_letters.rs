@@ -69,8 +69,9 @@ impl<B: IoBackend> ShardService<B> {
             let Some(dead) = self.shard.next_dead_letters(from).await else { return };
             skipped.retain(|_, (_, until)| *until > backend.now());
             if let Err(WriteFailure { error, resume_at }) = self.write_dead_letters(&dead).await {
-                tracing::warn!(queue = %dead.share, partition = dead.partition.number().0, from = dead.range.start.0, %error,
-                    "failed to write a dead letter; the job stays in its queue and the write is retried");
+                tracing::warn!(topic = %dead.partition.name().topic(), queue = %dead.share,
+                    partition = dead.partition.number().0, from = dead.range.start.0, %error,
+                    "failed to write a dead-letter record; the record stays in its queue and the write is retried");
                 let (from, wait) = match resume_at {
                     Some(offset) => (offset, RETRY_RECORD_AFTER),
                     None => (Offset(u64::MAX), RETRY_PARTITION_AFTER),
@@ -147,7 +148,9 @@ impl<B: IoBackend> ShardService<B> {
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }
-        let no_leader = || Error::new(Code::NotReady, "the dead-letter topic has no leader");
+        let no_leader = || {
+            self.shard.partition_name(topic.partition).error(Code::NotReady, "no leader; retry in a moment")
+        };
         let (node, shard) = router.leader_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
         let batches = vec![(topic.partition, BytesMut::from(dead_letter))];
         let done = router.call_node(node, shard, Append { batches, acks: Acks::Quorum }).await?;

@@ -11,12 +11,13 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: DefaultsRequest,
     ) -> Result<DefaultsResponse> {
-        let (control, time) = (self.shard.require_controller()?, UnixMillis(self.shard.backend().wall_ms()));
-        let response = control.with_retention_coordinator(|coordinator| {
+        let (controller, time) =
+            (self.shard.require_controller()?, UnixMillis(self.shard.backend().wall_ms()));
+        let response = controller.with_retention_coordinator(|coordinator| {
             let digest = coordinator.digest();
             let response = coordinator.respond(request, time);
             if coordinator.digest() != digest {
-                control.defaults_changed.notify_one();
+                controller.defaults_changed.notify_one();
             }
             response
         });

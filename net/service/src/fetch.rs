@@ -23,7 +23,7 @@ struct FetchState {
     request: Fetch,
     parts: Vec<Result<FetchedPart>>,
     bytes: usize,
-    refused: usize,
+    failed: usize,
     truncated: usize,
     /// The part of `bytes` that was reported to the requesting core.
     reported: usize,
@@ -36,11 +36,11 @@ impl FetchState {
             Ok(part) => (bytes_of(&part.records), 0, usize::from(part.is_truncated)),
             Err(_) => (0, 1, 0),
         };
-        let (bytes, refused, truncated) = counts(&now);
-        let (bytes_before, refused_before, truncated_before) = counts(&self.parts[part]);
+        let (bytes, failed, truncated) = counts(&now);
+        let (bytes_before, failed_before, truncated_before) = counts(&self.parts[part]);
         self.parts[part] = now;
         self.bytes = self.bytes + bytes - bytes_before;
-        self.refused = self.refused + refused - refused_before;
+        self.failed = self.failed + failed - failed_before;
         self.truncated = self.truncated + truncated - truncated_before;
     }
 
@@ -48,7 +48,7 @@ impl FetchState {
     fn is_enough(&self) -> bool {
         self.bytes >= self.request.bytes_min
             || self.truncated > 0
-            || (self.refused > 0 && !self.request.was_refused)
+            || (self.failed > 0 && !self.request.was_refused)
     }
 
     /// The change in bytes since the last report, if the fetch spans several shards.
@@ -60,7 +60,7 @@ impl FetchState {
 
     /// The total time to wait for more data.
     fn wait(&self) -> Duration {
-        if self.refused > 0 { self.request.wait.min(REFUSED_WAIT) } else { self.request.wait }
+        if self.failed > 0 { self.request.wait.min(REFUSED_WAIT) } else { self.request.wait }
     }
 }
 
@@ -110,7 +110,7 @@ impl<B: IoBackend> ShardService<B> {
         async move {
             let all: Vec<usize> = (0..request.parts.len()).collect();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
-            let mut state = FetchState { request, parts, bytes: 0, refused: 0, truncated: 0, reported: 0 };
+            let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0, reported: 0 };
             self.read_parts(&mut state, &all).await;
             if !state.request.wait.is_zero() && !self.is_enough(&mut state) && !waiter.must_complete.get() {
                 self.wait_for_more(&mut state, &waiter).await;
@@ -176,12 +176,12 @@ impl<B: IoBackend> ShardService<B> {
     async fn read_parts(&self, state: &mut FetchState, parts: &[usize]) {
         // Clear the old results first, so that they do not count against the size limit.
         parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
-        for some in parts.chunks(YIELD_EVERY_PARTS) {
-            for &part in some {
+        for chunk in parts.chunks(YIELD_EVERY_PARTS) {
+            for &part in chunk {
                 let now = self.read_part(state, state.request.parts[part]).await;
                 state.replace(part, now);
             }
-            if some.len() == YIELD_EVERY_PARTS {
+            if chunk.len() == YIELD_EVERY_PARTS {
                 self.shard.backend().yield_now().await;
             }
         }

@@ -100,7 +100,8 @@ impl<B: IoBackend> ShardService<B> {
                 return Ok(outcome);
             }
             // Expired locks and delayed redeliveries make records available without a wake-up.
-            let pause = retry_at.map_or(left, |again| again.since(now).max(PAUSE_MIN).min(left));
+            let pause =
+                retry_at.map_or(left, |available_at| available_at.since(now).max(PAUSE_MIN).min(left));
             let _ = timeout(backend, pause, waiter.woken()).await;
         }
         Ok(AcquireOutcome::default())
@@ -122,7 +123,9 @@ impl<B: IoBackend> ShardService<B> {
                 self.shard.backend().yield_now().await;
             }
             match self.acquire_from(raft_group, mode, request.holder, limits).await {
-                Ok(AcquireResult::Nothing(again)) => retry_at = [retry_at, again].into_iter().flatten().min(),
+                Ok(AcquireResult::Nothing(available_at)) => {
+                    retry_at = [retry_at, available_at].into_iter().flatten().min()
+                }
                 Ok(AcquireResult::Records(acquired, records)) => {
                     let left =
                         limits.after(&acquired, &records).filter(|_| !matches!(mode, AcquireMode::Native));

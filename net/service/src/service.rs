@@ -10,7 +10,7 @@ use flumen_controller::ControllerService;
 use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_model::{Code, RaftGroupId, Result};
 use flumen_rpc::{FetchId, Router, shutting_down};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -85,19 +85,17 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<Rc<Partition<B>>> {
         self.shard.detect_pause();
         let partition = self.shard.partition(raft_group)?;
-        let ours = partition.leader_epoch().0;
+        let current = partition.leader_epoch().0;
         match leader_epoch {
-            Some(known) if known < ours => Err(Error::new(
+            Some(known) if known < current => Err(partition.name().error(
                 Code::FencedEpoch,
-                format!(
-                    "the leader of group {raft_group} has epoch {ours}, not {known}: refresh the metadata"
+                &format!(
+                    "leader epoch {known} is stale, the current one is {current}; refresh metadata and retry"
                 ),
             )),
-            Some(known) if known > ours => Err(Error::new(
+            Some(known) if known > current => Err(partition.name().error(
                 Code::UnknownEpoch,
-                format!(
-                    "the leader of group {raft_group} has no epoch {known} yet: try again after a moment"
-                ),
+                &format!("this replica has not reached leader epoch {known} yet; retry in a moment"),
             )),
             _ => Ok(partition),
         }

@@ -89,12 +89,12 @@ pub(super) fn obstacles(
         }
         match view.partitions().filter(|partition| partition.on(id).is_some()).count() {
             0 => None,
-            kept if state.leaderless + leaderless.len() > 0 => Some(format!(
-                "node {id} still has replicas ({kept}) of partitions that have no leader; start the \
+            remaining if state.leaderless + leaderless.len() > 0 => Some(format!(
+                "node {id} still has replicas ({remaining}) of partitions that have no leader; start the \
                  offline nodes, or see `flumen cluster recover`"
             )),
-            kept => Some(format!(
-                "node {id} still has replicas ({kept}) that no other node can take; add a node, free \
+            remaining => Some(format!(
+                "node {id} still has replicas ({remaining}) that no other node can take; add a node, free \
                  disk space, or start the offline nodes"
             )),
         }

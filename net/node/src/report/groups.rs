@@ -48,7 +48,7 @@ pub(super) async fn add<B: IoBackend>(
 
 fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> GroupReport {
     let offsets: Vec<_> =
-        subscription.offsets().map(|(topic, number, position)| (topic, number, position.offset)).collect();
+        subscription.offsets().map(|(topic, number, entry)| (topic, number, entry.offset)).collect();
     let mut committed: BTreeMap<TopicId, BTreeSet<PartitionNumber>> = BTreeMap::new();
     for (topic, number, _) in &offsets {
         committed.entry(*topic).or_default().insert(*number);
