@@ -2,7 +2,9 @@
 //! carries it out.
 
 use crate::ControllerService;
+use crate::reassignment_log::Initiator;
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
+use flumen_engine::PartitionName;
 use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
     TopologyChange,
@@ -31,11 +33,9 @@ impl<B: IoBackend> ControllerService<B> {
                     .to_owned(),
             ));
         }
-        if operation != AdminOperation::Look {
-            tracing::info!(order = ?operation, "admin operation requested");
-        }
+        log_operation(&view, &operation);
         match operation {
-            AdminOperation::Finalize => self.shard.require_controller()?.finalize_all().await?,
+            AdminOperation::Finalize => self.controller()?.finalize_all().await?,
             AdminOperation::Move(raft_group, to) => self
                 .clone()
                 .reassign(Reassign(vec![(raft_group, to)]))
@@ -54,21 +54,18 @@ impl<B: IoBackend> ControllerService<B> {
     /// Commits a command that needs the reassignment feature. The command is validated first, so a rejected
     /// one enables no feature.
     pub(crate) async fn change_topology(&self, command: &Command) -> Result<()> {
-        self.shard
-            .require_controller()?
-            .metadata
-            .read(|metadata| metadata.validate_with_reassignments(command))??;
+        self.controller()?.metadata.read(|metadata| metadata.validate_with_reassignments(command))??;
         let replaces = matches!(
             command,
             Command::Topology(TopologyChange::Join(_))
                 | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
         );
-        self.shard.require_controller()?.enable_reassignments(replaces).await?;
-        self.shard.require_controller()?.commit(command).await.map(drop)
+        self.controller()?.enable_reassignments(replaces).await?;
+        self.controller()?.commit(command).await.map(drop)
     }
 
     fn latest_metadata(&self) -> Result<MetadataView> {
-        self.shard.require_controller()?.metadata.read(Metadata::view)
+        self.controller()?.metadata.read(Metadata::view)
     }
 
     fn commands(&self, view: &MetadataView, operation: AdminOperation) -> Result<Vec<Command>> {
@@ -106,7 +103,7 @@ impl<B: IoBackend> ControllerService<B> {
             AdminOperation::Remove(node, _) => vec![set(node, NodeState::Leaving)],
             AdminOperation::Replicate(topic, replicas) => vec![
                 TopologyChange::SetReplication(
-                    self.shard.require_controller()?.topic(&topic)?.id,
+                    self.controller()?.topic(&topic)?.id,
                     ReplicationFactor::new(replicas, view.size())?,
                 )
                 .into(),
@@ -147,15 +144,15 @@ impl<B: IoBackend> ControllerService<B> {
     /// Handles [`Reassign`].
     pub async fn reassign(self: Rc<Self>, Reassign(request): Reassign) -> Result<Vec<Result<()>>> {
         let mut results = Vec::with_capacity(request.len());
-        for some in request.chunks(PARTITIONS_PER_COMMAND) {
+        for chunk in request.chunks(PARTITIONS_PER_COMMAND) {
             let mut assignments = Vec::new();
-            self.shard.require_controller()?.metadata.read(|metadata| {
+            self.controller()?.metadata.read(|metadata| {
                 let mut placer = ReplicaPlacer {
                     metadata,
                     assigned: BTreeMap::new(),
                     per_shard_max: self.shard.limits().partitions_per_shard_max,
                 };
-                for (raft_group, to) in some {
+                for (raft_group, to) in chunk {
                     results.push(
                         placer
                             .assign(*raft_group, to)
@@ -164,7 +161,13 @@ impl<B: IoBackend> ControllerService<B> {
                 }
             })?;
             if !assignments.is_empty() {
+                let before = self.controller()?.view();
+                let raft_groups: Vec<_> = assignments.iter().map(|(raft_group, _)| *raft_group).collect();
                 self.change_topology(&TopologyChange::Assign(assignments).into()).await?;
+                let (after, mut log) = (self.controller()?.view(), self.reassignment_log.borrow_mut());
+                raft_groups
+                    .into_iter()
+                    .for_each(|id| log.assigned((&before, &after), id, Initiator::Operator));
             }
         }
         Ok(results)
@@ -187,8 +190,8 @@ impl ReplicaPlacer<'_> {
             .ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
         let assignment = match (to, &partition.reassignment) {
             ([], None) => return Ok(None),
-            ([], Some(moving)) => {
-                Assignment { places: moving.original.clone(), is_single: Some(moving.was_single) }
+            ([], Some(current)) => {
+                Assignment { places: current.original.clone(), is_single: Some(current.was_single) }
             }
             ([_, _], _) if view.size() >= REPLICAS_MAX => {
                 return Err(Error::new(
@@ -231,6 +234,16 @@ impl ReplicaPlacer<'_> {
         }
         Ok((node, shard))
     }
+}
+
+fn log_operation(view: &MetadataView, operation: &AdminOperation) {
+    let name = match operation {
+        AdminOperation::Look => return,
+        AdminOperation::Move(raft_group, _) => PartitionName::find(view, *raft_group),
+        _ => None,
+    };
+    let (topic, partition) = name.as_ref().map(|name| (name.topic(), name.partition())).unzip();
+    tracing::info!(order = ?operation, topic, partition, "admin operation requested");
 }
 
 fn full(node: NodeId, limit: usize) -> Error {

@@ -9,6 +9,7 @@ mod admin_operations;
 mod balance;
 mod metadata_requests;
 mod readers;
+mod reassignment_log;
 mod reassignment_manager;
 mod recover;
 mod replica_reports;

@@ -14,15 +14,14 @@ impl<B: IoBackend> ControllerService<B> {
     pub async fn create_topic(self: Rc<Self>, request: CreateTopic) -> Result<()> {
         let settings = request.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         match request.validate_only {
-            true => self.shard.require_controller()?.validate_new_topic(
+            true => self.controller()?.validate_new_topic(
                 &request.name,
                 request.partitions,
                 request.replicas,
                 settings,
             ),
             false => self
-                .shard
-                .require_controller()?
+                .controller()?
                 .create_topic(&request.name, request.partitions, request.replicas, settings)
                 .await
                 .map(|_| ()),
@@ -31,49 +30,41 @@ impl<B: IoBackend> ControllerService<B> {
 
     /// Handles [`GrowTopic`].
     pub async fn grow_topic(self: Rc<Self>, request: GrowTopic) -> Result<()> {
-        self.shard
-            .require_controller()?
-            .add_partitions(&request.name, request.partitions, request.validate_only)
-            .await
+        self.controller()?.add_partitions(&request.name, request.partitions, request.validate_only).await
     }
 
     /// Handles [`AlterTopic`].
     pub async fn alter_topic(self: Rc<Self>, request: AlterTopic) -> Result<()> {
-        self.shard
-            .require_controller()?
+        self.controller()?
             .change_topic(&request.name, &request.changes, request.replace, request.validate_only)
             .await
     }
 
     /// Handles [`DeleteTopic`].
     pub async fn delete_topic(self: Rc<Self>, request: DeleteTopic) -> Result<()> {
-        self.shard.require_controller()?.delete_topic(&request.0).await
+        self.controller()?.delete_topic(&request.0).await
     }
 
     /// Handles [`NewProducer`].
     pub async fn new_producer(self: Rc<Self>, _: NewProducer) -> Result<ProducerId> {
-        self.shard.require_controller()?.allocate_producer_id().await
+        self.controller()?.allocate_producer_id().await
     }
 
     /// Handles [`ChangeMetadata`].
     pub async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
         match &*request.0 {
             // Needs a check of all nodes: one that cannot read the new format would stop.
-            Command::FinalizeFeatures { features } => {
-                self.shard.require_controller()?.finalize(*features).await
-            }
+            Command::FinalizeFeatures { features } => self.controller()?.finalize(*features).await,
             command @ (Command::Topology(_) | Command::SetNodeState { .. }) => {
                 self.change_topology(command).await
             }
-            Command::DeleteTopic { topic } => {
-                self.shard.require_controller()?.delete_topic_by_id(*topic).await
-            }
-            command => self.shard.require_controller()?.commit(command).await.map(|_| ()),
+            Command::DeleteTopic { topic } => self.controller()?.delete_topic_by_id(*topic).await,
+            command => self.controller()?.commit(command).await.map(|_| ()),
         }
     }
 
     /// Handles [`MetadataVersion`].
     pub async fn metadata_version(self: Rc<Self>, _: MetadataVersion) -> Result<u64> {
-        self.shard.require_controller()?.latest_metadata_version().await
+        self.controller()?.latest_metadata_version().await
     }
 }

@@ -7,6 +7,7 @@ mod progress;
 
 use crate::ControllerService;
 use crate::balance::{self, PlanInput, Reassignment, Weight};
+use crate::reassignment_log::Initiator;
 use crate::replica_reports::ReplicaReports;
 use budget::Budget;
 use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, TopologyChange};
@@ -80,11 +81,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
     /// Runs until the node stops, and is active whenever this node leads the metadata Raft group.
     pub async fn run(mut self) {
         let shard = self.service.shard.clone();
-        let Some(control) = shard.controller() else { return };
+        let Some(controller) = shard.controller() else { return };
         while !self.router.is_closed() {
             shard.backend().sleep(RECONCILE_INTERVAL).await;
-            let view = control.view();
-            if !control.metadata.is_serving() || !view.has_reassignments() {
+            let view = controller.view();
+            self.service.reassignment_log.borrow_mut().tick(&view, shard.backend().now());
+            if !controller.metadata.is_serving() || !view.has_reassignments() {
                 self.state = PlanState::default();
                 self.service.progress.take();
             } else if let Err(error) = self.reconcile(&view).await {
@@ -95,7 +97,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
     }
 
     async fn commit(&self, change: TopologyChange) -> Result<()> {
-        self.service.shard.require_controller()?.commit(&change.into()).await.map(drop)
+        self.service.controller()?.commit(&change.into()).await.map(drop)
     }
 
     /// Collects replica reports from all online nodes. Steps that copy to a disk that has filled up are
@@ -145,8 +147,11 @@ impl<B: IoBackend> ReassignmentManager<B> {
         }
         let completed =
             reassigning.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &reports)?)));
-        for some in completed.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
-            self.commit(TopologyChange::FinishReassignments(some.to_vec())).await?;
+        for chunk in completed.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
+            self.commit(TopologyChange::FinishReassignments(chunk.to_vec())).await?;
+            let (after, mut log) =
+                (self.service.controller()?.view(), self.service.reassignment_log.borrow_mut());
+            chunk.iter().for_each(|(raft_group, _)| log.finished((view, &after), *raft_group));
         }
         self.start_reassignments(view, &reassigning, &reports).await?;
         self.remove_nodes(view, &reports).await
@@ -250,7 +255,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         reassigning: &[&Partition],
         reports: &ReplicaReports,
     ) -> Result<()> {
-        let (shard, PlanState { steps, full, .. }) = (&self.service.shard, &mut self.state);
+        let (shard, PlanState { steps, full, shape, .. }) = (&self.service.shard, &mut self.state);
         let mut budget = Budget::new(view, shard.limits().reassignment_bytes_max);
         for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {
             let Some(Move { original, .. }) = one.reassignment.as_deref() else { continue };
@@ -261,21 +266,30 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 budget.reserve(original, &to, bytes_left(one, reports));
             }
         }
-        let (newest, mut started) = (shard.require_controller()?.view(), Vec::new());
-        let mut waiting = Vec::new();
+        let (latest, mut started) = (shard.require_controller()?.view(), Vec::new());
+        let (mut waiting, mut initiators) = (Vec::new(), Vec::new());
         for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
             // An operator may have reassigned the partition since.
             let is_still_valid =
-                |one: &Partition| one.places() == step.from && newest.check_places(one, &step.to).is_ok();
+                |one: &Partition| one.places() == step.from && latest.check_places(one, &step.to).is_ok();
             if !budget.admits(&step.from, &step.to, step.bytes) {
                 waiting.push(step);
-            } else if newest.partition(step.raft_group).is_some_and(|(_, one)| is_still_valid(one)) {
+            } else if latest.partition(step.raft_group).is_some_and(|(_, one)| is_still_valid(one)) {
                 budget.reserve(&step.from, &step.to, step.bytes);
+                initiators
+                    .push((step.raft_group, Initiator::of_plan(view, &shape.dead, &step.from, &step.to)));
                 started.push((step.raft_group, Assignment { places: step.to, is_single: None }));
             }
         }
         waiting.into_iter().rev().for_each(|step| steps.push_front(step));
-        if started.is_empty() { Ok(()) } else { self.commit(TopologyChange::Assign(started)).await }
+        if started.is_empty() {
+            return Ok(());
+        }
+        self.commit(TopologyChange::Assign(started)).await?;
+        let (after, mut log) =
+            (self.service.controller()?.view(), self.service.reassignment_log.borrow_mut());
+        initiators.into_iter().for_each(|(id, initiator)| log.assigned((&latest, &after), id, initiator));
+        Ok(())
     }
 
     async fn remove_nodes(&self, view: &MetadataView, reports: &ReplicaReports) -> Result<()> {

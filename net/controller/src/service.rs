@@ -1,6 +1,8 @@
 //! `ControllerService`: the state that the controller's request handlers share.
 
 use crate::readers::Readers;
+use crate::reassignment_log::ReassignmentLog;
+use flumen_engine::Controller;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_model::Result;
@@ -18,6 +20,7 @@ pub struct ControllerService<B: IoBackend> {
     /// The progress of reassignments, and the metadata version that it refers to. Set by the reassignment
     /// manager.
     pub(crate) progress: RefCell<Option<(u64, ReassignmentProgress)>>,
+    pub(crate) reassignment_log: RefCell<ReassignmentLog>,
 }
 
 impl<B: IoBackend> ControllerService<B> {
@@ -28,7 +31,12 @@ impl<B: IoBackend> ControllerService<B> {
             router: Rc::downgrade(router),
             readers: RefCell::default(),
             progress: RefCell::default(),
+            reassignment_log: RefCell::default(),
         })
+    }
+
+    pub(crate) fn controller(&self) -> Result<&Controller<B>> {
+        self.shard.require_controller()
     }
 
     pub(crate) fn router(&self) -> Result<Rc<Router<B>>> {

@@ -13,6 +13,7 @@ mod healing;
 mod lost_offsets;
 mod nodes;
 mod reassign;
+mod reassignment_log;
 mod recover;
 mod retention;
 
