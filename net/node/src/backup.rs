@@ -46,6 +46,9 @@ impl BackupOutcome {
         let (topic, partition) =
             self.view.partition(raft_group).expect("the metadata has every copied partition");
         let name = format!("{}/{}", topic.name.as_str(), partition.number);
+        // The source node may have named the partition already.
+        let cause = error.message.strip_prefix(&format!("partition {name}: ")).unwrap_or(&error.message);
+        let error = Error::new(error.code, cause);
         match error.kind() {
             _ if error.code == Code::UnknownTopic => drop(self.deleted.insert(topic.name.to_string())),
             Kind::Corrupt | Kind::NotLeader | Kind::Retry => self.missing.push((name, error)),

@@ -328,7 +328,9 @@ impl SubscriberEngine {
     pub(super) fn end(&mut self, id: PartId, error: Error, now: Moment) {
         self.stop(id, now);
         let part = &self.parts[id];
-        let message = format!("partition {}/{}: {}", part.topic, part.number, error.message);
+        let prefix = format!("partition {}/{}: ", part.topic, part.number);
+        // The node may have named the partition already.
+        let message = [&prefix, error.message.strip_prefix(&prefix).unwrap_or(&error.message)].concat();
         self.errors.push_back(Error::new(error.code, message));
     }
 
