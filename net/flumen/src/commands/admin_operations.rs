@@ -8,9 +8,9 @@ use crate::cli::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat, label, progress, units};
 use flumen_client::Servers;
-use flumen_model::cluster::{Order, Progress};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{Code, Error, Kind, NodeId, Result};
-use flumen_wire::{OrderRequest, ReplicasRequest};
+use flumen_wire::{AdminOperationRequest, ReplicasRequest};
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -41,13 +41,13 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
             return recover::run(servers, lost, *accept_loss, output).map(|()| Exit::Ok);
         }
         ClusterCommand::Balance { stop, wait } => {
-            (if *stop { Order::StopBalance } else { Order::Balance }, *wait)
+            (if *stop { AdminOperation::StopBalance } else { AdminOperation::Balance }, *wait)
         }
-        ClusterCommand::Drain(of) => (Order::Drain(of.node), of.wait),
-        ClusterCommand::Undrain(of) => (Order::Undrain(of.node), of.wait),
-        ClusterCommand::Remove { of, shrink } => (Order::Remove(of.node, *shrink), of.wait),
+        ClusterCommand::Drain(of) => (AdminOperation::Drain(of.node), of.wait),
+        ClusterCommand::Undrain(of) => (AdminOperation::Undrain(of.node), of.wait),
+        ClusterCommand::Remove { of, shrink } => (AdminOperation::Remove(of.node, *shrink), of.wait),
         ClusterCommand::Reassign(args) => (reassignment_of(args, servers)?, args.wait),
-        ClusterCommand::Finalize => (Order::Finalize, WaitArgs { no_wait: true }),
+        ClusterCommand::Finalize => (AdminOperation::Finalize, WaitArgs { no_wait: true }),
     };
     let last = submit_and_wait(&mut NodeClient::connect(servers)?, &operation, wait)?;
     if let ClusterCommand::Reassign(args) = command
@@ -73,7 +73,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
     Ok(Exit::Ok)
 }
 
-fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
+fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<AdminOperation> {
     let (mut node_client, name, number) =
         (NodeClient::connect(servers)?, &args.partition.topic, args.partition.partition);
     let raft_group = NodeClient::partition(&node_client.topic(name)?, number)?.group;
@@ -84,7 +84,7 @@ fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    Ok(Order::Move(raft_group, args.to.clone()))
+    Ok(AdminOperation::Move(raft_group, args.to.clone()))
 }
 
 /// The partition's target nodes.
@@ -119,16 +119,16 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
 /// Submits an operation, and shows its progress until it is done.
 pub(super) fn submit_and_wait(
     node_client: &mut NodeClient,
-    operation: &Order,
+    operation: &AdminOperation,
     wait: WaitArgs,
-) -> Result<Progress> {
+) -> Result<ReassignmentProgress> {
     let mut nodes = VecDeque::from([node_client.server().to_owned()]);
     nodes.extend(cluster::addresses(node_client)?);
     let mut now = call_any_node(&mut nodes, operation)?;
     let (bar, began) = (progress::fraction("reassigning"), Instant::now());
     let (mut most, mut noted, mut changed) = ((0, 0), None::<Instant>, began);
-    let waits_for_leaders = !matches!(operation, Order::Remove(..));
-    let is_running = |now: &Progress, changed: Instant| {
+    let waits_for_leaders = !matches!(operation, AdminOperation::Remove(..));
+    let is_running = |now: &ReassignmentProgress, changed: Instant| {
         !is_done(operation, now)
             || (waits_for_leaders && now.leaders_astray > 0 && changed.elapsed() < RETRY_TIMEOUT)
     };
@@ -152,7 +152,7 @@ pub(super) fn submit_and_wait(
         bar.set_position((fraction * progress::FRACTION_STEPS as f64) as u64);
         bar.set_message(line);
         std::thread::sleep(POLL_INTERVAL);
-        let next = call_any_node(&mut nodes, &Order::Look)?;
+        let next = call_any_node(&mut nodes, &AdminOperation::Look)?;
         if next.bytes_left < now.bytes_left
             || (&next.moving, next.leaders_astray) != (&now.moving, now.leaders_astray)
         {
@@ -164,10 +164,10 @@ pub(super) fn submit_and_wait(
     Ok(now)
 }
 
-fn call_any_node(nodes: &mut VecDeque<String>, operation: &Order) -> Result<Progress> {
+fn call_any_node(nodes: &mut VecDeque<String>, operation: &AdminOperation) -> Result<ReassignmentProgress> {
     let began = Instant::now();
     loop {
-        match call_once(&nodes[0], &OrderRequest { order: operation.clone() }, &settings()) {
+        match call_once(&nodes[0], &AdminOperationRequest { order: operation.clone() }, &settings()) {
             Err(error)
                 if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
                     && began.elapsed() < RETRY_TIMEOUT =>
@@ -180,38 +180,42 @@ fn call_any_node(nodes: &mut VecDeque<String>, operation: &Order) -> Result<Prog
     }
 }
 
-fn partitions_left(progress: &Progress) -> u64 {
+fn partitions_left(progress: &ReassignmentProgress) -> u64 {
     progress.moving.len() as u64 + u64::from(progress.waiting)
 }
 
-fn is_done(operation: &Order, progress: &Progress) -> bool {
+fn is_done(operation: &AdminOperation, progress: &ReassignmentProgress) -> bool {
     match operation {
-        Order::Finalize => true,
-        Order::Move(raft_group, _) => !progress.moving.contains(raft_group),
-        Order::Remove(node, _) => !progress.leaving.contains(node),
-        Order::Balance | Order::Undrain(_) if progress.is_balancing => false,
+        AdminOperation::Finalize => true,
+        AdminOperation::Move(raft_group, _) => !progress.moving.contains(raft_group),
+        AdminOperation::Remove(node, _) => !progress.leaving.contains(node),
+        AdminOperation::Balance | AdminOperation::Undrain(_) if progress.is_balancing => false,
         _ => partitions_left(progress) == 0,
     }
 }
 
-fn done(operation: &Order, progress: &Progress) -> String {
+fn done(operation: &AdminOperation, progress: &ReassignmentProgress) -> String {
     match operation {
-        Order::Drain(node) if progress.obstacles.iter().any(|(other, _)| other == node) => {
+        AdminOperation::Drain(node) if progress.obstacles.iter().any(|(other, _)| other == node) => {
             format!("node {node} {}", label("is drained as far as possible", "has given away what it can"))
         }
-        Order::Drain(node) => format!("node {node} is empty"),
-        Order::Undrain(node) => format!("node {node} {}", label("is active again", "takes part again")),
-        Order::Remove(node, _) => format!("node {node} has left the cluster"),
-        Order::Move(..) => label("the reassignment has finished", "the partition is there").to_owned(),
-        Order::Finalize => "all features of this release are on".to_owned(),
-        Order::Balance => "the cluster is balanced".to_owned(),
-        Order::Look | Order::StopBalance | Order::Replicate(..) => {
+        AdminOperation::Drain(node) => format!("node {node} is empty"),
+        AdminOperation::Undrain(node) => {
+            format!("node {node} {}", label("is active again", "takes part again"))
+        }
+        AdminOperation::Remove(node, _) => format!("node {node} has left the cluster"),
+        AdminOperation::Move(..) => {
+            label("the reassignment has finished", "the partition is there").to_owned()
+        }
+        AdminOperation::Finalize => "all features of this release are on".to_owned(),
+        AdminOperation::Balance => "the cluster is balanced".to_owned(),
+        AdminOperation::Look | AdminOperation::StopBalance | AdminOperation::Replicate(..) => {
             label("no reassignment is running", "nothing moves any more").to_owned()
         }
     }
 }
 
-fn left(progress: &Progress) -> String {
+fn left(progress: &ReassignmentProgress) -> String {
     match partitions_left(progress) {
         0 => {
             let count = units::counted(progress.leaders_astray.into(), label("leadership", "leader"));
@@ -228,7 +232,11 @@ fn left(progress: &Progress) -> String {
 
 /// The fraction done, relative to the most bytes and partitions that were ever pending, and the remaining
 /// time at the rate so far.
-fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration) -> (f64, Option<String>) {
+fn estimate(
+    progress: &ReassignmentProgress,
+    (bytes, partitions): (u64, u64),
+    took: Duration,
+) -> (f64, Option<String>) {
     // Reassigning an empty partition takes about as long as copying this many bytes.
     const EMPTY_BYTES: u64 = 1 << 20;
     let (all, left) =
@@ -249,7 +257,11 @@ mod tests {
     #[test]
     fn the_remaining_time_is_estimated_only_once_there_is_progress() {
         let at = |bytes_left| {
-            estimate(&Progress { bytes_left, ..Progress::default() }, (4 << 30, 0), Duration::from_secs(10))
+            estimate(
+                &ReassignmentProgress { bytes_left, ..ReassignmentProgress::default() },
+                (4 << 30, 0),
+                Duration::from_secs(10),
+            )
         };
         assert_eq!(at(4 << 30), (0.0, None));
         assert_eq!(

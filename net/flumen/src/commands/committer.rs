@@ -4,7 +4,7 @@
 use super::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result};
-use flumen_wire::{CommitPositionsRequest, Position, TopicMetadata};
+use flumen_wire::{CommitOffsetsRequest, OffsetCommit, TopicMetadata};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -77,14 +77,14 @@ impl OffsetCommitter {
         if changed.is_empty() {
             return Ok(());
         }
-        let position = |(&raft_group, &offset)| Position {
+        let position = |(&raft_group, &offset)| OffsetCommit {
             group: raft_group,
             offset,
             leader_epoch: self.epochs[&raft_group],
             metadata: String::new(),
         };
         let positions = changed.iter().map(position).collect();
-        let request = CommitPositionsRequest { subscription: self.name.clone(), positions };
+        let request = CommitOffsetsRequest { subscription: self.name.clone(), positions };
         // Commits are idempotent, so a retry is safe.
         self.with_retries(stop, |node_client| node_client.call(&request))?;
         self.committed.extend(changed);

@@ -179,11 +179,11 @@ fn subscriber(
         OffsetSpec::Offset(offset) => Start::Offset(offset),
         OffsetSpec::Time(time) => Start::Time(time.resolve(super::node_client::now())),
     };
-    let client = Client::of_servers(servers.clone(), settings());
+    let client = Client::with_bootstrap_servers(servers.clone(), settings());
     if let Some(group) = &args.group {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
         // No auto-commit: a record counts as processed only when it has left the output buffer.
-        return client.group(
+        return client.consumer_group(
             group,
             &names,
             GroupSettings { start, auto_commit: false, ..Default::default() },
@@ -285,7 +285,7 @@ impl Consumer<'_> {
     /// Prints one note when the connection is lost and one when it is restored.
     fn report_connection(&mut self) {
         let servers = self.servers;
-        match self.subscriber.trouble() {
+        match self.subscriber.connection_error() {
             // The stall note has already reported the missing leader.
             Some(error) if error.code == Code::NotReady => {}
             Some(error) if !self.is_disconnected => {
@@ -443,7 +443,7 @@ impl Consumer<'_> {
         self.last_commit = Some(Instant::now());
         match committed.as_ref().map_err(|error| error.code) {
             Err(Code::Timeout) => return Ok(false),
-            Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownSubscription) => print::note(
+            Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownGroup) => print::note(
                 "note: this member was removed from the group, so its last records will be redelivered",
             ),
             _ => committed?,

@@ -13,8 +13,8 @@ use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis, records};
 use flumen_wire::{
-    CommitPositionsRequest, CommittedPosition, DeleteSubscriptionRequest, FetchPositionsRequest,
-    FetchRequest, GroupDescription, ListSubscriptionsRequest, PartitionMetadata, Position, ReadersReply,
+    CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest,
+    ListSubscriptionsRequest, OffsetCommit, PartitionDescription, PartitionMetadata, ReadersReply,
     ReadersRequest, TopicMetadata,
 };
 use serde::Serialize;
@@ -124,7 +124,7 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
     }
     let topics = node_client.topics()?;
     let states = node_client.describe(partitions_of(&topics).map(|(_, _, partition)| partition))?;
-    let lag = |raft_group: RaftGroupId, at: Option<&CommittedPosition>| {
+    let lag = |raft_group: RaftGroupId, at: Option<&CommittedOffset>| {
         let offset = at.map(|at| at.offset).unwrap_or_default();
         states.get(&raft_group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
     };
@@ -197,8 +197,8 @@ fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
 pub(crate) fn committed_offsets(
     node_client: &mut NodeClient,
     name: &str,
-) -> Result<Option<BTreeMap<RaftGroupId, CommittedPosition>>> {
-    match node_client.call(&FetchPositionsRequest { subscription: name.to_owned() }) {
+) -> Result<Option<BTreeMap<RaftGroupId, CommittedOffset>>> {
+    match node_client.call(&FetchOffsetsRequest { subscription: name.to_owned() }) {
         Ok(reply) => {
             Ok(Some(reply.positions.into_iter().map(|position| (position.group, position)).collect()))
         }
@@ -212,7 +212,7 @@ pub(crate) fn committed_offsets(
 pub(crate) fn committed_offsets_or_new(
     node_client: &mut NodeClient,
     name: &str,
-) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
+) -> Result<BTreeMap<RaftGroupId, CommittedOffset>> {
     match committed_offsets(node_client, name)? {
         Some(committed_offsets) => Ok(committed_offsets),
         None => check_name("subscription", name).map(|()| BTreeMap::new()),
@@ -223,7 +223,7 @@ pub(crate) fn committed_offsets_or_new(
 fn existing_offsets(
     node_client: &mut NodeClient,
     name: &str,
-) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
+) -> Result<BTreeMap<RaftGroupId, CommittedOffset>> {
     committed_offsets(node_client, name)?.ok_or_else(|| {
         let message =
             format!("there is no group or subscription {name}; `flumen group list` shows all of them");
@@ -272,7 +272,7 @@ fn partitions_of(
 
 /// Whether any partition of a topic has a committed offset.
 pub(crate) fn reads(
-    committed_offsets: &BTreeMap<RaftGroupId, CommittedPosition>,
+    committed_offsets: &BTreeMap<RaftGroupId, CommittedOffset>,
     topic: &TopicMetadata,
 ) -> bool {
     topic.partitions.iter().any(|partition| committed_offsets.contains_key(&partition.group))
@@ -282,7 +282,7 @@ pub(crate) fn reads(
 /// including those without a commit. A subscription may have selected only some.
 fn consumed_partitions<'a>(
     topics: &'a [TopicMetadata],
-    committed_offsets: &BTreeMap<RaftGroupId, CommittedPosition>,
+    committed_offsets: &BTreeMap<RaftGroupId, CommittedOffset>,
     is_group: bool,
 ) -> Vec<(&'a TopicMetadata, usize, &'a PartitionMetadata)> {
     let all = topics
@@ -297,8 +297,8 @@ fn lag(
     topic: &str,
     number: u32,
     partition: &PartitionMetadata,
-    state: &GroupDescription,
-    committed: Option<&CommittedPosition>,
+    state: &PartitionDescription,
+    committed: Option<&CommittedOffset>,
 ) -> Result<PartitionLag> {
     let offset = committed.map_or(state.log_start, |committed| committed.offset);
     let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
@@ -411,7 +411,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
             );
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        committed_offsets.push(Position {
+        committed_offsets.push(OffsetCommit {
             group: partition.group,
             offset,
             leader_epoch: partition.leader_epoch,
@@ -427,10 +427,8 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
         print::note("note: dry run; no offsets were changed");
     } else {
         check_no_readers(node_client, &args.name)?;
-        node_client.call(&CommitPositionsRequest {
-            subscription: args.name.clone(),
-            positions: committed_offsets,
-        })?;
+        node_client
+            .call(&CommitOffsetsRequest { subscription: args.name.clone(), positions: committed_offsets })?;
     }
     output.print(&result, |result| {
         let mut table = Table::new(&[

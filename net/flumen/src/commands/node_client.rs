@@ -7,8 +7,8 @@ use flumen_client::blocking::RawConnection;
 use flumen_client::{Servers, Settings};
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
-    DescribeRequest, FrameKind, GroupDescription, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
-    PartitionMetadata, Request, TopicMetadata, VERSION_ORDERS,
+    DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
+    PartitionDescription, PartitionMetadata, Request, TopicMetadata, VERSION_ORDERS,
 };
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant, SystemTime};
@@ -205,7 +205,7 @@ impl NodeClient {
     pub(crate) fn describe<'a>(
         &mut self,
         partitions: impl IntoIterator<Item = &'a PartitionMetadata>,
-    ) -> Result<BTreeMap<RaftGroupId, GroupDescription>> {
+    ) -> Result<BTreeMap<RaftGroupId, PartitionDescription>> {
         let mut raft_groups: BTreeMap<ShardId, Vec<RaftGroupId>> = BTreeMap::new();
         for partition in partitions {
             raft_groups.entry(partition.shard).or_default().push(partition.group);

@@ -138,7 +138,7 @@ impl LineProducer {
         if let Some(number) = args.partition {
             NodeClient::partition(&topic, number)?;
         }
-        let client = Client::of_servers(servers.clone(), settings());
+        let client = Client::with_bootstrap_servers(servers.clone(), settings());
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let defaults = producer_settings(args);
         let producer = client.producer(ProducerSettings {

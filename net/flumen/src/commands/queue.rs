@@ -76,7 +76,7 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
         return Err(Error::new(Code::InvalidRequest, format!("{} is not a queue", topic.name)));
     }
     topics.retain(is_queue);
-    let (mut admin, now) = (Client::of_servers(servers.clone(), settings()).admin()?, now());
+    let (mut admin, now) = (Client::with_bootstrap_servers(servers.clone(), settings()).admin()?, now());
     let queues: Vec<_> =
         topics.iter().map(|topic| queue_stats(&mut admin, topic, now)).collect::<Result<_>>()?;
     let error = queues.iter().find_map(|queue| queue.error.clone());

@@ -5,7 +5,7 @@ use super::node_client::{call_once, settings};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
 use flumen_client::{Servers, Settings};
-use flumen_model::cluster::Loss;
+use flumen_model::cluster::QuorumLoss;
 use flumen_model::{Kind, NodeId, RaftGroupId, Result};
 use flumen_wire::{RECOVERY_CLIENT_ID, RecoverRequest};
 use serde::Serialize;
@@ -73,13 +73,13 @@ fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> R
 }
 
 impl Row {
-    fn of(loss: &Loss) -> Row {
+    fn of(loss: &QuorumLoss) -> Row {
         let (partition, end) = (format!("{}/{}", loss.topic, loss.partition), loss.end);
         let (description, possible_loss) = match (loss.group, loss.keeper, loss.records_missing) {
             (RaftGroupId::METADATA, ..) => {
                 ("metadata".to_owned(), "the last changes of topics and nodes".to_owned())
             }
-            (RaftGroupId::POSITIONS, ..) => (
+            (RaftGroupId::OFFSETS, ..) => (
                 "offsets of groups".to_owned(),
                 "the last commits: consumers read some records again".to_owned(),
             ),
@@ -140,7 +140,14 @@ mod tests {
 
     fn row(topic: &str, keeper: Option<NodeId>, records_missing: u64) -> Row {
         let (raft_group, partition, end) = (RaftGroupId::FIRST_DATA, PartitionNumber(0), Offset(7));
-        Row::of(&Loss { group: raft_group, topic: topic.to_owned(), partition, keeper, end, records_missing })
+        Row::of(&QuorumLoss {
+            group: raft_group,
+            topic: topic.to_owned(),
+            partition,
+            keeper,
+            end,
+            records_missing,
+        })
     }
 
     #[test]

@@ -12,8 +12,8 @@ use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
 use flumen_model::node::topic::{Effective, TopicSettings};
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::{
-    AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GroupDescription, GroupState,
-    GrowTopicRequest, ListOffsetsRequest, OffsetOf, PartitionMetadata, PartitionReplicas, ReplicasRequest,
+    AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest, ListOffsetsRequest,
+    OffsetOf, PartitionDescription, PartitionMetadata, PartitionReplicas, PartitionState, ReplicasRequest,
     TopicMetadata, TrimRequest,
 };
 use serde::{Serialize, Serializer};
@@ -238,7 +238,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
     let topics = node_client.topics()?;
     let states = node_client.describe(topics.iter().flat_map(|topic| &topic.partitions))?;
     let listed = |topic: TopicMetadata| {
-        let states: Vec<&GroupDescription> =
+        let states: Vec<&PartitionDescription> =
             topic.partitions.iter().filter_map(|partition| states.get(&partition.group)).collect();
         TopicSummary {
             name: topic.name,
@@ -363,12 +363,12 @@ enum Health {
 }
 
 impl Health {
-    fn of(description: &GroupDescription) -> Health {
+    fn of(description: &PartitionDescription) -> Health {
         match (description.error, description.state) {
             (Some(_), _) => Health::Unavailable,
-            (None, GroupState::Healthy) => Health::Healthy,
-            (None, GroupState::Damaged) => Health::Corrupt,
-            (None, GroupState::Full) => Health::Full,
+            (None, PartitionState::Healthy) => Health::Healthy,
+            (None, PartitionState::Damaged) => Health::Corrupt,
+            (None, PartitionState::Full) => Health::Full,
         }
     }
 
@@ -396,12 +396,12 @@ impl Serialize for Health {
     }
 }
 
-fn records(description: &GroupDescription) -> u64 {
+fn records(description: &PartitionDescription) -> u64 {
     description.high_watermark.0.saturating_sub(description.log_start.0)
 }
 
 impl Partition {
-    fn of(number: u32, partition: &PartitionMetadata, state: Option<&GroupDescription>) -> Partition {
+    fn of(number: u32, partition: &PartitionMetadata, state: Option<&PartitionDescription>) -> Partition {
         Partition {
             partition: number,
             raft_group: partition.group.0,

@@ -9,7 +9,7 @@ use crate::commands::node_client::NodeClient;
 use bytes::Bytes;
 use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
-use flumen_wire::{GroupState, TopicMetadata};
+use flumen_wire::{PartitionState, TopicMetadata};
 use std::collections::BTreeMap;
 
 /// The maximum memory that `--last` uses to sort records.
@@ -42,7 +42,7 @@ impl Bounds {
             let state =
                 state.ok_or_else(|| partition_error(Code::NotReady, "is not available yet; try again"))?;
             let end = state.high_watermark;
-            if state.state == GroupState::Damaged {
+            if state.state == PartitionState::Damaged {
                 self.corruption.get_or_insert(partition_error(
                     Code::Corrupt,
                     &format!("is corrupt from offset {end}; stop the node and run `flumen check`"),

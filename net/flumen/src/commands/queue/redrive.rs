@@ -17,9 +17,9 @@ use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::records::{self, Record};
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
 use flumen_wire::{
-    Acks, CommitPositionsRequest, DeleteSubscriptionRequest, FetchPositionsRequest, FetchRequest, FrameKind,
-    InitProducerRequest, OffsetOf, PartitionMetadata, PingRequest, Position, ReadersRequest, TopicMetadata,
-    TrimRequest,
+    Acks, CommitOffsetsRequest, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest, FrameKind,
+    InitProducerRequest, OffsetCommit, OffsetOf, PartitionMetadata, PingRequest, ReadersRequest,
+    TopicMetadata, TrimRequest,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -123,7 +123,7 @@ impl Redrive {
     }
 
     fn move_all(mut self, dead_letters: &TopicMetadata) -> Result<u64> {
-        let fetch = FetchPositionsRequest { subscription: self.subscription.clone() };
+        let fetch = FetchOffsetsRequest { subscription: self.subscription.clone() };
         let unfinished = match self.node_client.call(&fetch) {
             Err(error) if error.code == Code::UnknownGroup => Vec::new(),
             reply => reply?.positions,
@@ -186,9 +186,9 @@ impl Redrive {
 
         self.lock.call(&PingRequest {})?;
         let metadata = serde_json::to_string(&transfer).expect("numbers can be serialized");
-        let positions = vec![Position { group: source.group, offset: start, leader_epoch: 0, metadata }];
+        let positions = vec![OffsetCommit { group: source.group, offset: start, leader_epoch: 0, metadata }];
         self.node_client
-            .call(&CommitPositionsRequest { subscription: self.subscription.clone(), positions })?;
+            .call(&CommitOffsetsRequest { subscription: self.subscription.clone(), positions })?;
         self.append(&target, &jobs, transfer)?;
         self.delete(source, &jobs, transfer).map(|()| Some(end))
     }

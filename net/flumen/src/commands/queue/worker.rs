@@ -37,7 +37,7 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
-    let client = Client::of_servers(servers.clone(), settings());
+    let client = Client::with_bootstrap_servers(servers.clone(), settings());
     runtime.block_on(work(args, &client, format, &stop))
 }
 
@@ -64,7 +64,7 @@ async fn process_all(
 ) -> Result<()> {
     let (mut done, mut since) = (0, Instant::now());
     while !stop.load(Ordering::Relaxed) && args.count.is_none_or(|count| done < count) {
-        let Ok(job) = timeout(POLL_TIMEOUT, worker.next()).await else {
+        let Ok(job) = timeout(POLL_TIMEOUT, worker.acquire()).await else {
             if args.idle_ms.is_some_and(|idle| since.elapsed().as_millis() >= idle.into()) {
                 break;
             }
@@ -133,7 +133,7 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
         Some(0) => worker.accept(job).await,
         Some(REJECT_EXIT_CODE) => worker.reject(job).await,
         _ => {
-            let deliveries = job.deliveries();
+            let deliveries = job.delivery_count();
             print::note(&format!(
                 "note: {record} will be redelivered; attempt {deliveries} failed with {status}"
             ));
@@ -146,7 +146,7 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
 /// recreated. Neither is a reason to stop.
 fn ignore_lost_lock(result: Result<()>) -> Result<()> {
     match result {
-        Err(error) if matches!(error.code, Code::NotLent | Code::UnknownTopic) => {
+        Err(error) if matches!(error.code, Code::NotAcquired | Code::UnknownTopic) => {
             print::note(&format!("note: {error}"));
             Ok(())
         }
