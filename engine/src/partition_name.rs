@@ -32,7 +32,7 @@ impl PartitionName {
     pub fn find(view: &MetadataView, raft_group: RaftGroupId) -> Option<PartitionName> {
         let (topic, partition) = match raft_group {
             RaftGroupId::METADATA => ("__cluster_metadata", PartitionNumber(0)),
-            RaftGroupId::POSITIONS => ("__consumer_offsets", PartitionNumber(0)),
+            RaftGroupId::OFFSETS => ("__consumer_offsets", PartitionNumber(0)),
             _ => view.partition(raft_group).map(|(topic, placed)| (topic.name.as_str(), placed.number))?,
         };
         Some(PartitionName::new(topic, partition, raft_group))

@@ -5,7 +5,7 @@
 use super::faults::FaultInjector;
 use super::{Member, NODES, SHARDS, layout, node_status};
 use flumen_client::blocking::RawConnection;
-use flumen_model::cluster::{Order, Progress};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::error::{Code, Error, Kind, Result};
 use flumen_model::{NodeId, ShardId};
 use flumen_wire::{OrderRequest, PartitionReplicas, ReplicasRequest, Request};
@@ -40,7 +40,10 @@ pub(super) fn call_any_node<R: Request>(nodes: &[SocketAddr], request: &R) -> Re
     }
 }
 
-pub(super) fn admin_operation(nodes: &[SocketAddr], admin_operation: Order) -> Result<Progress> {
+pub(super) fn admin_operation(
+    nodes: &[SocketAddr],
+    admin_operation: AdminOperation,
+) -> Result<ReassignmentProgress> {
     Ok(call_any_node(nodes, &OrderRequest { order: admin_operation })?.progress)
 }
 
@@ -49,7 +52,7 @@ impl FaultInjector {
         self.fleet.running().into_iter().map(|machine| self.context.natives[machine]).collect()
     }
 
-    pub(super) fn admin_operation(&self, given: Order) -> Result<Progress> {
+    pub(super) fn admin_operation(&self, given: AdminOperation) -> Result<ReassignmentProgress> {
         admin_operation(&self.natives(), given)
     }
 
@@ -98,8 +101,9 @@ impl FaultInjector {
     fn wait_until_balanced(&mut self, empty: Option<NodeId>) -> Result<()> {
         self.wait_while(|this| {
             std::thread::sleep(RETRY_DELAY);
-            let reported =
-                this.replicas().and_then(|replicas| Ok((replicas, this.admin_operation(Order::Look)?)));
+            let reported = this
+                .replicas()
+                .and_then(|replicas| Ok((replicas, this.admin_operation(AdminOperation::Look)?)));
             let is_balanced = reported.as_ref().is_ok_and(|(replicas, progress)| {
                 let is_left =
                     replicas.iter().flat_map(|one| &one.wanted).any(|(node, _)| Some(*node) == empty);
@@ -146,7 +150,7 @@ impl FaultInjector {
     pub(super) fn leave(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
         self.context.log_action(format!("node {node} on machine {} is removed", machine + 1));
-        self.admin_operation(Order::Remove(node, false))?;
+        self.admin_operation(AdminOperation::Remove(node, false))?;
         self.fleet.wait_for_exit_with(machine, "was removed")?;
         self.wait_until_balanced(Some(node))?;
         Ok(format!("node {node} was drained and removed"))
@@ -157,7 +161,7 @@ impl FaultInjector {
         self.context.log_action(format!("kill -9 of node {node} on machine {}, permanently", machine + 1));
         self.fleet.kill(machine)?;
         self.wait_until_balanced(Some(node))?;
-        self.admin_operation(Order::Remove(node, false))?;
+        self.admin_operation(AdminOperation::Remove(node, false))?;
         self.wait_until_balanced(Some(node))?;
         Ok(format!("kill -9 of node {node}, permanently; its replicas were re-replicated"))
     }
@@ -165,11 +169,11 @@ impl FaultInjector {
     pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
         let ((_, node), killed) = (self.spare()?, self.any_machine());
         self.context.log_action(format!("node {node} is drained"));
-        self.admin_operation(Order::Drain(node))?;
+        self.admin_operation(AdminOperation::Drain(node))?;
         self.wait(down / 2)?;
         let meanwhile = self.kill(&[killed], down, &format!("node {}", self.number(killed)?))?;
         self.wait_until_balanced(Some(node))?;
-        self.admin_operation(Order::Undrain(node))?;
+        self.admin_operation(AdminOperation::Undrain(node))?;
         self.wait_until_balanced(None)?;
         Ok(format!("node {node} was drained and undrained; meanwhile {meanwhile}"))
     }

@@ -5,7 +5,7 @@
 use super::NODES;
 use super::faults::FaultInjector;
 use crate::error::failed;
-use flumen_model::cluster::Order;
+use flumen_model::cluster::AdminOperation;
 use flumen_model::error::{Code, Error, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -73,13 +73,14 @@ impl FaultInjector {
     pub(super) fn finalize(&mut self) -> Result<String> {
         (1..NODES).try_for_each(|node| self.change(node, Release::Current))?;
         self.change(0, Release::Earlier)?;
-        let is_held = match super::growth::admin_operation(&self.fleet.natives()[1..], Order::Finalize) {
-            Err(error) if error.code == Code::Unsupported => true,
-            done => done.map(|_| false)?,
-        };
+        let is_held =
+            match super::growth::admin_operation(&self.fleet.natives()[1..], AdminOperation::Finalize) {
+                Err(error) if error.code == Code::Unsupported => true,
+                done => done.map(|_| false)?,
+            };
         if is_held {
             self.change(0, Release::Current)?;
-            self.admin_operation(Order::Finalize)?;
+            self.admin_operation(AdminOperation::Finalize)?;
             self.wait_until_healthy()?;
             self.wait(Duration::from_secs(1))?;
         }

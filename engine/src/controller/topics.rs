@@ -4,7 +4,7 @@
 use super::Controller;
 use crate::metadata::{AlterTopic, Command, CreateTopic, Outcome, Topic, topic_exists};
 use flumen_io::IoBackend;
-use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
+use flumen_model::node::topic::{Change, DEAD_LETTER_PREFIX, TopicName, TopicSettings, check_not_reserved};
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
 
@@ -180,7 +180,7 @@ impl<B: IoBackend> Controller<B> {
 fn normalize(name: &TopicName, settings: TopicSettings) -> Result<TopicSettings> {
     let settings = settings.with_queue_presets();
     if settings.is_queue() {
-        TopicName::new(&format!("{DEAD_LETTERS_BEFORE}{}", name.as_str()))?;
+        TopicName::new(&format!("{DEAD_LETTER_PREFIX}{}", name.as_str()))?;
     }
     Ok(settings)
 }

@@ -92,7 +92,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 "{group} is a consumer group; choose another name for the share group, or delete the \
                  consumer group"
             );
-            return Err(Error::new(Code::UnknownSubscription, message));
+            return Err(Error::new(Code::UnknownGroup, message));
         }
         let mut after = before.clone().unwrap_or_default().altered(&request.change)?;
         after.update_partition_counts(&self.shard().view(), self.now().wall);
@@ -134,8 +134,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
     pub(super) fn check_kind(&self, request: &AnyGroupRequest) -> Result<()> {
         let (group, code) = match request {
             AnyGroupRequest::JoinGroup(request) => (&request.group, Code::InconsistentProtocol),
-            AnyGroupRequest::ConsumerHeartbeat(request) => (&request.group, Code::UnknownSubscription),
-            AnyGroupRequest::CommitOffsets(request) => (&request.group, Code::UnknownSubscription),
+            AnyGroupRequest::ConsumerHeartbeat(request) => (&request.group, Code::UnknownGroup),
+            AnyGroupRequest::CommitOffsets(request) => (&request.group, Code::UnknownGroup),
             _ => return Ok(()),
         };
         if self.is_share_group(group) || self.shares.changing.borrow().contains(group) {
@@ -148,7 +148,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {
-        let unknown = || Error::new(Code::UnknownSubscription, format!("there is no share group {group}"));
+        let unknown = || Error::new(Code::UnknownGroup, format!("there is no share group {group}"));
         let stored = self.share_group(group).ok_or_else(unknown)?;
         Ok(ShareGroupDescription {
             stored,

@@ -248,7 +248,7 @@ impl<B: IoBackend> Shard<B> {
     /// [`Shard::acknowledge`] would tolerate.
     ///
     /// # Errors
-    /// [`Code::NotLent`], or the errors of a read on a follower.
+    /// [`Code::NotAcquired`], or the errors of a read on a follower.
     pub fn check_acquired(
         &self,
         partition: &Partition<B>,
@@ -266,7 +266,7 @@ impl<B: IoBackend> Shard<B> {
     /// Applies a worker's acknowledgements atomically. They are durable when this returns.
     ///
     /// # Errors
-    /// [`Code::NotLent`] if other workers have acquired some of the records since, or the errors of a
+    /// [`Code::NotAcquired`] if other workers have acquired some of the records since, or the errors of a
     /// produce.
     pub async fn acknowledge(
         &self,

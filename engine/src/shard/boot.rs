@@ -91,7 +91,7 @@ impl Replay for StateMachines {
             RaftGroupId::METADATA if !state.machine.is_empty() => {
                 self.metadata = Metadata::restore(&state.machine)?
             }
-            RaftGroupId::POSITIONS if !state.machine.is_empty() => {
+            RaftGroupId::OFFSETS if !state.machine.is_empty() => {
                 self.offsets = Offsets::restore(&state.machine)?
             }
             _ if raft_group.is_state() => {}
@@ -108,7 +108,7 @@ impl Replay for StateMachines {
             (RaftGroupId::METADATA, EntryKind::Command) => {
                 reject_unsupported(self.metadata.apply(entry.index.0, &entry.data))?;
             }
-            (RaftGroupId::POSITIONS, EntryKind::Command) => {
+            (RaftGroupId::OFFSETS, EntryKind::Command) => {
                 reject_unsupported(self.offsets.apply(entry.index.0, &entry.data))?;
             }
             (_, EntryKind::Batch) => {
@@ -298,7 +298,7 @@ impl<B: IoBackend> Shard<B> {
         };
         let (log, driver) = parts(RaftGroupId::METADATA);
         let metadata = ReplicatedStateMachine::new(log, driver, machines.metadata);
-        let (log, driver) = parts(RaftGroupId::POSITIONS);
+        let (log, driver) = parts(RaftGroupId::OFFSETS);
         let offsets = ReplicatedStateMachine::new(log, driver, machines.offsets);
         Roles {
             controller: Controller::new(shard.clone(), metadata, self.node),

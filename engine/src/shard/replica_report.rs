@@ -5,7 +5,7 @@ use super::{Shard, shutting_down};
 use crate::partition_name::log_partition;
 use crate::raft_replica::{RaftReplica, Role};
 use flumen_io::IoBackend;
-use flumen_model::cluster::{Holding, Survey};
+use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::time::Duration;
@@ -22,27 +22,27 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// The shard shuts down.
-    pub async fn replica_report(&self, scope: Survey) -> Result<Vec<Holding>> {
+    pub async fn replica_report(&self, scope: ReplicaReportScope) -> Result<Vec<ReplicaReport>> {
         let state = self
             .internal_raft_groups()
             .filter_map(|raft_group| self.with_replica(raft_group, |one| self.replica_status(one)));
         let (view, mut statuses) = (self.view(), state.collect::<Vec<_>>());
         for some in self.partitions().chunks(PARTITIONS_PER_YIELD) {
             let selected = some.iter().filter(|one| match scope {
-                Survey::Moving => {
+                ReplicaReportScope::Moving => {
                     view.partition(one.raft_group()).is_some_and(|(_, placed)| placed.reassignment.is_some())
                 }
-                Survey::Led => one.is_serving(),
-                Survey::All => true,
+                ReplicaReportScope::Led => one.is_serving(),
+                ReplicaReportScope::All => true,
             });
-            statuses.extend(selected.map(|one| Holding {
+            statuses.extend(selected.map(|one| ReplicaReport {
                 bytes: one.bytes(),
                 bytes_per_second: one.load.bytes_per_second(),
                 ..self.replica_status(&**one)
             }));
             self.backend.yield_now().await;
         }
-        if scope == Survey::Moving {
+        if scope == ReplicaReportScope::Moving {
             // Other nodes delete their copies based on this report, so a power loss must not bring a gap
             // back.
             self.log.written().await;
@@ -50,14 +50,19 @@ impl<B: IoBackend> Shard<B> {
         if self.closing.get() { Err(shutting_down()) } else { Ok(statuses) }
     }
 
-    fn replica_status(&self, replica: &dyn RaftReplica<B>) -> Holding {
+    fn replica_status(&self, replica: &dyn RaftReplica<B>) -> ReplicaReport {
         let (log, driver) = (replica.log(), replica.driver().borrow());
         let (raft_group, id) = (log.raft_group(), log.state().replica.0);
         let Some(driver) = driver.as_ref() else {
-            return Holding { group: raft_group, replica: id, is_damaged: true, ..Holding::default() };
+            return ReplicaReport {
+                group: raft_group,
+                replica: id,
+                is_damaged: true,
+                ..ReplicaReport::default()
+            };
         };
         let fence = self.reconfigurations.borrow().get(&raft_group).and_then(|way| way.fence(driver));
-        Holding {
+        ReplicaReport {
             group: raft_group,
             replica: id,
             serves: matches!(Role::of(Some(driver), log), Role::Leader(_)),
@@ -75,7 +80,7 @@ impl<B: IoBackend> Shard<B> {
                 .electorates()
                 .map(|voters| voters.iter().map(|id| id.0).collect())
                 .collect(),
-            ..Holding::default()
+            ..ReplicaReport::default()
         }
     }
 

@@ -22,13 +22,13 @@ pub(super) struct Roles<B: IoBackend> {
 
 impl<B: IoBackend> Roles<B> {
     /// The roles' Raft groups.
-    const RAFT_GROUPS: [RaftGroupId; 2] = [RaftGroupId::METADATA, RaftGroupId::POSITIONS];
+    const RAFT_GROUPS: [RaftGroupId; 2] = [RaftGroupId::METADATA, RaftGroupId::OFFSETS];
 
     /// This node's replica of an internal Raft group; `None` for a partition's id.
     pub(super) fn replica(&self, raft_group: RaftGroupId) -> Option<&dyn RaftReplica<B>> {
         match raft_group {
             RaftGroupId::METADATA => Some(&self.controller.metadata),
-            RaftGroupId::POSITIONS => Some(&self.group_coordinator.offsets),
+            RaftGroupId::OFFSETS => Some(&self.group_coordinator.offsets),
             _ => None,
         }
     }

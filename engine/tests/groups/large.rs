@@ -82,7 +82,7 @@ fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
         let took = |since: Mono| backend.now().since(since);
         let (began, is_done) = (backend.now(), Rc::new(Cell::new(false)));
         let (shard, done) = (first.clone(), is_done.clone());
-        let positions = first.log().raft_group(flumen_model::RaftGroupId::POSITIONS).unwrap();
+        let positions = first.log().raft_group(flumen_model::RaftGroupId::OFFSETS).unwrap();
         let checkpoints = first.log().stats().checkpoints;
         drop(backend.spawn(async move {
             shard.log().checkpoint(&positions, &*shard).await.unwrap();

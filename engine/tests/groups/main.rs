@@ -91,10 +91,7 @@ fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
         let joined = join(&first, "").await.unwrap();
         sync(&first, &joined).await.unwrap();
         commit(&first, &joined, 9).await.unwrap();
-        assert_eq!(
-            codes(delete().await.unwrap()),
-            [Some(Code::GroupNotEmpty), Some(Code::UnknownSubscription)]
-        );
+        assert_eq!(codes(delete().await.unwrap()), [Some(Code::GroupNotEmpty), Some(Code::UnknownGroup)]);
         let leave = vec![LeavingMember { member: joined.member.to_string(), instance: None }];
         let left = coordinator(&second)
             .request(LeaveGroup { group: "a group/1".into(), members: leave })
@@ -111,7 +108,7 @@ fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
         };
         assert_eq!(
             coordinator(&first).request(forget("nobody", &[3])).await.unwrap_err().code,
-            Code::UnknownSubscription
+            Code::UnknownGroup
         );
         for others in [&[][..], &[2, 4]] {
             assert_eq!(coordinator(&first).request(forget("a group/1", others)).await.unwrap(), [Ok(())]);
@@ -119,7 +116,7 @@ fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
         }
         assert_eq!(coordinator(&first).request(forget("a group/1", &[3])).await.unwrap(), [Ok(())]);
         assert_eq!(committed(&first).await, None);
-        assert_eq!(codes(delete().await.unwrap()), [None, Some(Code::UnknownSubscription)]);
+        assert_eq!(codes(delete().await.unwrap()), [None, Some(Code::UnknownGroup)]);
         assert_eq!(coordinator(&second).request(ListGroups).await.unwrap(), []);
         first.close();
         assert_eq!(coordinator(&first).request(ListGroups).await.unwrap_err().code, Code::NotReady);

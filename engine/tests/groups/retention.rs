@@ -200,6 +200,6 @@ fn an_acknowledged_commit_never_expires_with_the_groups_older_state() {
             [Ok(())]
         );
         let refused = coordinator(&first).request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap();
-        assert_eq!(refused[0].as_ref().unwrap_err().code, Code::UnknownSubscription);
+        assert_eq!(refused[0].as_ref().unwrap_err().code, Code::UnknownGroup);
     });
 }

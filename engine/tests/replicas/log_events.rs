@@ -164,7 +164,7 @@ fn every_node_logs_a_new_controller_and_a_new_group_coordinator() {
         settled_topic(&cluster, 1).await;
         let roles = [
             (flumen_model::RaftGroupId::METADATA, "controller elected", "__cluster_metadata"),
-            (flumen_model::RaftGroupId::POSITIONS, "group coordinator elected", "__consumer_offsets"),
+            (flumen_model::RaftGroupId::OFFSETS, "group coordinator elected", "__consumer_offsets"),
         ];
         for (raft_group, message, topic) in roles {
             let leader = || cluster.network.shards()[0].leader_of(raft_group).unwrap().0;

@@ -11,7 +11,7 @@ use crate::chance::Chance;
 use crate::oracle::Invariant;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
-use flumen_model::cluster::{Order, Progress};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{NodeId, ShardId};
 use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest, Request};
 use std::rc::Rc;
@@ -118,7 +118,7 @@ fn node(sim_node: usize) -> NodeId {
     NodeId(sim_node as u32 + 1)
 }
 
-fn is_idle(progress: &Progress) -> bool {
+fn is_idle(progress: &ReassignmentProgress) -> bool {
     progress.moving.is_empty()
         && progress.waiting == 0
         && !progress.is_balancing
@@ -151,8 +151,8 @@ impl TopologyChanger {
             self.make(change).await?;
             self.linger().await;
         }
-        self.order(Order::Finalize).await?;
-        self.order(Order::Balance).await?;
+        self.order(AdminOperation::Finalize).await?;
+        self.order(AdminOperation::Balance).await?;
         self.settle().await
     }
 
@@ -183,17 +183,17 @@ impl TopologyChanger {
                 self.remove(at).await
             }
             Change::Drain => {
-                self.order(Order::Drain(node(at))).await?;
+                self.order(AdminOperation::Drain(node(at))).await?;
                 self.linger().await;
-                self.order(Order::Undrain(node(at))).await
+                self.order(AdminOperation::Undrain(node(at))).await
             }
             Change::Move => self.reassign_randomly(REPLICAS).await,
             Change::Single => {
                 context.replicated_since.set(None);
-                self.order(Order::Replicate(TOPIC.to_owned(), 1)).await?;
+                self.order(AdminOperation::Replicate(TOPIC.to_owned(), 1)).await?;
                 self.linger().await;
                 self.reassign_randomly(1).await?;
-                self.order(Order::Replicate(TOPIC.to_owned(), -1)).await
+                self.order(AdminOperation::Replicate(TOPIC.to_owned(), -1)).await
             }
         }
     }
@@ -203,8 +203,9 @@ impl TopologyChanger {
         if self.context.used().filter(|other| other.number != at).count() < REPLICAS {
             self.context.replicated_since.set(None);
         }
-        self.order(Order::Remove(node(at), true)).await?;
-        self.until(&OrderRequest { order: Order::Look }, |reply| reply.progress.leaving.is_empty()).await?;
+        self.order(AdminOperation::Remove(node(at), true)).await?;
+        self.until(&OrderRequest { order: AdminOperation::Look }, |reply| reply.progress.leaving.is_empty())
+            .await?;
         // A node that was down returns with all its old data.
         sim_node.set_used(true);
         self.expect("a node does not learn that it was removed", || sim_node.is_removed()).await?;
@@ -230,7 +231,7 @@ impl TopologyChanger {
                 to.retain(|(other, _)| *other != id);
                 to.push((id, Some(shard)));
             }
-            self.order(Order::Move(raft_group, to)).await?;
+            self.order(AdminOperation::Move(raft_group, to)).await?;
             self.linger().await;
         }
         Some(())
@@ -238,9 +239,11 @@ impl TopologyChanger {
 
     /// Waits until no reassignment is running and the topic has three voters.
     async fn settle(&mut self) -> Option<()> {
-        self.order(Order::Replicate(TOPIC.to_owned(), -1)).await?;
+        self.order(AdminOperation::Replicate(TOPIC.to_owned(), -1)).await?;
         self.until_replicated(None).await?;
-        self.until(&OrderRequest { order: Order::Look }, |reply| is_idle(&reply.progress)).await.map(drop)
+        self.until(&OrderRequest { order: AdminOperation::Look }, |reply| is_idle(&reply.progress))
+            .await
+            .map(drop)
     }
 
     async fn until_replicated(&mut self, without: Option<NodeId>) -> Option<()> {
@@ -255,7 +258,7 @@ impl TopologyChanger {
         .map(drop)
     }
 
-    async fn order(&mut self, order: Order) -> Option<()> {
+    async fn order(&mut self, order: AdminOperation) -> Option<()> {
         self.context.log(|| format!("ADMIN: {order:?}"));
         self.until(&OrderRequest { order }, |_| true).await.map(drop)
     }

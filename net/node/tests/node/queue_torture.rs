@@ -103,7 +103,7 @@ impl Worker {
         match self.connection.call(&settle).await {
             Ok(_) => true,
             Err(error) => {
-                assert_eq!(error.code, Code::NotLent, "{error}");
+                assert_eq!(error.code, Code::NotAcquired, "{error}");
                 false
             }
         }

@@ -322,7 +322,7 @@ impl Client {
         let positions = match self.control.call(&FetchPositionsRequest { subscription: "s".into() }).await {
             Ok(reply) => reply.positions,
             Err(error) => {
-                assert_eq!(error.code, Code::UnknownSubscription, "{error}");
+                assert_eq!(error.code, Code::UnknownGroup, "{error}");
                 Vec::new()
             }
         };

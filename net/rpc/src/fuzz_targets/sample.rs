@@ -31,7 +31,7 @@ use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, 
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
-use flumen_model::cluster::{Holding, Order, Progress, Survey};
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
 use flumen_model::{
@@ -130,8 +130,8 @@ structs! {
     Records { runs end }
     NodeLeaderships { version partitions }
     OutOfSyncReport { version replicas }
-    Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
-    Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
+    ReassignmentProgress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
+    ReplicaReport { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
     Acquire { fetch_id raft_groups holder records_max bytes_max wait }
     AcquiredRecords { raft_group acquired records }
     Acknowledge { raft_group member acknowledgements }
@@ -202,11 +202,11 @@ structs! {
 }
 one_of! {
     bool: rng => false, true,;
-    Survey: rng => Survey::Moving, Survey::Led, Survey::All,;
+    ReplicaReportScope: rng => ReplicaReportScope::Moving, ReplicaReportScope::Led, ReplicaReportScope::All,;
     OutOfSync: rng => OutOfSync::Shard, OutOfSync::Node(Sample::draw(rng)),;
-    Order: rng =>
-        Order::Look, Order::Remove(Sample::draw(rng), true), Order::Move(Sample::draw(rng), Sample::draw(rng)),
-        Order::Replicate(Sample::draw(rng), 3),;
+    AdminOperation: rng =>
+        AdminOperation::Look, AdminOperation::Remove(Sample::draw(rng), true), AdminOperation::Move(Sample::draw(rng), Sample::draw(rng)),
+        AdminOperation::Replicate(Sample::draw(rng), 3),;
     Acks: rng => Acks::None, Acks::Leader, Acks::Quorum,;
     Change: rng =>
         Change::Set(Sample::draw(rng)), Change::Unset, Change::Append(Sample::draw(rng)),

@@ -212,7 +212,7 @@ impl Worker {
             response.and_then(|mut response| Some(response.responses.pop()?.partitions.pop()?.error_code));
         queue.context.log_verbose(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
         queue.context.count(&format!("queue: {ack_type:?}: {code:?}"), count as u64);
-        if code == Some(Code::NotLent.kafka()) {
+        if code == Some(Code::NotAcquired.kafka()) {
             return;
         }
         deliveries.iter().for_each(|one| queue.acquisitions.borrow_mut().acknowledge_sent(one, ack_type));

@@ -83,7 +83,7 @@ fn topics(operator: &mut Operator) {
 fn positions(admin: &mut Admin, ledger: &Ledger, snapshot: &[Snapshot]) {
     let kept = match admin.describe_subscription(reader::NAME) {
         Ok(subscription) => subscription.positions,
-        Err(error) if error.code == Code::UnknownSubscription => Vec::new(),
+        Err(error) if error.code == Code::UnknownGroup => Vec::new(),
         Err(error) => panic!("{error}"),
     };
     let kept: BTreeMap<usize, u64> =
