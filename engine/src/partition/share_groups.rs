@@ -272,7 +272,7 @@ impl<B: IoBackend> Partition<B> {
         // The states were computed for the current group, but would be applied to the one that replaces it.
         if self.shares.changing.borrow().contains(share) {
             return Err(self.error(
-                Code::NotLent,
+                Code::NotAcquired,
                 &format!("share group {share} is being reset; its records will be redelivered"),
             ));
         }
@@ -301,5 +301,5 @@ impl<B: IoBackend> Partition<B> {
 
 /// The error for an unknown share group.
 pub(crate) fn unknown_share_group(name: &str) -> Error {
-    Error::new(Code::UnknownSubscription, format!("share group {name} has not acquired any records yet"))
+    Error::new(Code::UnknownGroup, format!("share group {name} has not acquired any records yet"))
 }

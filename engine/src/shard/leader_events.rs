@@ -71,7 +71,7 @@ impl<B: IoBackend> Shard<B> {
         let role = match name.raft_group() {
             _ if is_sole_replica(replica.log()) => None,
             RaftGroupId::METADATA => Some("controller"),
-            RaftGroupId::POSITIONS => Some("group coordinator"),
+            RaftGroupId::OFFSETS => Some("group coordinator"),
             _ => None,
         };
         match (role, leader, severity) {

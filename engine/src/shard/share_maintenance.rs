@@ -8,7 +8,7 @@ use crate::partition::{Partition, move_log_start_command};
 use crate::shares::{DeadLetterReason, RecordState};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -136,7 +136,7 @@ impl<B: IoBackend> Shard<B> {
             let view = self.view.borrow();
             let name = view
                 .partition(raft_group)
-                .and_then(|(topic, _)| topic.name.as_str().strip_prefix(DEAD_LETTERS_BEFORE));
+                .and_then(|(topic, _)| topic.name.as_str().strip_prefix(DEAD_LETTER_PREFIX));
             name.and_then(|name| view.topic(name)).is_some_and(|queue| self.settings_of(queue).is_queue())
         };
         self.log.is_full() && !(self.log.has_margin() && is_dead_letter_topic())
