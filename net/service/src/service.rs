@@ -22,7 +22,7 @@ const YIELD_EVERY_BYTES: usize = 256 * 1024;
 /// The request handler of one shard.
 pub struct ShardService<B: IoBackend> {
     pub(crate) shard: Rc<Shard<B>>,
-    /// Reports the progress of a fetch to the core that sent it.
+    /// For fetch progress reports and calls to other shards. Weak, because the router owns the service.
     pub(crate) router: Weak<Router<B>>,
     pub(crate) appends: LocalQueue<Proposal>,
     /// Long-polling fetches and acquire requests.

@@ -141,7 +141,7 @@ mod tests {
         for _ in 0..2 {
             bootstrap.advance(&nonsense, now, SECOND);
         }
-        bootstrap.advance(&Error::new(Code::Closed, "away"), now, SECOND);
+        bootstrap.advance(&Error::new(Code::Closed, "unreachable"), now, SECOND);
         for _ in 0..2 {
             bootstrap.advance(&nonsense, now, SECOND);
         }

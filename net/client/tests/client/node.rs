@@ -284,7 +284,7 @@ impl Node {
             }
             AnyRequest::FetchPositions(request) => {
                 let kept = self.positions.get(&request.subscription);
-                let kept = kept.ok_or_else(|| Error::new(Code::UnknownGroup, "never heard of it"))?;
+                let kept = kept.ok_or_else(|| Error::new(Code::UnknownGroup, "no such subscription"))?;
                 let positions = kept.values().cloned().map(|position| CommittedPosition {
                     group: position.group,
                     offset: position.offset,
