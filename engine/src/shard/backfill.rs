@@ -4,7 +4,7 @@
 use super::Shard;
 use super::event_summary::summarize;
 use super::snapshot::REQUEST_TIMEOUT;
-use crate::metadata::{MetadataView, Move, ThrottleSide};
+use crate::metadata::{MetadataView, PartitionReassignment, ThrottleSide};
 use crate::partition::Partition;
 use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
@@ -80,7 +80,11 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The reassignment that brings a replica here, unless it replaces a lost one.
-    fn planned_reassignment<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
+    fn planned_reassignment<'v>(
+        &self,
+        view: &'v MetadataView,
+        raft_group: RaftGroupId,
+    ) -> Option<&'v PartitionReassignment> {
         let reassignment = view.partition(raft_group)?.1.reassignment.as_deref()?;
         (!reassignment.original.contains(&(self.node, self.id))
             && !view.is_any_offline(&reassignment.original))

@@ -30,8 +30,8 @@ pub use factor::ReplicationFactor;
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
-    InitialReplicas, Move, Partition, PartitionRef, Place, Places, Replica, Replicas, Tombstone, Topic,
-    Unpurged,
+    InitialReplicas, Partition, PartitionReassignment, PartitionRef, Place, Places, Replica, Replicas,
+    Tombstone, Topic, Unpurged,
 };
 pub use topology::{Assignment, JoinNode, TopologyChange};
 pub use view::{ClusterIdentity, MetadataView};

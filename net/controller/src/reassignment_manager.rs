@@ -10,7 +10,9 @@ use crate::balance::{self, PlanInput, Reassignment, Weight};
 use crate::reassignment_log::Initiator;
 use crate::replica_reports::ReplicaReports;
 use budget::Budget;
-use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, TopologyChange};
+use flumen_engine::metadata::{
+    Assignment, MetadataView, Node, NodeState, Partition, PartitionReassignment, TopologyChange,
+};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{ReassignmentProgress, ReplicaReportScope};
 use flumen_model::{NodeId, RaftGroupId, Result};
@@ -258,7 +260,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let (shard, PlanState { steps, full, shape, .. }) = (&self.service.shard, &mut self.state);
         let mut budget = Budget::new(view, shard.limits().reassignment_bytes_max);
         for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {
-            let Some(Move { original, .. }) = one.reassignment.as_deref() else { continue };
+            let Some(PartitionReassignment { original, .. }) = one.reassignment.as_deref() else { continue };
             let to = one.places();
             if !budget::receivers(original, &to)
                 .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.offline))

@@ -34,7 +34,7 @@ pub type Places = SmallVec<[Place; REPLICAS_MAX]>;
 
 /// A reassignment in progress. All replicas stay until the target replicas have caught up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct PartitionReassignment {
     /// Identifies this target: the metadata version that set it.
     pub ticket: u64,
     /// How many of the partition's replicas, from the first on, are target replicas. The others are outgoing.
@@ -107,7 +107,7 @@ pub struct Partition {
     /// grow with the cluster.
     pub is_single: bool,
     /// The reassignment in progress.
-    pub reassignment: Option<Box<Move>>,
+    pub reassignment: Option<Box<PartitionReassignment>>,
     /// Removed replicas that still use disk space. An entry here tells the node to delete the replica.
     pub retired: Vec<Replica>,
 }

@@ -3,7 +3,7 @@
 
 use super::layout::{Layout, PlannedPartition};
 use super::{Objection, for_each_partition, objection};
-use flumen_engine::metadata::{Move, Node, Place, Places};
+use flumen_engine::metadata::{Node, PartitionReassignment, Place, Places};
 use flumen_model::node::limits::REPLICAS_MAX;
 
 impl Layout<'_> {
@@ -24,7 +24,8 @@ impl Layout<'_> {
     /// A required new replica on a full node counts as dead. One that an operator or a rebalance placed there
     /// waits for free space.
     fn objection_in(&self, part: &PlannedPartition<'_>, place: Place) -> Objection {
-        let Some(Move { original: before, .. }) = part.partition.reassignment.as_deref() else {
+        let Some(PartitionReassignment { original: before, .. }) = part.partition.reassignment.as_deref()
+        else {
             return self.objection(place);
         };
         let is_needed = before.len() < part.places.len()

@@ -5,7 +5,7 @@
 use super::replace::recreate_empty;
 use super::{Metadata, Outcome, ids_exhausted};
 use crate::metadata::factor::ReplicationFactor;
-use crate::metadata::topic::{Move, Partition, Place, Replica, Replicas, Topic};
+use crate::metadata::topic::{Partition, PartitionReassignment, Place, Replica, Replicas, Topic};
 use crate::metadata::topology::Assignment;
 use crate::metadata::view::MetadataView;
 use flumen_model::node::limits::{REASSIGNMENT_REPLICAS_MAX, REPLICAS_MAX};
@@ -175,7 +175,7 @@ fn set_target(partition: &mut Partition, places: &[Place], ids: &mut IdAllocator
             partition.reassignment.take().map_or((old, partition.is_single), |reassignment| {
                 (reassignment.original, reassignment.was_single)
             });
-        partition.reassignment = Some(Box::new(Move {
+        partition.reassignment = Some(Box::new(PartitionReassignment {
             ticket: ids.ticket,
             target_len: places.len(),
             original: before,

@@ -5,7 +5,7 @@ use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::flat::{Reader, put_count, put_fixed, put_list, put_string};
 use crate::metadata::node::read_flag;
 use crate::metadata::topic::{
-    InitialReplicas, Move, Partition, Replica, Replicas, Tombstone, Topic, Unpurged,
+    InitialReplicas, Partition, PartitionReassignment, Replica, Replicas, Tombstone, Topic, Unpurged,
 };
 use crate::metadata::topology::{put_place, read_place};
 use bytes::{BufMut, BytesMut};
@@ -87,7 +87,7 @@ fn put_reassignment(out: &mut BytesMut, partition: &Partition) {
     });
 }
 
-fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<Box<Move>>> {
+fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<Box<PartitionReassignment>>> {
     Ok(match usize::from(reader.u8()?) {
         0 => None,
         wanted if wanted > replicas => {
@@ -95,7 +95,7 @@ fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<
                 reader.malformed("a reassignment has more target replicas than the partition has replicas")
             );
         }
-        wanted => Some(Box::new(Move {
+        wanted => Some(Box::new(PartitionReassignment {
             target_len: wanted,
             ticket: reader.u64()?,
             original: reader.list(read_place)?,
