@@ -47,7 +47,7 @@ pub(crate) fn out(text: &str) {
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the one of release 0.1.1,
+/// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the one of release 0.1.0,
 /// which scripts match on.
 pub(crate) fn label<T>(terminal: T, piped: T) -> T {
     if io::stdout().is_terminal() { terminal } else { piped }

@@ -13,7 +13,7 @@ use flumen_model::node::topic::{SETTINGS, Setting, SettingType};
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
 
-/// Keys that release 0.1.1 knew under another name: the documented name, and the released one, which keeps working.
+/// Keys that release 0.1.0 knew under another name: the documented name, and the released one, which keeps working.
 const RENAMED: [(&str, &str); 9] = [
     ("io_backend", "host"),
     ("initial_cluster", "form"),
@@ -50,12 +50,12 @@ impl Key {
         self.path_of(self.name)
     }
 
-    /// The name that release 0.1.1 had for this key, if it differs.
+    /// The name that release 0.1.0 had for this key, if it differs.
     pub(crate) fn former_name(&self) -> Option<&'static str> {
         RENAMED.iter().find(|(name, _)| *name == self.name).map(|(_, former)| *former)
     }
 
-    /// The dotted key as release 0.1.1 had it.
+    /// The dotted key as release 0.1.0 had it.
     pub(crate) fn released_path(&self) -> String {
         self.path_of(self.former_name().unwrap_or(self.name))
     }

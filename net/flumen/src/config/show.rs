@@ -14,7 +14,7 @@ const COLUMNS: usize = 100;
 pub(crate) enum KeyNames {
     /// For a terminal.
     Documented,
-    /// For a pipe: scripts match on these names, and release 0.1.1 can read them.
+    /// For a pipe: scripts match on the names of release 0.1.0.
     Released,
 }
 

@@ -1,4 +1,4 @@
-//! The `log_level` filter. It has the syntax of `EnvFilter`, and also understands the log targets of release 0.1.1.
+//! The `log_level` filter. It has the syntax of `EnvFilter`, and also understands the log targets of release 0.1.0.
 //!
 //! A directive that names a released crate or module selects events by their released target, so it selects the same events
 //! wherever their code has moved. Any other directive selects events by their current module path.
@@ -49,8 +49,9 @@ impl LogFilter {
 
     fn level(&self, target: Target<'_>, has_field: impl Fn(&str) -> bool) -> LevelFilter {
         let applies = |directive: &&Directive| {
-            let path = if directive.is_released { target.released } else { target.module };
-            path.starts_with(&directive.prefix) && directive.field.as_deref().is_none_or(&has_field)
+            let selects = |path: &str| path.starts_with(&directive.prefix);
+            (selects(target.released) || (!directive.is_released && selects(target.module)))
+                && directive.field.as_deref().is_none_or(&has_field)
         };
         self.directives.iter().rfind(applies).map_or(LevelFilter::OFF, |directive| directive.level)
     }

@@ -1,4 +1,4 @@
-//! The log targets of release 0.1.1, and the modules that log those events today.
+//! The log targets of release 0.1.0, and the modules that log those events today.
 //!
 //! A target is a module path, so moving code changes it. Operators have the released targets in their `log_level` settings and log
 //! queries, so the filter and the JSON log keep using them. When you move a module that is listed here, update its row. When a
@@ -55,19 +55,16 @@ pub(super) const RELEASED: &[(&str, &str)] = &[
     ("flumen_engine::control::away", "flumen_engine::controller::liveness"),
     ("flumen_engine::control::features", "flumen_engine::shard::features"),
     ("flumen_engine::groups::leading", "flumen_engine::group_coordinator::leadership"),
-    ("flumen_engine::partition::offset_gap", "flumen_engine::partition::offset_gap"),
     ("flumen_engine::shard::fill", "flumen_engine::shard::backfill"),
     ("flumen_engine::shard::follow", "flumen_engine::shard::apply_metadata"),
-    ("flumen_engine::shard::future_timestamps", "flumen_engine::shard::future_timestamps"),
     ("flumen_engine::shard::hand_over", "flumen_engine::shard::leadership_transfer"),
     ("flumen_engine::shard::housekeeping", "flumen_engine::shard::housekeeping"),
+    ("flumen_engine::shard::housekeeping", "flumen_engine::shard::retention"),
     ("flumen_engine::shard::install", "flumen_engine::shard::snapshot"),
     ("flumen_engine::shard::large", "flumen_engine::shard::large_batches"),
     ("flumen_engine::shard::members", "flumen_engine::shard::membership"),
-    ("flumen_engine::shard::min_insync", "flumen_engine::shard::min_insync"),
     ("flumen_engine::shard::read", "flumen_engine::shard::read"),
     ("flumen_engine::shard::replicate", "flumen_engine::shard::replicate"),
-    ("flumen_engine::shard::retention", "flumen_engine::shard::retention"),
     ("flumen_engine::shard::retire", "flumen_engine::shard::retire"),
     ("flumen_engine::shard::scrub", "flumen_engine::shard::scrub"),
     ("flumen_engine::shard::survey", "flumen_engine::shard::replica_report"),
@@ -76,10 +73,8 @@ pub(super) const RELEASED: &[(&str, &str)] = &[
     ("flumen_io::real::filesystem", "flumen_io::real::filesystem"),
     ("flumen_io::real::memory", "flumen_io::real::memory"),
     ("flumen_kafka_server::acceptor", "flumen_kafka_server::acceptor"),
-    ("flumen_kafka_server::isolation", "flumen_kafka_server::isolation"),
     ("flumen_kafka_server::server", "flumen_kafka_server::server"),
     ("flumen_log::journal::roll", "flumen_log::journal::roll"),
-    ("flumen_log::journal::scan", "flumen_log::journal::scan"),
     ("flumen_log::journal::window", "flumen_log::journal::window"),
     ("flumen_log::recovery::judge", "flumen_log::recovery::corruption"),
     ("flumen_log::recovery::replayer", "flumen_log::recovery::replayer"),
@@ -98,7 +93,6 @@ pub(super) const RELEASED: &[(&str, &str)] = &[
     ("flumen_log::superblock::member", "flumen_log::superblock::member"),
     ("flumen_net::acceptor", "flumen_native_server::acceptor"),
     ("flumen_net::server", "flumen_native_server::server"),
-    ("flumen_node::addresses", "flumen_node::addresses"),
     ("flumen_node::assembly", "flumen_node::assembly"),
     ("flumen_node::backup::label", "flumen_node::backup::label"),
     ("flumen_node::check", "flumen_node::check"),
@@ -108,14 +102,12 @@ pub(super) const RELEASED: &[(&str, &str)] = &[
     ("flumen_node::membership", "flumen_node::membership"),
     ("flumen_node::repair", "flumen_node::repair"),
     ("flumen_node::replace", "flumen_node::replace"),
-    ("flumen_node::retention", "flumen_node::retention"),
-    ("flumen_node::retention::file", "flumen_node::retention::file"),
     ("flumen_node::stalls", "flumen_node::core_shards"),
     ("flumen_peers::door", "flumen_peers::listener"),
     ("flumen_peers::inlet", "flumen_peers::inbound"),
     ("flumen_peers::link", "flumen_peers::link"),
     // Set with `target:` at the call sites.
-    ("flumen_client::stall", "flumen_client::core::stall"),
+    ("flumen_client::core::subscriber::part", "flumen_client::core::subscriber::engine"),
     ("flumen_kafka_server::reader", "flumen_kafka_server::protocol"),
     ("flumen_kafka_server::server", "flumen_kafka_server::protocol"),
     ("flumen_log::ways", "flumen_log::recovery_paths"),
@@ -126,7 +118,7 @@ pub(super) const RELEASED: &[(&str, &str)] = &[
 /// The two names of an event's source.
 #[derive(Clone, Copy)]
 pub(super) struct Target<'a> {
-    /// The target in release 0.1.1. For a module that did not log then, this is its current path.
+    /// The target in release 0.1.0. For a module that did not log then, this is its current path.
     pub(super) released: &'a str,
     /// The current module path.
     pub(super) module: &'a str,
@@ -142,7 +134,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Whether a filter with this target prefix selected any event in release 0.1.1.
+/// Whether a filter with this target prefix selected any event in release 0.1.0.
 pub(super) fn is_released(prefix: &str) -> bool {
     RELEASED.iter().any(|(released, _)| released.starts_with(prefix))
 }

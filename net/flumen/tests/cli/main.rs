@@ -4,7 +4,7 @@
 //! ports, and must not change the state of this process. Tests that need the machine to themselves are in `limits` and
 //! `cluster_bench`.
 //!
-//! Many tests use the flags, subcommands and JSON keys of release 0.1.1 on purpose, to show that those keep working.
+//! Many tests use the flags, subcommands and JSON keys of release 0.1.0 on purpose, to show that those keep working.
 
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr)]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests use the machine directly")]
