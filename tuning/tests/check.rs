@@ -161,7 +161,7 @@ fn a_failed_ring_overrides_the_sysctl_and_names_the_plain_backend() {
     let report = check(&root, Path::new("/var/lib/flumen"), live_facts);
     let item = report.item("kernel.io_uring").unwrap();
     assert_eq!((item.verdict, item.remedy.as_str()), (Verdict::Warn, what_to_allow));
-    assert!(item.now.contains("plain host"), "{}", item.now);
+    assert!(item.now.contains("plain backend"), "{}", item.now);
 }
 
 #[test]

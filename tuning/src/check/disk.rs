@@ -88,7 +88,7 @@ fn write_cache(root: &Root, disk: &Disk) -> Item {
         ("write through", _) => "no volatile cache: the kernel sends no flushes",
         ("write back", true) => "FUA: a durable write is one operation",
         ("write back", false) => "no FUA: a durable write is a write and a flush",
-        _ => "cannot be told",
+        _ => "cannot be determined",
     };
     item.now(format!("{cache}; {meaning}"))
 }
@@ -97,7 +97,7 @@ fn write_cache(root: &Root, disk: &Disk) -> Item {
 fn trust(root: &Root, disk: &Disk) -> Item {
     let item = Item::new(
         id("flush_trust", disk),
-        "Flush can be believed",
+        "Flush is durable",
         "the drive itself answers",
         "An ack is durable only if the disk honors flushes, and some layers complete a flush without \
          performing it.",
@@ -105,7 +105,7 @@ fn trust(root: &Root, disk: &Disk) -> Item {
     let through = disk.text(root, "queue/write_cache").as_deref() == Some("write through");
     match disk.kind() {
         DiskKind::Real if through && !disk.name.starts_with("nvme") => item
-            .unknown("write through: the drive says it has no volatile cache, or somebody told the kernel so")
+            .unknown("write through: the drive reports no volatile cache, or the setting was overridden")
             .remedy(format!(
                 "Make sure that the drive or its controller has power-loss protection; if not, as root: echo \
                  'write back' > /sys/block/{}/queue/write_cache",
@@ -127,7 +127,7 @@ fn trust(root: &Root, disk: &Disk) -> Item {
             )
         }
         DiskKind::Memory => item
-            .now("memory: nothing outlives a power cut")
+            .now("memory: all data is lost on power loss")
             .verdict(Verdict::Fail)
             .remedy("Put the data directory on a disk."),
     }

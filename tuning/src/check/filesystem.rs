@@ -98,7 +98,7 @@ fn free(space: Option<Space>, cpus: usize) -> Item {
         "A node preallocates its journals at startup, and warns and then rejects records before the disk \
          is full.",
     );
-    let Some(space) = space else { return item.unknown("cannot be told") };
+    let Some(space) = space else { return item.unknown("cannot be determined") };
     let verdict = if space.free < limits.disk_refuse_bytes + limits.disk_reserve_bytes {
         Verdict::Fail
     } else {

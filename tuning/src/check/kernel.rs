@@ -9,7 +9,7 @@ const KERNEL_WANTED: (u32, u32) = (6, 1);
 const CAP_SYS_ADMIN: u32 = 21;
 
 /// The finding when io_uring is unavailable.
-const REFUSED: &str = "refused: nodes run on the plain host";
+const REFUSED: &str = "refused: nodes use the plain backend";
 
 /// The kernel findings.
 pub(super) fn items(root: &Root, ring: Option<Result<(), String>>) -> Vec<Item> {
