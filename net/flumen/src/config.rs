@@ -268,7 +268,16 @@ impl Config {
 
     /// Validates the constraints between values, and the limits of the on-disk formats.
     fn check(&self) -> Result<()> {
-        let limits = &self.limits;
+        let mut rules =
+            self.listener_rules().into_iter().chain(self.limit_rules()).chain(self.cluster_rules());
+        match rules.find(|(holds, _)| !holds) {
+            Some((_, message)) => Err(Error::new(Code::InvalidSetting, message)),
+            None => Ok(()),
+        }
+    }
+
+    /// The constraints on the listen addresses: for each, whether it holds and the error message if not.
+    fn listener_rules(&self) -> [(bool, String); 5] {
         let open = |key: &str, address: SocketAddr| {
             let message = format!(
                 "{key} = {address} is reachable from other machines, and encryption and authentication \
@@ -277,7 +286,7 @@ impl Config {
             );
             (self.insecure || address.ip().is_loopback(), message)
         };
-        let rules = [
+        [
             open("native", self.native),
             self.kafka
                 .iter()
@@ -299,6 +308,13 @@ impl Config {
                  kafka_advertised to the host that clients connect to"
                     .to_owned(),
             ),
+        ]
+    }
+
+    /// The constraints on the limits, in the same form.
+    fn limit_rules(&self) -> [(bool, String); 8] {
+        let limits = &self.limits;
+        [
             (
                 (1..=TOPIC_PARTITIONS_MAX).contains(&limits.default_partitions),
                 format!("default_partitions must be from 1 to {TOPIC_PARTITIONS_MAX}"),
@@ -344,11 +360,7 @@ impl Config {
                 "limits.connections_max, partitions_per_shard_max and open_segments_max must be at least 1"
                     .to_owned(),
             ),
-        ];
-        match rules.into_iter().chain(self.cluster_rules()).find(|(holds, _)| !holds) {
-            Some((_, message)) => Err(Error::new(Code::InvalidSetting, message)),
-            None => Ok(()),
-        }
+        ]
     }
 
     /// The Kafka listeners with their advertised addresses.
