@@ -25,7 +25,7 @@ const MISSED: Load = Load { topic: "bench-missed", keep_bytes: Some(1 << 30), ..
 /// The load whose topic is reassigned.
 const MOVED: Load = Load { topic: "bench-moved", keep_bytes: None, ..FULL };
 /// The failover time targets in microseconds, for p50 and p99.
-const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
+const FAILOVER_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
 /// The plan of `bench replicated`.
 pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Members>) -> Result<Plan> {
@@ -83,7 +83,6 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
         ]);
     }
     parts.push(Box::new(Failover::new(testbed, members)));
-    let [half, most] = RESUMED_US_MAX;
     Ok(Plan {
         bench: "replicated",
         durability: "quorum-durable: on two disks of three".to_owned(),
@@ -91,22 +90,27 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
         result: "replicated".to_owned(),
         baseline: "floor".to_owned(),
         backend_baseline: "host_floor".to_owned(),
-        limits: vec![
-            Limit::at_most("replicated", Figure::P50, 1.5, "replicated_floor"),
-            Limit::at_most("replicated", Figure::P99, 2.0, "replicated_floor"),
-            Limit::at_most("one_filled", Figure::P99, 3.0, "replicated"),
-            Limit::at_most("one_slow", Figure::P99, 1.3, "all_well"),
-            Limit::at_most("moving", Figure::P99, 3.0, "still"),
-            Limit::at_most("backed_up", Figure::P99, 3.0, "still"),
-            Limit::at_most("full_moving", Figure::P99, 3.0, "full"),
-            Limit::at_least(
-                "moved",
-                Figure::Bytes,
-                Limits::production().catch_up_bytes_per_second as f64 / 2.0,
-                vec![Base::One],
-            ),
-            Limit::most("leader_killed", Figure::P50, half),
-            Limit::most("leader_killed", Figure::P99, most),
-        ],
+        limits: limits(),
     })
+}
+
+fn limits() -> Vec<Limit> {
+    let [p50_max, p99_max] = FAILOVER_US_MAX;
+    vec![
+        Limit::at_most("replicated", Figure::P50, 1.5, "replicated_floor"),
+        Limit::at_most("replicated", Figure::P99, 2.0, "replicated_floor"),
+        Limit::at_most("one_filled", Figure::P99, 3.0, "replicated"),
+        Limit::at_most("one_slow", Figure::P99, 1.3, "all_well"),
+        Limit::at_most("moving", Figure::P99, 3.0, "still"),
+        Limit::at_most("backed_up", Figure::P99, 3.0, "still"),
+        Limit::at_most("full_moving", Figure::P99, 3.0, "full"),
+        Limit::at_least(
+            "moved",
+            Figure::Bytes,
+            Limits::production().catch_up_bytes_per_second as f64 / 2.0,
+            vec![Base::One],
+        ),
+        Limit::most("leader_killed", Figure::P50, p50_max),
+        Limit::most("leader_killed", Figure::P99, p99_max),
+    ]
 }
