@@ -171,13 +171,12 @@ impl<B: IoBackend> Shard<B> {
         let own = state_replica(config.node, joined_later.then_some(config.log.directory_id));
         let mut machines = StateMachines::new(&limits);
         let recovered = recovery::recover(&backend, config.log, &mut machines).await?;
-        let is_shard_zero = id.0 == 0;
         if config.members != [config.node] || recovered.log.is_member() {
             // A follower must accept whatever its leader accepted. Releases without large batches reject a
             // member's directory anyway.
             recovered.log.journal().allow_large_appends();
         }
-        let mut shard = Shard {
+        let shard = Shard {
             backend,
             node: config.node,
             id,
@@ -198,7 +197,6 @@ impl<B: IoBackend> Shard<B> {
             leadership_updates: LeadershipUpdates::default(),
             clock: RaftClock::default(),
             reconfigurations: RefCell::default(),
-
             heartbeats: Cell::new(0),
             liveness: PeerLiveness::default(),
             dirty: RefCell::default(),
@@ -218,38 +216,45 @@ impl<B: IoBackend> Shard<B> {
             disk_health: DiskHealth::default(),
             batch_bytes_max,
         };
+        let shard = shard.adopt_all(recovered.raft_groups, machines, own, &config.members)?;
+        shard.resume();
+        Ok((shard, recovered.report))
+    }
+
+    /// Adds the recovered partitions and, on shard 0, the roles with their internal Raft groups.
+    fn adopt_all(
+        mut self,
+        recovered: Vec<RecoveredRaftGroup<B>>,
+        mut machines: StateMachines,
+        own: ReplicaId,
+        members: &[NodeId],
+    ) -> Result<Rc<Shard<B>>> {
+        let is_shard_zero = self.id.0 == 0;
         let mut internal_raft_groups = BTreeMap::new();
-        for raft_group in recovered.raft_groups {
+        for raft_group in recovered {
             if raft_group.log.raft_group().is_state() {
                 internal_raft_groups.insert(raft_group.log.raft_group(), raft_group);
             } else {
-                shard.adopt(raft_group, &mut machines);
+                self.adopt(raft_group, &mut machines);
             }
         }
         if is_shard_zero
             && !internal_raft_groups.contains_key(&RaftGroupId::METADATA)
-            && shard.orphan_frames.lost(RaftGroupId::METADATA, own, true).is_some()
+            && self.orphan_frames.lost(RaftGroupId::METADATA, own, true).is_some()
         {
             return Err(Error::new(
                 Code::Corrupt,
                 "the node's metadata is lost, and nothing else lists its topics; restore the \
-                     directory from a backup (docs/operate.md)",
+                 directory from a backup (docs/operate.md)",
             ));
         }
-        let shard = Rc::new_cyclic(|weak| {
+        Ok(Rc::new_cyclic(|weak| {
             if is_shard_zero {
-                shard.roles = Some(Box::new(shard.create_roles(
-                    weak,
-                    internal_raft_groups,
-                    machines,
-                    own,
-                    &config.members,
-                )));
+                self.roles =
+                    Some(Box::new(self.create_roles(weak, internal_raft_groups, machines, own, members)));
             }
-            shard
-        });
-        shard.resume();
-        Ok((shard, recovered.report))
+            self
+        }))
     }
 
     /// Adds a recovered partition. Its settings arrive with the first view.
