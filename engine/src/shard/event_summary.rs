@@ -49,13 +49,14 @@ pub(super) struct Summary {
     pub(super) examples: Vec<PartitionName>,
     /// The error of the first example.
     pub(super) error: Option<Error>,
-    log: fn(&Summary),
+    log: Box<dyn Fn(&Summary)>,
 }
 
 /// Logs a summary. A summary of one partition has the usual fields `topic`, `partition` and `group` instead of
-/// `examples`. This is a macro so that the line has the log target of the module that calls it.
+/// `examples`, and the extra fields that are given. This is a macro so that the line has the log target of the
+/// module that calls it.
 macro_rules! log_summary {
-    ($severity:ident, $summary:expr) => {{
+    ($severity:ident, $summary:expr $(, $key:ident)*) => {{
         use $crate::shard::event_summary::{Severity, Summary};
         let Summary { shard, event, count, examples, error, .. } = $summary;
         let only = examples.first().filter(|_| examples.len() == 1);
@@ -70,6 +71,7 @@ macro_rules! log_summary {
             group = only.map(|name| name.raft_group().0),
             examples = only.is_none().then(|| display(names.join(","))),
             error = error.as_ref().map(display),
+            $($key = only.map(|_| $key),)*
             "{}",
             event.message
         )
@@ -99,13 +101,13 @@ impl EventSummaries {
         });
     }
 
-    /// Counts one partition's event, for a summary that `log` writes.
+    /// Counts one partition's event, for a summary that the latest event's `log` writes.
     pub(super) fn record_with(
         &self,
         event: Event,
         partition: &PartitionName,
         error: Option<&Error>,
-        log: fn(&Summary),
+        log: impl Fn(&Summary) + Copy + 'static,
     ) {
         let mut pending = self.pending.borrow_mut();
         let summary = pending.entry(event).or_insert_with(|| Summary {
@@ -114,8 +116,9 @@ impl EventSummaries {
             count: 0,
             examples: Vec::new(),
             error: error.cloned(),
-            log,
+            log: Box::new(log),
         });
+        summary.log = Box::new(log);
         summary.count += 1;
         if summary.examples.len() < EXAMPLES_MAX && !summary.examples.contains(partition) {
             summary.examples.push(partition.clone());
@@ -144,23 +147,24 @@ impl EventSummaries {
 }
 
 /// Logs one partition's event at `debug` and counts it for its summary. The message is followed by either
-/// `error = …` or fields for the `debug` line alone. Both lines have the caller's log target, so a `log_level`
-/// filter for that module applies to the summary too.
+/// `error = …` or numeric fields, which a summary of one partition repeats. Both lines have the caller's log
+/// target, so a `log_level` filter for that module applies to the summary too.
 macro_rules! summarize {
-    (@record $summaries:expr, $severity:ident, $name:expr, $message:literal, $error:expr, $($fields:tt)*) => {{
+    (@record $summaries:expr, $severity:ident, $name:expr, $message:literal, $error:expr, [$($key:ident)*], $($fields:tt)*) => {{
         use $crate::shard::event_summary::{Event, Severity};
         let name: &$crate::PartitionName = &$name;
         $crate::partition_name::log_partition!(debug, name, $($fields)* $message);
         let event = Event { message: $message, cause: None, severity: Severity::$severity };
-        $summaries.record_with(event, name, $error, |summary| {
-            $crate::shard::event_summary::log_summary!($severity, summary)
+        $summaries.record_with(event, name, $error, move |summary| {
+            $crate::shard::event_summary::log_summary!($severity, summary $(, $key)*)
         });
     }};
     ($summaries:expr, $severity:ident, $name:expr, $message:literal, error = $error:expr) => {
-        summarize!(@record $summaries, $severity, $name, $message, Some(&$error), error = %$error,)
+        summarize!(@record $summaries, $severity, $name, $message, Some(&$error), [], error = %$error,)
     };
-    ($summaries:expr, $severity:ident, $name:expr, $message:literal $(, $key:ident = $value:expr)*) => {
-        summarize!(@record $summaries, $severity, $name, $message, None, $($key = $value,)*)
-    };
+    ($summaries:expr, $severity:ident, $name:expr, $message:literal $(, $key:ident = $value:expr)*) => {{
+        $(let $key = $value;)*
+        summarize!(@record $summaries, $severity, $name, $message, None, [$($key)*], $($key = $key,)*)
+    }};
 }
 pub(super) use summarize;

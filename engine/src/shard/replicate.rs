@@ -59,14 +59,14 @@ impl<B: IoBackend> Shard<B> {
     /// Whether this replica can accept a message's batches. A message without batches, such as a log start
     /// move, is accepted even on a full disk, because it frees space.
     fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
-        let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
-        if largest > self.batch_bytes_max {
+        let Some(bytes) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
+        if bytes > self.batch_bytes_max {
             summarize!(
                 self.events,
                 Error,
                 self.partition_name(raft_group),
                 "dropped a replicated batch that is too large for this node's journal",
-                largest = largest,
+                largest = bytes,
                 most = self.batch_bytes_max
             );
             return false;
