@@ -34,8 +34,8 @@ fn terminate(reading: &mut ChildGuard) -> String {
     notes.join().unwrap()
 }
 
-#[test]
-fn a_member_whose_output_blocks_beyond_the_session_timeout_stays_and_prints_each_record_once() {
+/// Run by a test in `members`, in parallel with another long wait.
+pub(crate) fn a_member_whose_output_blocks_beyond_the_session_timeout_stays_and_prints_each_record_once() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &lines(0, 30_000));

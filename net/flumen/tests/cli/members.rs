@@ -161,7 +161,15 @@ fn an_unreachable_address_is_reported_and_fails_a_ping() {
     assert_ne!(Settings::default().seed, Settings::default().seed);
 }
 
+/// Both cases wait out the 45 s session timeout, which cannot be lowered, so they share one test thread.
 #[test]
+fn slow_members_outlast_the_session_timeout() {
+    std::thread::scope(|scope| {
+        scope.spawn(crate::consume::a_member_whose_output_blocks_beyond_the_session_timeout_stays_and_prints_each_record_once);
+        a_blocking_member_keeps_its_partitions_when_a_record_takes_over_half_the_session_timeout();
+    });
+}
+
 fn a_blocking_member_keeps_its_partitions_when_a_record_takes_over_half_the_session_timeout() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
@@ -169,7 +177,7 @@ fn a_blocking_member_keeps_its_partitions_when_a_record_takes_over_half_the_sess
     let mut slow = member(&node, false);
     until("it reads", || next(&mut slow) == Some(1));
     for wanted in [2, 3] {
-        std::thread::sleep(Duration::from_secs(32));
+        std::thread::sleep(Duration::from_secs(26));
         assert_eq!(next(&mut slow), Some(wanted));
     }
     slow.commit().unwrap();
