@@ -12,6 +12,7 @@ pub mod glommio_backend;
 pub mod local;
 #[cfg(test)]
 mod local_tests;
+#[cfg(any(test, feature = "simulated"))]
 pub mod mem;
 pub mod plain_backend;
 mod real;

@@ -6,9 +6,11 @@
 
 pub mod api;
 pub mod client;
+#[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod examples;
 pub mod fetch;
+#[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod leader;

@@ -10,6 +10,7 @@ mod channels;
 mod cluster;
 mod codec;
 mod fetch;
+#[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod handler;
