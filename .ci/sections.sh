@@ -1,0 +1,49 @@
+# Sourced by the CI scripts: the environment, and sections that report their duration.
+set -euo pipefail
+cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
+exec </dev/null
+
+export CARGO_TERM_COLOR="${CARGO_TERM_COLOR:-never}"
+# This variable would silently override every crate's own .clippy.toml.
+unset CLIPPY_CONF_DIR
+export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
+readonly target="$CARGO_TARGET_DIR"
+command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
+
+heading='' started=0
+section() {
+    end_section
+    heading="$1" started=$SECONDS
+    printf '\n=== %s\n' "$heading"
+}
+end_section() {
+    [[ -z $heading ]] || printf -- '--- %s: %d s (%d s in total)\n' "$heading" $((SECONDS - started)) "$SECONDS"
+}
+passed() {
+    end_section
+    printf '\nAll checks passed in %d s.\n' "$SECONDS"
+}
+failed() {
+    local code=$?
+    printf -- '\n*** failed in: %s\n' "${heading:-start}" >&2
+    exit "$code"
+}
+trap failed ERR
+
+as_root() {
+    if [[ $EUID -eq 0 ]]; then "$@"; else sudo -n "$@"; fi
+}
+apt_install() {
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
+}
+install_prerequisites() {
+    { command -v make && command -v cc; } >/dev/null || apt_install make gcc libc6-dev
+    python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv
+    { command -v kcat && cc -E -include librdkafka/rdkafka.h -; } &>/dev/null || apt_install kcat librdkafka-dev
+    command -v cargo >/dev/null || { echo 'cargo is missing: install Rust with rustup' >&2; exit 1; }
+    cargo fmt --version &>/dev/null || rustup component add rustfmt
+    cargo clippy --version &>/dev/null || rustup component add clippy
+    rustc --version
+    cargo metadata --locked --format-version 1 >/dev/null
+}
