@@ -8,7 +8,6 @@
 //! - `flumen-fuzz --make-corpus` regenerates the seeds with the current encoders, after a format change.
 #![forbid(unsafe_code)]
 
-pub mod chance;
 pub mod checksums;
 pub mod corpus;
 pub mod monitor;

@@ -1,10 +1,10 @@
 //! The replay and fuzz loops.
 
-use crate::chance::Chance;
 use crate::corpus;
 use crate::monitor::watch;
 use crate::mutate::mutated;
 use crate::targets::Target;
+use flumen_io::rng::Rng;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ pub fn replay(target: &'static Target) -> io::Result<u64> {
 /// The corpus cannot be read.
 pub fn fuzz(target: &'static Target, seed: u64, until: Until) -> io::Result<u64> {
     let corpus: Vec<Vec<u8>> = corpus::load(target.name)?.into_iter().map(|(_, input)| input).collect();
-    let mut rng = Chance::new(seed, target.name);
+    let mut rng = Rng::with_salt(seed, crc32c::crc32c(target.name.as_bytes()).into());
     let start = Instant::now();
     let mut inputs = 0;
     let continues = |inputs: u64| match until {
@@ -46,7 +46,7 @@ pub fn fuzz(target: &'static Target, seed: u64, until: Until) -> io::Result<u64>
     while continues(inputs) {
         let mut input = mutated(&corpus, &mut rng);
         // Occasionally leave the checksums wrong.
-        if !rng.once_in(8) {
+        if !rng.one_in(8) {
             (target.fix_checksums)(&mut input);
         }
         watch(target, &input);

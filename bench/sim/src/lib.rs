@@ -12,7 +12,6 @@
 //! - [`mutants`] is mutation testing: it lists small code changes that no test detects.
 #![forbid(unsafe_code)]
 
-pub mod chance;
 pub mod cluster;
 pub mod injected_bugs;
 pub mod mutants;
@@ -20,6 +19,7 @@ pub mod oracle;
 pub mod payload;
 pub mod plan;
 pub mod report;
+mod rng;
 pub mod run;
 pub mod scenario;
 pub mod sim;

@@ -1,7 +1,7 @@
 //! The plan of a single-node seed: node size, clients, number of steps, and faults. It is derived from seed
 //! and scenario. Shrinking removes parts of a plan and leaves the rest unchanged.
 
-use crate::chance::Chance;
+use crate::rng;
 use crate::scenario::{Fault, Scenario};
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use std::collections::BTreeSet;
@@ -89,7 +89,7 @@ pub struct Plan {
 impl Plan {
     /// Derives the plan of a seed.
     pub fn of(seed: u64, scenario: &'static Scenario, steps: u64) -> Plan {
-        let mut rng = Chance::of(seed, 0x91a);
+        let mut rng = rng::stream(seed, 0x91a);
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (2, 2), (1, 1), (2, 3)][rng.below(6) as usize];
         let torn = scenario.name == "torn";
         // Every incarnation starts a new journal file, so many incarnations make the journal wrap around
@@ -112,7 +112,7 @@ impl Plan {
             // that remains of old frames.
             large: [0, 3, 16, 40][rng.below(4) as usize],
             polls_max: if torn { 4_000 } else { 30_000 },
-            journal_bytes: if rng.one_in(1, 8) { JOURNAL_BYTES_MIN } else { JOURNAL_BYTES_SMALL },
+            journal_bytes: if rng.one_in(8) { JOURNAL_BYTES_MIN } else { JOURNAL_BYTES_SMALL },
         }
     }
 

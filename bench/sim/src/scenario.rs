@@ -1,7 +1,7 @@
 //! The single-node scenarios: named mixes of faults, bounded so that a node can survive them. An incarnation
 //! ends in a restart, never in a lost disk, and data that is corrupted at rest was acked long before.
 
-use crate::chance::Chance;
+use crate::rng;
 use std::fmt;
 use std::str::FromStr;
 
@@ -138,7 +138,7 @@ pub const SCENARIOS: &[Scenario] = &[
 impl Scenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static Scenario {
-        let mut rng = Chance::of(seed, 0x5ce);
+        let mut rng = rng::stream(seed, 0x5ce);
         rng.pick(SCENARIOS).expect("there are scenarios")
     }
 }

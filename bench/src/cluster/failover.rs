@@ -2,12 +2,12 @@
 //! to accept writes again. Every round starts its own cluster, so that no nodes run while other parts are
 //! measured.
 
-use super::chance::Chance;
 use super::context::{Phase, RunContext, Workload};
 use super::faults::FaultInjector;
 use super::{Members, Origin, begin_load, set_up, wait_for};
 use crate::baseline::Testbed;
 use crate::measure::{Part, Sample};
+use flumen_io::rng::Rng;
 use flumen_model::error::{Code, Error, Result};
 use std::fs;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub(crate) struct Failover {
     testbed: Arc<Testbed>,
     members: Arc<dyn Members>,
     about: String,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl Failover {
@@ -37,13 +37,13 @@ impl Failover {
             "kill -9 of a node that leads a third of {PARTITIONS} partitions under load; time until \
              each of them acks again"
         );
-        Failover { testbed: testbed.clone(), members: members.clone(), about, rng: Chance::new(1) }
+        Failover { testbed: testbed.clone(), members: members.clone(), about, rng: Rng::new(1) }
     }
 
     fn fail_over(&mut self, dir: &Path, quiet_period: Duration) -> Result<Sample> {
         let (context, mut injector) = set_up(dir, (&self.members, Origin::Formed), WORKLOAD, &mut self.rng)?;
         let load = begin_load(&context, self.rng.fork())?;
-        let partition = self.rng.below(context.partitions.len());
+        let partition = self.rng.index(context.partitions.len());
         let killed = kill_leader(&mut injector, &context, partition, quiet_period);
         context.phase.send_replace(Phase::Over);
         wait_for(load, &mut injector)?;

@@ -1,7 +1,6 @@
 //! Fault injection for a cluster under load. The node, the time and the duration of each fault are random. A
 //! new fault needs an entry in the table and an arm in [`FaultInjector::inject`].
 
-use super::chance::Chance;
 use super::context::{Phase, RunContext};
 use super::fleet::Fleet;
 use super::node_status::NodeStatus;
@@ -9,6 +8,7 @@ use super::proxy::PeerProxies;
 use super::report::Round;
 use super::small_disk::SmallDisk;
 use super::{NODES, Origin};
+use flumen_io::rng::Rng;
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
 use std::thread;
@@ -118,7 +118,7 @@ pub(super) struct FaultInjector {
     pub(super) fleet: Fleet,
     pub(super) proxies: PeerProxies,
     pub(super) context: Arc<RunContext>,
-    pub(super) rng: Chance,
+    pub(super) rng: Rng,
     /// The disk that can be filled, used by one node. It must outlive the nodes.
     pub(super) disk: Option<SmallDisk>,
 }
@@ -126,7 +126,7 @@ pub(super) struct FaultInjector {
 impl FaultInjector {
     /// Injects one fault, waits for the cluster to recover, and reports how long writes stopped.
     pub(super) fn round(&mut self, fault: Fault, quiet_period: Duration) -> Result<Round> {
-        let before = self.rng.between(quiet_period / 4, quiet_period);
+        let before = quiet_period / 4 + self.rng.duration_below(quiet_period * 3 / 4);
         self.wait(before)?;
         self.context.pauses().take_longest();
         let at_ms = self.context.now();
@@ -138,12 +138,12 @@ impl FaultInjector {
     }
 
     fn inject(&mut self, fault: Fault) -> Result<String> {
-        let partition = self.rng.below(self.context.partitions.len());
+        let partition = self.rng.index(self.context.partitions.len());
         let leader = self.context.leader(partition).unwrap_or(0);
-        let other = (leader + 1 + self.rng.below(NODES - 1)) % NODES;
+        let other = (leader + 1 + self.rng.index(NODES - 1)) % NODES;
         let third = (0..NODES).find(|node| ![leader, other].contains(node)).expect("there are three");
         let leads = format!("node {}, which led {}", leader + 1, self.context.partitions[partition].name());
-        let short = self.rng.between(Duration::from_millis(50), Duration::from_secs(3));
+        let short = Duration::from_millis(self.rng.between(50, 3_000));
         let long = short + LONGER_THAN_AN_ELECTION;
         match fault {
             Fault::KillLeader => self.kill(&[leader], short, &leads),
@@ -244,7 +244,7 @@ impl FaultInjector {
         self.context.log_action(format!("the disk of node {} is full", node + 1));
         disk.fill()?;
         let since = self.context.now();
-        let is_killed = self.rng.below(2) == 0;
+        let is_killed = self.rng.coin();
         if is_killed {
             self.context.log_action(format!("kill -9 of node {}", node + 1));
             self.fleet.kill(node)?;

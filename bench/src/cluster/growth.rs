@@ -119,7 +119,7 @@ impl FaultInjector {
 
     fn any_machine(&mut self) -> usize {
         let running = self.fleet.running();
-        running[self.rng.below(running.len())]
+        running[self.rng.index(running.len())]
     }
 
     /// Picks a machine that can leave while three others remain, and returns it with its node id.

@@ -1,13 +1,13 @@
 //! The clients of a cluster run, all on one thread. They load the cluster until told to finish, then read
 //! everything again from the start.
 
-use super::chance::Chance;
 use super::checker::Reader;
 use super::context::{Phase, RunContext};
 use super::findings::Kind;
 use super::link::Links;
 use super::{native, offsets, reader, routes, writer};
 use crate::error::failed;
+use flumen_io::rng::Rng;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
 use flumen_kafka::{Api, StrBytes};
@@ -27,7 +27,7 @@ const TOPIC_ALREADY_EXISTS: i16 = 36;
 const SEGMENT_BYTES: &str = "1048576";
 
 /// Runs all clients until the run is over.
-pub(super) fn run(context: &Arc<RunContext>, rng: Chance) -> Result<()> {
+pub(super) fn run(context: &Arc<RunContext>, rng: Rng) -> Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failed("failed to create the clients' runtime", error))?;
     let played = LocalSet::new().block_on(&runtime, play(context, rng));
@@ -35,7 +35,7 @@ pub(super) fn run(context: &Arc<RunContext>, rng: Chance) -> Result<()> {
     played
 }
 
-async fn play(context: &Arc<RunContext>, mut rng: Chance) -> Result<()> {
+async fn play(context: &Arc<RunContext>, mut rng: Rng) -> Result<()> {
     let mut followers = JoinSet::new();
     for node in 0..context.nodes.len() {
         followers.spawn_local(routes::follow(context.clone(), node));

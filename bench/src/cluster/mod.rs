@@ -9,7 +9,6 @@
 //! Replicas are compared on disk. At the end the nodes are stopped, and every batch on each is compared with
 //! what was acknowledged and read. That needs no leadership changes, and no node can respond for another.
 
-mod chance;
 mod checker;
 mod context;
 mod failover;
@@ -44,11 +43,11 @@ use crate::args::Common;
 use crate::baseline::scratch::ScratchDir;
 use crate::error::failed;
 use crate::report::progress::Progress;
-use chance::Chance;
 use checker::{Event, Reader};
 use context::{Phase, RunContext, Workload};
 use faults::{Fault, FaultInjector};
 use fleet::Fleet;
+use flumen_io::rng::Rng;
 use flumen_model::error::{Code, Error, Result};
 use small_disk::SmallDisk;
 use std::net::SocketAddr;
@@ -126,7 +125,7 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     let dir = ScratchDir::create(&common.dir)?;
     let progress = Progress::new(1, common.rounds.into(), common.json_only);
     progress.line(&format!("seed {seed}: the nodes are in {}", dir.path().display()));
-    let mut rng = Chance::new(seed);
+    let mut rng = Rng::new(seed);
     let mut report = Report::new(common, seed);
     let disk = small_disk(dir.path(), &mut faults, &mut rng).unwrap_or_else(|why| {
         let text = format!("left out: {}: {}", Fault::Fill.name(), why.message);
@@ -168,8 +167,8 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
 }
 
 /// Mounts a small disk for one node if the disk-full fault is selected. If that fails, the fault is skipped.
-fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Chance) -> Result<Option<SmallDisk>> {
-    let node = rng.below(NODES);
+fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Rng) -> Result<Option<SmallDisk>> {
+    let node = rng.index(NODES);
     if !faults.contains(&Fault::Fill) {
         return Ok(None);
     }
@@ -182,7 +181,7 @@ fn set_up(
     dir: &Path,
     (members, origin): (&Arc<dyn Members>, Origin<'_>),
     workload: Workload,
-    rng: &mut Chance,
+    rng: &mut Rng,
 ) -> Result<(Arc<RunContext>, FaultInjector)> {
     let earlier = if let Origin::Earlier(file) = origin { Some(releases::program(file)?) } else { None };
     let (mut all, formed) = match origin {
@@ -200,7 +199,7 @@ fn set_up(
 }
 
 /// Starts the clients on their own thread.
-fn begin_load(context: &Arc<RunContext>, rng: Chance) -> Result<JoinHandle<Result<()>>> {
+fn begin_load(context: &Arc<RunContext>, rng: Rng) -> Result<JoinHandle<Result<()>>> {
     let context = context.clone();
     let clients = thread::Builder::new().name("clients".into());
     clients

@@ -2,7 +2,6 @@
 //! shipped client, which finds leaders and retries by itself, so any error other than a full disk is an
 //! anomaly.
 
-use super::chance::Chance;
 use super::checker::{Event, Reader};
 use super::context::{Phase, RunContext};
 use super::findings::Kind;
@@ -11,6 +10,7 @@ use flumen_client::{
     Client, Delivery, NewRecord, OutOfRange, Producer, ProducerSettings, RecordMetadata, Servers, Settings,
     SubscriberSettings,
 };
+use flumen_io::rng::Rng;
 use flumen_model::error::{Code, Result};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,15 +22,12 @@ const OPEN_MAX: usize = 100;
 const BURST_MAX: usize = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-fn client(context: &RunContext, rng: &mut Chance) -> Client {
+fn client(context: &RunContext, rng: &mut Rng) -> Client {
     let servers = context.natives.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let servers: Servers = servers.parse().expect("addresses are servers");
     // Time out an unresponsive node as quickly as the Kafka writers do.
-    let settings = Settings {
-        request_timeout: Duration::from_secs(3),
-        seed: rng.below(usize::MAX) as u64,
-        ..Settings::default()
-    };
+    let settings =
+        Settings { request_timeout: Duration::from_secs(3), seed: rng.next_u64(), ..Settings::default() };
     Client::of_servers(servers, settings)
 }
 
@@ -56,12 +53,12 @@ async fn knows(client: &Client, topic: &str) -> bool {
 }
 
 /// Writes to a partition until the load is over, with a series of producers.
-pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
+pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Rng) {
     let client = client(&context, &mut rng);
     while context.is(Phase::Load) {
         match client.producer(ProducerSettings::default()) {
             Ok(producer) => {
-                let bursts = 50 + rng.below(500);
+                let bursts = 50 + rng.index(500);
                 Writer::begin(&context, partition, producer).run(bursts, &mut rng).await;
             }
             Err(error) => {
@@ -91,7 +88,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes `bursts` bursts and waits for their acks. Sometimes it exits without waiting.
-    async fn run(mut self, mut bursts: usize, rng: &mut Chance) {
+    async fn run(mut self, mut bursts: usize, rng: &mut Rng) {
         let (mut next_burst, mut phase) = (Instant::now(), self.context.phase.subscribe());
         loop {
             let has_more = bursts > 0 && self.context.is(Phase::Load);
@@ -107,9 +104,9 @@ impl<'a> Writer<'a> {
                     }
                 }
                 () = sleep_until(next_burst), if has_capacity => {
-                    (0..1 + rng.below(BURST_MAX)).for_each(|_| self.send(rng));
+                    (0..1 + rng.index(BURST_MAX)).for_each(|_| self.send(rng));
                     bursts -= 1;
-                    if bursts == 0 && rng.below(2) == 0 {
+                    if bursts == 0 && rng.coin() {
                         return;
                     }
                     next_burst = Instant::now() + self.context.workload.burst_every;
@@ -119,11 +116,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn send(&mut self, rng: &mut Chance) {
+    fn send(&mut self, rng: &mut Rng) {
         let (place, number) = (self.context.partitions[self.partition], self.next_number);
         self.next_number += 1;
         self.context.record(Event::Sent { writer: self.id, below: self.next_number });
-        let value = RecordId { writer: self.id, number }.value(rng.below(200));
+        let value = RecordId { writer: self.id, number }.value(rng.index(200));
         let record = NewRecord::to(place.topic).partition(place.number as u32).value(value);
         self.open.push_back((number, self.producer.send(record)));
     }
@@ -151,7 +148,7 @@ impl<'a> Writer<'a> {
 }
 
 /// Reads all partitions from the start until everything is written and read.
-pub(super) async fn read(context: Arc<RunContext>, mut rng: Chance) {
+pub(super) async fn read(context: Arc<RunContext>, mut rng: Rng) {
     let by = Reader::Subscriber;
     let settings = SubscriberSettings { out_of_range: OutOfRange::Error, ..SubscriberSettings::default() };
     let mut subscriber = client(&context, &mut rng).subscriber(settings).expect("the settings fit together");

@@ -1,10 +1,10 @@
 //! A consumer group client that commits the reader's offset, fetches it back, and queries the log end
 //! offsets. None of these may go backward, whichever node responds.
 
-use super::chance::Chance;
 use super::checker::{Event, Reader};
 use super::context::{Phase, RunContext, TopicPartition};
 use super::link::Links;
+use flumen_io::rng::Rng;
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
@@ -31,7 +31,7 @@ struct Member {
 }
 
 /// Commits and verifies offsets until the load is over.
-pub(super) async fn commit_loop(context: Arc<RunContext>, mut rng: Chance) {
+pub(super) async fn commit_loop(context: Arc<RunContext>, mut rng: Rng) {
     let mut member =
         Member { links: Links::new(&context.nodes), context: context.clone(), coordinator: None };
     for partition in (0..context.partitions.len()).cycle() {
@@ -61,7 +61,7 @@ pub(super) async fn commit_loop(context: Arc<RunContext>, mut rng: Chance) {
 }
 
 impl Member {
-    async fn commit(&mut self, partition: usize, position: u64, rng: &mut Chance) -> bool {
+    async fn commit(&mut self, partition: usize, position: u64, rng: &mut Rng) -> bool {
         let Some(node) = self.find_coordinator(rng).await else { return false };
         let place = self.context.partitions[partition];
         let part = OffsetCommitRequestPartition::default()
@@ -76,7 +76,7 @@ impl Member {
         self.keep_coordinator_if(returned == Some(0))
     }
 
-    async fn fetch_committed(&mut self, partition: usize, rng: &mut Chance) -> Option<u64> {
+    async fn fetch_committed(&mut self, partition: usize, rng: &mut Rng) -> Option<u64> {
         let node = self.find_coordinator(rng).await?;
         let place = self.context.partitions[partition];
         let topic = OffsetFetchRequestTopic::default()
@@ -108,9 +108,9 @@ impl Member {
     }
 
     /// Finds the group coordinator through a random node.
-    async fn find_coordinator(&mut self, rng: &mut Chance) -> Option<usize> {
+    async fn find_coordinator(&mut self, rng: &mut Rng) -> Option<usize> {
         if self.coordinator.is_none() {
-            let node = rng.below(self.context.nodes.len());
+            let node = rng.index(self.context.nodes.len());
             let request = FindCoordinatorRequest::default().with_key(GROUP);
             let response =
                 self.links.call::<FindCoordinatorResponse>(node, Api::FindCoordinator, &request).await;

@@ -56,7 +56,7 @@ impl FaultInjector {
         self.change(first, Release::Current)?;
         self.change(first, Release::Earlier)?;
         self.change(second, Release::Current)?;
-        let killed = self.rng.below(NODES);
+        let killed = self.rng.index(NODES);
         self.kill(&[killed], down, &format!("node {}", killed + 1))?;
         self.wait_until_healthy()?;
         self.change(first, Release::Current)?;

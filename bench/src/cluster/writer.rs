@@ -1,13 +1,13 @@
 //! Idempotent Kafka producers for a cluster run: `acks=all`, several batches in flight, each retried until it
 //! is acknowledged. Occasionally one dies with batches in flight, and a new one replaces it.
 
-use super::chance::Chance;
 use super::checker::Event;
 use super::context::{Phase, RunContext};
 use super::findings::Kind;
 use super::link::{Link, Links};
 use super::record_id::RecordId;
 use bytes::Bytes;
+use flumen_io::rng::Rng;
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse, TopicName,
@@ -38,12 +38,12 @@ const OUT_OF_ORDER_SEQUENCE: i16 = 45;
 const DUPLICATE_SEQUENCE: i16 = 46;
 
 /// Writes to a partition until the load is over, with a series of producers.
-pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
+pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Rng) {
     let mut links = Links::new(&context.nodes);
     while context.is(Phase::Load) {
-        match new_producer(&context, &mut links, rng.below(context.nodes.len())).await {
+        match new_producer(&context, &mut links, rng.index(context.nodes.len())).await {
             Some(producer) => {
-                let bursts = 50 + rng.below(500);
+                let bursts = 50 + rng.index(500);
                 let mut writer = Writer::begin(context.clone(), partition, producer, bursts);
                 writer.run(&mut rng).await;
             }
@@ -54,10 +54,10 @@ pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: C
 
 /// Writes a few extra records that the checker does not require. A replica persists the commit index with its
 /// next write, so after these, its disk shows all earlier records as committed.
-pub(super) async fn seal(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
+pub(super) async fn seal(context: Arc<RunContext>, partition: usize, mut rng: Rng) {
     let mut links = Links::new(&context.nodes);
     loop {
-        if let Some(producer) = new_producer(&context, &mut links, rng.below(context.nodes.len())).await {
+        if let Some(producer) = new_producer(&context, &mut links, rng.index(context.nodes.len())).await {
             let mut writer = Writer::begin(context, partition, producer, 0);
             writer.is_seal = true;
             for _ in 0..3 {
@@ -128,7 +128,7 @@ impl Writer {
     }
 
     /// Writes until it is done, following the partition's leader.
-    async fn run(&mut self, rng: &mut Chance) {
+    async fn run(&mut self, rng: &mut Rng) {
         while !self.is_done() {
             if let Some(node) = self.context.leader(self.partition) {
                 let result = match Link::open(self.context.nodes[node]).await {
@@ -154,7 +154,7 @@ impl Writer {
 
     /// Produces to one node, resending the unacknowledged batches first. Returns when leadership changes, or
     /// after an error once the remaining responses have arrived.
-    async fn produce_to(&mut self, mut link: Link, node: usize, rng: &mut Chance) -> io::Result<()> {
+    async fn produce_to(&mut self, mut link: Link, node: usize, rng: &mut Rng) -> io::Result<()> {
         let (mut in_flight, mut is_refused) = (VecDeque::new(), false);
         for batch in &self.open {
             in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
@@ -172,13 +172,13 @@ impl Writer {
                 self.next_burst = Instant::now() + self.context.workload.burst_every;
                 // Time without a request in flight does not count toward the response timeout.
                 last_response = if in_flight.is_empty() { Instant::now() } else { last_response };
-                for _ in 0..1 + rng.below(IN_FLIGHT_MAX - self.open.len()) {
+                for _ in 0..1 + rng.index(IN_FLIGHT_MAX - self.open.len()) {
                     self.add_batch(rng);
                     let batch = self.open.back().expect("it was just added");
                     in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
                 }
                 // Simulate a crash with these batches in flight.
-                self.is_dead = self.bursts == 0 && rng.below(2) == 0;
+                self.is_dead = self.bursts == 0 && rng.coin();
                 if self.is_dead {
                     return Ok(());
                 }
@@ -199,12 +199,12 @@ impl Writer {
         }
     }
 
-    fn add_batch(&mut self, rng: &mut Chance) {
+    fn add_batch(&mut self, rng: &mut Rng) {
         let first = self.next_number;
         let mut builder = BatchBuilder::new(BATCH_BYTES_MAX, Compression::None).expect("no codec is needed");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        for _ in 0..1 + rng.below(20) {
-            let filling_bytes = if rng.below(200) == 0 { 10_000 } else { rng.below(200) };
+        for _ in 0..1 + rng.index(20) {
+            let filling_bytes = if rng.index(200) == 0 { 10_000 } else { rng.index(200) };
             let value = RecordId { writer: self.id, number: self.next_number }.value(filling_bytes);
             builder.append(UnixMillis(now), None, Some(&value), &[]).expect("some records fit a batch");
             self.next_number += 1;

@@ -17,6 +17,7 @@ pub mod mem;
 pub mod plain_backend;
 mod real;
 pub mod ring_backend;
+pub mod rng;
 pub mod traits;
 
 pub use traits::*;

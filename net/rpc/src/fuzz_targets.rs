@@ -6,14 +6,15 @@ mod sample;
 use crate::request::{AnyRequest, AnyResponse};
 use bytes::Bytes;
 use flumen_io::Mono;
-use sample::{Rng, Sample};
+use flumen_io::rng::Rng;
+use sample::Sample;
 
 /// The time at which sample responses arrive.
 pub const NOW: Mono = Mono(1 << 60);
 
 /// A random request and response of each kind, with one random kind for the group coordinator.
 pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
-    let mut rng = Rng(seed);
+    let mut rng = Rng::new(seed);
     macro_rules! pairs {
         ($($name:ident)*) => {
             vec![$((AnyRequest::$name(Sample::draw(&mut rng)), AnyResponse::$name(Sample::draw(&mut rng)))),*]

@@ -15,18 +15,21 @@ use flumen_replication::{
 };
 use notes::{Kind, Recorder};
 use oracle::Oracle;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 use replica::{Behavior, Environment, Replica};
 use std::collections::BTreeMap;
 
-/// The SplitMix64 RNG.
-pub(crate) struct Rng(pub(crate) u64);
+/// The seeded RNG. This crate cannot use `flumen_io::rng`, because it depends on no workspace crate.
+pub(crate) struct Rng(SplitMix64);
 
 impl Rng {
+    pub(crate) fn new(seed: u64) -> Rng {
+        Rng(SplitMix64::seed_from_u64(seed))
+    }
+
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     pub(crate) fn below(&mut self, end: usize) -> usize {

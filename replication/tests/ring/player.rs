@@ -40,7 +40,7 @@ pub(crate) struct Generator {
 
 impl Generator {
     pub(crate) fn new(seed: u64, mode: &'static Mode) -> Generator {
-        let mut rng = Generator::chance(seed);
+        let mut rng = Generator::rng(seed);
         let rates = FaultRates::drawn(&mut rng, mode);
         Generator {
             game: Replay::new(mode.voters_first, rates.behavior()),
@@ -57,8 +57,8 @@ impl Generator {
     }
 
     /// The RNG of a seed.
-    pub(crate) fn chance(seed: u64) -> Rng {
-        Rng(seed.wrapping_mul(0x1234_5678_9abc_def1))
+    pub(crate) fn rng(seed: u64) -> Rng {
+        Rng::new(seed.wrapping_mul(0x1234_5678_9abc_def1))
     }
 
     /// Runs all steps before the healing phase.

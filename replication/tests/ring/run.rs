@@ -84,7 +84,7 @@ pub(crate) fn scenario(seed: u64, mode: &'static Mode) -> Scenario {
 }
 
 fn behavior(seed: u64, mode: &'static Mode) -> Behavior {
-    FaultRates::drawn(&mut Generator::chance(seed), mode).behavior()
+    FaultRates::drawn(&mut Generator::rng(seed), mode).behavior()
 }
 
 /// Heals the Raft group and runs the final checks.

@@ -1,11 +1,11 @@
 //! Target that sends mutated Kafka requests to a whole node, so that every request that decodes reaches its
 //! handler. A second client must still be served.
 
-use crate::chance::Chance;
 use crate::mutate::mutated;
 use bytes::BytesMut;
 use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemMachine, MemStream, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_io::{IoBackend, Machine, Read, Stream};
 use flumen_kafka::client::next_response;
 use flumen_kafka::examples::{example, frame};
@@ -95,7 +95,7 @@ fn config() -> NodeConfig {
 }
 
 fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
-    let mut rng = Chance::new(u64::from(crc32c::crc32c(data)), "forms");
+    let mut rng = Rng::new(u64::from(crc32c::crc32c(data)));
     let mut requests = Vec::new();
     while let [api, version, high, low, rest @ ..] = data
         && requests.len() < REQUESTS_MAX * VARIANTS

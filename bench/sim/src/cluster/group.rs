@@ -4,8 +4,8 @@
 use super::context::ClusterContext;
 use super::producer::Progress;
 use super::{TOPIC, sim_node};
-use crate::chance::Chance;
 use crate::oracle::Invariant;
+use crate::rng::{self, Rng};
 use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -30,7 +30,7 @@ pub(super) struct Committer {
     request_timeout: Duration,
     at: usize,
     rpc: KafkaClient,
-    rng: Chance,
+    rng: Rng,
     /// The coordinator at the time of the last commit.
     committed_for: usize,
     /// The last offset that was sent, and the last that was acked.
@@ -50,7 +50,7 @@ impl Committer {
             request_timeout: context.plan.request_timeout(number),
             at: 0,
             rpc: KafkaClient::at(&context.backend, "committer", Dialect::Librdkafka, sim_node::kafka(0)),
-            rng: Chance::of(context.plan.seed, 0x4000 + u64::from(number)),
+            rng: rng::stream(context.plan.seed, 0x4000 + u64::from(number)),
             committed_for: usize::MAX,
             requested: 0,
             acked: 0,
@@ -64,7 +64,7 @@ impl Committer {
         while !self.context.is_over() {
             let is_good =
                 if self.should_fetch() { self.fetch_committed().await } else { self.commit().await };
-            if !is_good || self.rng.one_in(1, 12) {
+            if !is_good || self.rng.one_in(12) {
                 self.find_coordinator().await;
             }
             let wait = self.rng.skewed(5, if self.context.plan.has_aggressive_clients { 40 } else { 300 });
@@ -80,8 +80,8 @@ impl Committer {
     /// fetches: the old coordinator may still believe that it is in charge.
     fn should_fetch(&mut self) -> bool {
         match self.context.plan.has_aggressive_clients && self.context.plan.committers == 1 {
-            true => self.context.coordinator() == self.committed_for && !self.rng.one_in(1, 100),
-            false => self.rng.one_in(1, 3),
+            true => self.context.coordinator() == self.committed_for && !self.rng.one_in(100),
+            false => self.rng.one_in(3),
         }
     }
 
@@ -121,7 +121,7 @@ impl Committer {
     /// Fetches the committed offset and checks it.
     async fn fetch_committed(&mut self) -> bool {
         let plan = &self.context.plan;
-        if !plan.is_one_by_one && self.rng.one_in(1, if plan.has_aggressive_clients { 2 } else { 4 }) {
+        if !plan.is_one_by_one && self.rng.one_in(if plan.has_aggressive_clients { 2 } else { 4 }) {
             // A former coordinator must know that it no longer coordinates the group.
             self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
             self.rpc.connect_to(sim_node::kafka(self.at));

@@ -4,8 +4,8 @@
 use super::context::ClusterContext;
 use super::producer::Progress;
 use super::{REQUEST_TIMEOUT, TOPIC, sim_node};
-use crate::chance::Chance;
 use crate::oracle::{Credentials, PartitionName};
+use crate::rng::{self, Rng};
 use crate::transport::{Dialect, KafkaClient};
 use crate::workload::kafka::{consumer, is_unknown_member, must_rejoin, read_assignment};
 use bytes::Bytes;
@@ -46,7 +46,7 @@ pub(super) struct Member {
     instance: Option<String>,
     at: usize,
     rpc: KafkaClient,
-    rng: Chance,
+    rng: Rng,
     /// The member id from the coordinator; empty before the first join.
     id: String,
     membership: Option<Membership>,
@@ -66,7 +66,7 @@ impl Member {
             instance: (number == 1).then(|| "static".to_string()),
             at,
             rpc: KafkaClient::at(&context.backend, "member", Dialect::Librdkafka, sim_node::kafka(at)),
-            rng: Chance::of(context.plan.seed, 0x6000 + u64::from(number)),
+            rng: rng::stream(context.plan.seed, 0x6000 + u64::from(number)),
             id: String::new(),
             membership: None,
             former: None,
@@ -406,7 +406,7 @@ impl Member {
 
     /// Fetches the committed offset of one partition, sometimes from a node that may be a former coordinator.
     async fn fetch_committed(&mut self) {
-        if !self.context.plan.is_one_by_one && self.rng.one_in(1, 4) {
+        if !self.context.plan.is_one_by_one && self.rng.one_in(4) {
             self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
             self.rpc.connect_to(sim_node::kafka(self.at));
         }

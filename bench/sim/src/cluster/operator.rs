@@ -5,8 +5,8 @@ use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
 use super::producer::Progress;
 use super::{REQUEST_TIMEOUT, sim_node};
-use crate::chance::Chance;
 use crate::oracle::{Invariant, PartitionKey, ProducerKind, TopicConfig, TopicKey};
+use crate::rng::{self, Rng};
 use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
@@ -40,7 +40,7 @@ pub(super) struct Operator {
     context: Rc<ClusterContext>,
     at: usize,
     rpc: KafkaClient,
-    rng: Chance,
+    rng: Rng,
     /// The current incarnation of each topic name.
     topics: [Option<TopicKey>; NAMES.len()],
     /// Names that are no longer created or deleted.
@@ -55,7 +55,7 @@ impl Operator {
             context: context.clone(),
             at: 0,
             rpc: KafkaClient::at(&context.backend, "operator", Dialect::Java, sim_node::kafka(0)),
-            rng: Chance::of(context.plan.seed, 0x5000),
+            rng: rng::stream(context.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
             stays: [false; NAMES.len()],
             progress: progress.clone(),
@@ -230,7 +230,7 @@ impl Operator {
         let partitions = self.context.observed.oracle.borrow().topics.run(topic).config.partitions;
         let key = PartitionKey { topic, number: self.rng.below(partitions.into()) as u32 };
         let mut partition_client = PartitionClient::new(&self.context, "filler", key);
-        let is_large = self.rng.one_in(1, 2);
+        let is_large = self.rng.one_in(2);
         for _ in 0..TRIES {
             let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
             let wall = UnixMillis(self.context.backend.wall_ms());

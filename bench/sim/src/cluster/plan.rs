@@ -5,8 +5,8 @@ use super::fault::{ClusterFault, FaultKind, Target};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
 use super::{NODES, REQUEST_TIMEOUT};
-use crate::chance::Chance;
 use crate::oracle::Invariant;
+use crate::rng::{self, Rng};
 use flumen_io::mem::DiskTrigger;
 use std::fmt;
 use std::str::FromStr;
@@ -86,7 +86,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
 impl ClusterScenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
-        let drawn = Chance::of(seed, 0xc5ce).below(scenarios().count() as u64);
+        let drawn = rng::stream(seed, 0xc5ce).below(scenarios().count() as u64);
         scenarios().nth(drawn as usize).expect("the index is below the count")
     }
 }
@@ -186,7 +186,7 @@ pub struct ClusterPlan {
 impl ClusterPlan {
     /// Derives the plan of a seed. No outage lasts longer than `outage_max`.
     pub fn of(seed: u64, scenario: &'static ClusterScenario, outage_max: Duration) -> ClusterPlan {
-        let mut rng = Chance::of(seed, 0xc91a);
+        let mut rng = rng::stream(seed, 0xc91a);
         let cores = [1, 1, 1, 2, 2, 3, 4][rng.below(7) as usize];
         let (partitions, producers) = (1 + rng.below(3) as u32, 1 + rng.below(2) as u32);
         let large = [0, 0, 5, 20][rng.below(4) as usize];
@@ -199,13 +199,13 @@ impl ClusterPlan {
             initial_nodes: None,
             changes: Vec::new(),
             cores,
-            is_new: rng.one_in(1, 12),
+            is_new: rng.one_in(12),
             partitions,
             producers,
             large,
             is_heavy: false,
-            members: if rng.one_in(1, 2) { rng.between(1, 3) as u32 } else { 0 },
-            has_operator: rng.one_in(1, 2),
+            members: if rng.one_in(2) { rng.between(1, 3) as u32 } else { 0 },
+            has_operator: rng.one_in(2),
             replicas_min: [1, 2, 2, 3][rng.below(4) as usize],
             bit_rot_node: rng.below(NODES as u64) as usize,
             is_one_by_one: false,
@@ -246,7 +246,7 @@ impl ClusterPlan {
 
     /// A client's request timeout. Kafka's clients default to 30 s.
     pub(super) fn request_timeout(&self, client: u32) -> Duration {
-        let drawn = Chance::of(self.seed, 0xca1f + u64::from(client)).below(8);
+        let drawn = rng::stream(self.seed, 0xca1f + u64::from(client)).below(8);
         match (self.is_one_by_one, self.has_aggressive_clients) {
             (true, _) => REQUEST_TIMEOUT,
             (_, true) if client.is_multiple_of(2) => SHORT_TIMEOUT,
@@ -256,7 +256,7 @@ impl ClusterPlan {
     }
 }
 
-pub(super) fn draw_fault(rng: &mut Chance, kinds: &[FaultKind], outage_max: Duration) -> ClusterFault {
+pub(super) fn draw_fault(rng: &mut Rng, kinds: &[FaultKind], outage_max: Duration) -> ClusterFault {
     let kind = *rng.pick(kinds).expect("a scenario with faults lists their kinds");
     let target = match rng.below(8) {
         0..4 => Target::Leader,

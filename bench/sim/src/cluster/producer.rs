@@ -4,9 +4,9 @@
 use super::context::{Ack, ClusterContext};
 use super::partition_client::PartitionClient;
 use super::{TOPIC, sim_node};
-use crate::chance::Chance;
 use crate::oracle::{Invariant, ProducerKind};
 use crate::payload::{RecordId, VALUE_BYTES_MIN};
+use crate::rng::{self, Rng};
 use bytes::Bytes;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -57,7 +57,7 @@ pub(super) struct Producer {
     open: VecDeque<PendingBatch>,
     /// The maximum backoff after an error.
     back_off_ms: u64,
-    rng: Chance,
+    rng: Rng,
     progress: Rc<Progress>,
 }
 
@@ -83,10 +83,10 @@ enum Attempt {
 impl Producer {
     pub(super) fn new(context: &Rc<ClusterContext>, part: u32, number: u32) -> (Producer, Rc<Progress>) {
         let progress = Rc::new(Progress::default());
-        let mut rng = Chance::of(context.plan.seed, 0x1000 + u64::from(number));
+        let mut rng = rng::stream(context.plan.seed, 0x1000 + u64::from(number));
         let is_slow = match context.plan.has_aggressive_clients {
             true => number % 2 == 1,
-            false => !context.plan.is_one_by_one && rng.one_in(1, 3),
+            false => !context.plan.is_one_by_one && rng.one_in(3),
         };
         let partition_client = PartitionClient::new(context, "producer", context.key(part));
         let producer = Producer {

@@ -9,8 +9,8 @@ use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
 use super::reader::{EARLIEST, LATEST, offset_of};
 use super::{RECOVERY_TIMEOUT, verify};
-use crate::chance::Chance;
 use crate::oracle::{Invariant, Violation};
+use crate::rng;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -70,7 +70,7 @@ impl Queue {
     /// Creates the queue and starts its workers, if the plan has any.
     pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<Queue>> {
         let workers = Some(context.plan.workers).filter(|workers| *workers > 0)?;
-        let delay_ms = [0, 0, 150][Chance::of(context.plan.seed, 0x7000).below(3) as usize];
+        let delay_ms = [0, 0, 150][rng::stream(context.plan.seed, 0x7000).below(3) as usize];
         let settings = [
             ("queue", true.to_string()),
             ("queue.lock.ms", LOCK.as_millis().to_string()),
@@ -111,7 +111,7 @@ impl Queue {
 
     async fn feed(self: Rc<Self>) {
         let (mut partition_client, mut rng) =
-            (partition_client(&self.context, QUEUE), Chance::of(self.context.plan.seed, 0x7001));
+            (partition_client(&self.context, QUEUE), rng::stream(self.context.plan.seed, 0x7001));
         while !self.context.is_over() {
             if self.produce(&mut partition_client, rng.skewed(1, 8), rng.skewed(1, 20_000)).await.is_none() {
                 partition_client.find_leader().await;

@@ -4,9 +4,9 @@
 use super::FAILOVER_TIMEOUT;
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
-use crate::chance::Chance;
 use crate::oracle::{Invariant, PartitionKey};
 use crate::payload::{FetchedBatches, open};
+use crate::rng;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -28,10 +28,10 @@ pub(super) const EARLIEST: i64 = -2;
 /// Consumes until the workload ends.
 pub(super) async fn follow(context: Rc<ClusterContext>, part: u32) {
     let mut partition_client = PartitionClient::new(&context, "reader", context.key(part));
-    let mut rng = Chance::of(context.plan.seed, 0x2000 + u64::from(part));
+    let mut rng = rng::stream(context.plan.seed, 0x2000 + u64::from(part));
     let mut next = 0;
     while !context.is_over() {
-        if rng.one_in(1, if context.plan.has_aggressive_clients { 2 } else { 10 }) {
+        if rng.one_in(if context.plan.has_aggressive_clients { 2 } else { 10 }) {
             // A client's metadata may be stale, so every node must know whether it is the leader.
             partition_client.connect_to(rng.below(context.plan.nodes as u64) as usize);
         }
@@ -165,10 +165,10 @@ fn check_end(context: &ClusterContext, key: PartitionKey, node: usize, what: &st
 pub(super) async fn watch_ends(context: Rc<ClusterContext>, part: u32) {
     let key = context.key(part);
     let mut partition_client = PartitionClient::new(&context, "watcher", key);
-    let mut rng = Chance::of(context.plan.seed, 0x3000 + u64::from(part));
+    let mut rng = rng::stream(context.plan.seed, 0x3000 + u64::from(part));
     while !context.is_over() {
         partition_client.connect_to(rng.below(context.plan.nodes as u64) as usize);
-        if rng.one_in(1, 3) {
+        if rng.one_in(3) {
             let known = context.start_of(key);
             if let Some(start) = offset_of(&mut partition_client, EARLIEST).await {
                 check_start(&context, key, partition_client.node(), known, start);

@@ -4,14 +4,14 @@
 use super::NODES;
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, Slowness};
-use crate::chance::Chance;
+use crate::rng::Rng;
 use std::time::Duration;
 
 /// A fault this long shows whether the other nodes keep serving.
 const LONG: Duration = Duration::from_secs(10);
 
 /// Overrides parts of a randomly drawn plan.
-pub(super) type AdjustPlan = fn(&mut Chance, &mut ClusterPlan);
+pub(super) type AdjustPlan = fn(&mut Rng, &mut ClusterPlan);
 
 pub(super) const fn targeted(
     name: &'static str,
@@ -46,7 +46,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "Like deposed, but the leader is the group coordinator.",
         &[FaultKind::DropOutbound, FaultKind::CutFromPeers, FaultKind::Pause, FaultKind::Stop],
         |rng, plan| {
-            plan.committers = if rng.one_in(1, 2) { 1 } else { 5 };
+            plan.committers = if rng.one_in(2) { 1 } else { 5 };
             (plan.partitions, plan.producers, plan.cores) = (1, 1, 1);
             (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
             in_turn(rng, plan, Target::Coordinator);
@@ -81,11 +81,11 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         &[FaultKind::Kill, FaultKind::Stop, FaultKind::Power, FaultKind::CutFromPeers],
         |rng, plan| {
             plan.link_delay = Duration::from_millis(rng.between(10, 60));
-            (plan.has_aggressive_clients, plan.has_slow_disks, plan.cores) = (true, rng.one_in(1, 2), 1);
+            (plan.has_aggressive_clients, plan.has_slow_disks, plan.cores) = (true, rng.one_in(2), 1);
             (plan.members, plan.committers, plan.has_operator) = (3, 2, true);
             target_leader(rng, plan, (300, 2_500));
             plan.faults.truncate(3);
-            if rng.one_in(1, 2) {
+            if rng.one_in(2) {
                 plan.sync_with_members = true;
                 plan.faults.iter_mut().for_each(|fault| fault.target = Target::Coordinator);
             }
@@ -98,7 +98,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         &[FaultKind::Kill, FaultKind::HangingDisk, FaultKind::CutFromPeers],
         |rng, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
-            (plan.has_aggressive_clients, plan.has_operator) = (rng.one_in(1, 2), false);
+            (plan.has_aggressive_clients, plan.has_operator) = (rng.one_in(2), false);
             plan.link_delay = Duration::from_millis(rng.between(5, 40));
             let first = plan.faults[0].clone();
             let mut next = |kind, target, least, most| ClusterFault {
@@ -117,7 +117,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
                 next(FaultKind::CutFromPeers, Target::Next, 1_500, 3_000),
                 next(FaultKind::Kill, Target::Voter, 20, 50),
             ];
-            plan.faults = if rng.one_in(1, 2) { hangs } else { dies };
+            plan.faults = if rng.one_in(2) { hangs } else { dies };
             plan.faults[0].after = first.after;
         },
     ),
@@ -150,16 +150,16 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
             // Slow down the metadata shard's journal, so that another shard can persist data of a topic that
             // the durable metadata lacks.
             (plan.cores, plan.partitions, plan.producers) = (2, 1, 1);
-            plan.has_slow_disks = rng.one_in(3, 4);
+            plan.has_slow_disks = rng.ratio(3, 4);
             plan.slowness =
                 Slowness { files: "/shard-00/journal/", per_million: 500_000, most: Duration::from_secs(1) };
             for fault in &mut plan.faults {
                 fault.trigger.path =
-                    if rng.one_in(1, 2) { "/shard-01/journal/" } else { "/journal/" }.to_string();
+                    if rng.one_in(2) { "/shard-01/journal/" } else { "/journal/" }.to_string();
                 fault.trigger.changes = rng.skewed(1, 20);
                 fault.trigger.polls = fault.trigger.polls.min(40);
             }
-            if rng.one_in(1, 2) {
+            if rng.one_in(2) {
                 (plan.sync_with_first_records, plan.has_slow_disks, plan.members) = (true, true, 0);
                 plan.faults.truncate(2);
                 for fault in &mut plan.faults {
@@ -199,7 +199,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
             let mut trigger = first.trigger.clone();
             (trigger.path, trigger.changes) = ("/journal/".to_string(), trigger.changes.min(40));
             plan.faults = vec![next(FaultKind::Power, node, first.after, outage)];
-            if rng.one_in(1, 3) {
+            if rng.one_in(3) {
                 plan.has_slow_disks = true;
                 let dies = next(FaultKind::PowerAtChange, node, outage + Duration::from_millis(60), again);
                 return plan.faults.push(ClusterFault { trigger, ..dies });
@@ -363,7 +363,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
 ];
 
 /// Alternately cuts off the leader and stops its successor, so that the first may be re-elected.
-fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
+fn in_turn(rng: &mut Rng, plan: &mut ClusterPlan, target: Target) {
     plan.faults.truncate(2);
     let mut before = Duration::ZERO;
     for (turn, fault) in plan.faults.iter_mut().enumerate() {
@@ -372,7 +372,7 @@ fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
         fault.duration = Duration::from_millis(rng.between(least, most));
         match turn % 2 {
             // Clients reach the leader but other nodes do not, so it never learns of its successor.
-            0 if fault.kind == FaultKind::Stop || rng.one_in(1, 2) => fault.kind = FaultKind::CutFromPeers,
+            0 if fault.kind == FaultKind::Stop || rng.one_in(2) => fault.kind = FaultKind::CutFromPeers,
             0 => {}
             _ => fault.kind = FaultKind::Stop,
         }
@@ -382,7 +382,7 @@ fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
 }
 
 /// Aims each fault at the current leader, for a duration between two bounds in milliseconds.
-fn target_leader(rng: &mut Chance, plan: &mut ClusterPlan, (least, most): (u64, u64)) {
+fn target_leader(rng: &mut Rng, plan: &mut ClusterPlan, (least, most): (u64, u64)) {
     for fault in &mut plan.faults {
         fault.target = Target::Leader;
         fault.duration = Duration::from_millis(rng.between(least, most));

@@ -7,8 +7,8 @@ use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
 use super::targeted::targeted;
 use super::{REPLICAS, TOPIC, sim_node};
-use crate::chance::Chance;
 use crate::oracle::Invariant;
+use crate::rng::{self, Rng};
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
@@ -78,7 +78,7 @@ pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
     ),
     targeted("replacing", "Machine after machine leaves or dies, and new ones join.", &KINDS, |rng, plan| {
         let changes = (0..rng.between(1, 3))
-            .flat_map(|_| [Change::Join, if rng.one_in(1, 2) { Change::Die } else { Change::Remove }])
+            .flat_map(|_| [Change::Join, if rng.one_in(2) { Change::Die } else { Change::Remove }])
             .collect();
         reshape(rng, plan, REPLICAS, changes);
     }),
@@ -88,11 +88,11 @@ pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
     }),
 ];
 
-fn reshape(rng: &mut Chance, plan: &mut ClusterPlan, initial_nodes: usize, changes: Vec<Change>) {
+fn reshape(rng: &mut Rng, plan: &mut ClusterPlan, initial_nodes: usize, changes: Vec<Change>) {
     plan.nodes = initial_nodes + changes.iter().filter(|change| **change == Change::Join).count();
     (plan.cores, plan.producers, plan.replicas_min, plan.large) =
         (plan.cores.min(2), 1, 1, plan.large.min(5));
-    plan.workers = if rng.one_in(1, 6) { 2 } else { 0 };
+    plan.workers = if rng.one_in(6) { 2 } else { 0 };
     let spread = |_| {
         let drawn = draw_fault(rng, &KINDS, OUTAGE_MAX);
         let target = if matches!(drawn.target, Target::Node(_)) {
@@ -109,7 +109,7 @@ fn reshape(rng: &mut Chance, plan: &mut ClusterPlan, initial_nodes: usize, chang
 /// The administrator that applies the topology changes.
 pub(super) struct TopologyChanger {
     context: Rc<ClusterContext>,
-    rng: Chance,
+    rng: Rng,
     /// The machine that joins next.
     next: usize,
 }
@@ -129,7 +129,7 @@ impl TopologyChanger {
     pub(super) fn new(context: &Rc<ClusterContext>) -> TopologyChanger {
         TopologyChanger {
             context: context.clone(),
-            rng: Chance::of(context.plan.seed, 0xa5c1),
+            rng: rng::stream(context.plan.seed, 0xa5c1),
             next: context.plan.first_nodes(),
         }
     }
@@ -222,7 +222,7 @@ impl TopologyChanger {
             .await?;
         let raft_group = self.rng.pick(&metadata.topics[0].partitions)?.group;
         for turn in 0..self.rng.between(1, 3) {
-            let (mut to, turns_back) = (Vec::new(), turn > 0 && self.rng.one_in(1, 2));
+            let (mut to, turns_back) = (Vec::new(), turn > 0 && self.rng.one_in(2));
             while to.len() < replicas && !turns_back {
                 let (id, shard) = (
                     node(self.random_node()),

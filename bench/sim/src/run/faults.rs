@@ -1,8 +1,8 @@
 //! The rates of a plan's faults. All are bounded so that a node survives them, and each incarnation draws its
 //! own severity.
 
-use crate::chance::Chance;
 use crate::plan::Plan;
+use crate::rng::Rng;
 use crate::scenario::Fault;
 use flumen_io::mem::{
     ClockFaults, CoreFaults, DiskFaults, FaultCounts, Faults, FileRate, Frequency, NetFaults, Rate,
@@ -39,7 +39,7 @@ pub const FIRES: [(Fault, &[&str]); 10] = [
 const LYING_DISK_FAULTS_MAX: u64 = 3;
 
 /// The fault settings of one incarnation.
-pub fn of(plan: &Plan, rng: &mut Chance) -> Faults {
+pub fn of(plan: &Plan, rng: &mut Rng) -> Faults {
     // Drawn whether or not a fault is enabled, so that shrinking changes one thing at a time.
     let severity = [1, 3, 10][rng.below(3) as usize];
     let slow_on = [None, Some("/journal/"), Some("/t/")][rng.below(3) as usize];

@@ -5,10 +5,10 @@
 pub mod faults;
 mod incarnation;
 
-use crate::chance::Chance;
 use crate::oracle::{Invariant, Violation};
 use crate::plan::Plan;
 use crate::report::{EventLog, Stats, counted};
+use crate::rng::{self, Rng};
 use crate::scenario::Fault;
 use crate::sim::Shared;
 use crate::workload::{Clients, Leave};
@@ -55,7 +55,7 @@ struct SeedRun {
     world: MemWorld,
     shared: Shared,
     clients: Clients,
-    rng: Chance,
+    rng: Rng,
     trace: u64,
     events: u64,
     served: bool,
@@ -70,7 +70,7 @@ pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
         plan: plan.clone(),
         world: MemWorld::new(),
         clients: Clients::of(plan),
-        rng: Chance::of(plan.seed, 0x11fe),
+        rng: rng::stream(plan.seed, 0x11fe),
         shared: shared.clone(),
         trace: 0,
         events: 0,
@@ -115,20 +115,20 @@ impl SeedRun {
     }
 
     fn draw_incarnation(&mut self, number: u64, last: bool) -> Incarnation {
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         let dies = self.plan.has(Fault::Kill) || self.plan.has(Fault::PowerLoss);
-        let early = self.plan.has(Fault::KillInRecovery) && self.rng.one_in(1, 3);
+        let early = self.plan.has(Fault::KillInRecovery) && self.rng.one_in(3);
         let polls_max = if early { 1_000 } else { self.plan.polls_max };
         let polls = self.rng.skewed(10, polls_max);
-        let is_killed = !last && dies && self.rng.one_in(7, 10);
-        let killed_during_request = is_killed && self.rng.one_in(1, 3);
+        let is_killed = !last && dies && self.rng.ratio(7, 10);
+        let killed_during_request = is_killed && self.rng.one_in(3);
         let trigger = self.draw_trigger();
-        let kill = if self.rng.one_in(1, 2) { Kill::Change(trigger) } else { Kill::Polls(polls) };
+        let kill = if self.rng.one_in(2) { Kill::Change(trigger) } else { Kill::Polls(polls) };
         let kill = (is_killed && !killed_during_request).then_some(kill);
-        let settled = self.rng.one_in(1, 2);
-        let faults_end_midway = self.rng.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
+        let settled = self.rng.one_in(2);
+        let faults_end_midway = self.rng.one_in(2) && !last && !is_killed && self.plan.can_heal();
         let leave = if last || faults_end_midway || settled { Leave::Settled } else { Leave::Abruptly };
-        let under_load = leave == Leave::Abruptly && self.rng.one_in(2, 3);
+        let under_load = leave == Leave::Abruptly && self.rng.ratio(2, 3);
         Incarnation { number, last, seed, kill, leave, faults_end_midway, under_load, killed_during_request }
     }
 
@@ -170,11 +170,9 @@ impl SeedRun {
         }
         let mut crashed = end.crashed;
         // The incarnation's fault settings determine the effect of a power loss; they are cleared after it.
-        if crashed
-            && self.plan.has(Fault::PowerLoss)
-            && (!self.plan.has(Fault::Kill) || self.rng.one_in(2, 3))
+        if crashed && self.plan.has(Fault::PowerLoss) && (!self.plan.has(Fault::Kill) || self.rng.ratio(2, 3))
         {
-            self.world.crash(self.rng.next());
+            self.world.crash(self.rng.next_u64());
             self.shared.count("fault: power loss", 1);
         } else if crashed {
             self.shared.count("fault: kill", 1);
@@ -190,7 +188,7 @@ impl SeedRun {
         // A node that refuses to start because of corruption would refuse again at the next start.
         self.refused = end.failed && !end.served && self.plan.has_corruption();
         self.shared.count("nodes that refused a corrupt directory", u64::from(self.refused));
-        if self.rng.one_in(1, 2) {
+        if self.rng.one_in(2) {
             self.check();
         }
         if has_bit_rot {
@@ -201,7 +199,7 @@ impl SeedRun {
     /// Runs `flumen check` on the directory. A crash must not look like corruption.
     fn check(&mut self) {
         self.shared.count("checks", 1);
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         match check(MemMachine::new(self.world.clone(), seed), DATA.into(), self.plan.limits()) {
             Ok(report) => {
                 let whole = report.corruption.is_empty()
@@ -225,7 +223,7 @@ impl SeedRun {
 
     /// Flips single bits on the device.
     fn inject_bit_rot(&mut self) {
-        if self.rng.one_in(1, 2) {
+        if self.rng.one_in(2) {
             self.corrupt_recent_writes();
         }
         let files: Vec<_> = self.world.files().into_iter().filter(|(_, size)| *size > 0).collect();
@@ -257,7 +255,7 @@ impl SeedRun {
         if self.world.corrupt(path, position, mask).is_ok() {
             self.shared.count("fault: bit rot between incarnations", 1);
             self.shared.log(0, || format!("flipped a bit of {} at {position}", path.display()));
-            if path.extension().is_some_and(|kind| kind == "log") && self.rng.one_in(1, 2) {
+            if path.extension().is_some_and(|kind| kind == "log") && self.rng.one_in(2) {
                 self.corrupt_index_entry(&path.with_extension("idx"), position);
             }
         }

@@ -2,9 +2,9 @@
 //! by timestamp, and commits arbitrary offsets.
 
 use super::{PartitionRef, random_partition};
-use crate::chance::Chance;
 use crate::oracle::Invariant;
 use crate::payload::{FetchedBatches, open};
+use crate::rng::{self, Rng};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
@@ -21,12 +21,12 @@ pub(crate) struct Fetcher {
     backend: MemBackend,
     shared: Shared,
     rpc: NativeClient,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl Fetcher {
     pub(crate) fn new(backend: &MemBackend, shared: &Shared, incarnation: u64) -> Fetcher {
-        let rng = Chance::of(shared.lock().plan.seed, (incarnation << 8) + 0xfe);
+        let rng = rng::stream(shared.lock().plan.seed, (incarnation << 8) + 0xfe);
         Fetcher {
             backend: backend.clone(),
             shared: shared.clone(),
@@ -53,7 +53,7 @@ impl Fetcher {
         let end = self.shared.lock().oracle.topics.part(place.key).end;
         let offset = self.rng.below(end + 3);
         let bytes_max = self.rng.skewed(1, 1 << 20) as u32;
-        let wait_ms = if self.rng.one_in(1, 4) { self.rng.below(2_000) as u32 } else { 0 };
+        let wait_ms = if self.rng.one_in(4) { self.rng.below(2_000) as u32 } else { 0 };
         drop(self.fetch(place, offset, bytes_max, wait_ms).await);
     }
 

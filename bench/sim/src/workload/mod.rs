@@ -13,8 +13,8 @@ pub mod verify;
 
 pub use clients::{Clients, Leave};
 
-use crate::chance::Chance;
 use crate::oracle::{PartitionKey, TopicKey};
+use crate::rng::Rng;
 use crate::sim::Shared;
 use flumen_client::Settings;
 use flumen_model::{RaftGroupId, ShardId};
@@ -48,7 +48,7 @@ pub(crate) fn live_partitions(shared: &Shared) -> Vec<PartitionRef> {
 }
 
 /// A random partition of a topic that certainly exists.
-pub(crate) fn random_partition(shared: &Shared, rng: &mut Chance) -> Option<PartitionRef> {
+pub(crate) fn random_partition(shared: &Shared, rng: &mut Rng) -> Option<PartitionRef> {
     let live_partitions = live_partitions(shared);
     rng.pick(&live_partitions).cloned()
 }

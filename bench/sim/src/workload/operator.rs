@@ -2,8 +2,8 @@
 //! partitions, and queries status. No other client changes topics, so the node's topic list can be checked.
 
 use super::{random_partition, verify};
-use crate::chance::Chance;
 use crate::oracle::{Invariant, Memory, TopicConfig, TopicKey, TopicState};
+use crate::rng::{self, Rng};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
@@ -23,7 +23,7 @@ pub(crate) struct Operator {
     backend: MemBackend,
     shared: Shared,
     rpc: NativeClient,
-    rng: Chance,
+    rng: Rng,
 }
 
 fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -44,7 +44,7 @@ fn is_certain(error: &Error) -> bool {
 
 impl Operator {
     pub(crate) fn new(backend: &MemBackend, shared: &Shared, state: u64) -> Operator {
-        let rng = Chance::of(shared.lock().plan.seed, (state << 8) + 0x0b);
+        let rng = rng::stream(shared.lock().plan.seed, (state << 8) + 0x0b);
         Operator {
             backend: backend.clone(),
             shared: shared.clone(),
@@ -74,7 +74,7 @@ impl Operator {
     /// Sometimes schedules a kill of the node during the next request.
     fn maybe_kill_node(&mut self) {
         let polls = self.rng.skewed(1, 500);
-        let soon = self.rng.one_in(1, 12);
+        let soon = self.rng.one_in(12);
         let mut sim = self.shared.lock();
         if sim.killed_during_request && !sim.kill_scheduled && soon {
             sim.kill_scheduled = true;
@@ -91,9 +91,9 @@ impl Operator {
         }
         let config = TopicConfig {
             partitions: self.rng.between(1, PARTITIONS_MAX) as u32,
-            bounded: self.rng.one_in(1, 3),
-            memory: self.rng.one_in(1, 5),
-            append_time: self.rng.one_in(1, 6),
+            bounded: self.rng.one_in(3),
+            memory: self.rng.one_in(5),
+            append_time: self.rng.one_in(6),
         };
         let mut settings = vec![("retention.ms", "-1"), ("segment.bytes", "262144")];
         if config.bounded {
@@ -145,7 +145,7 @@ impl Operator {
         };
         if let Some((key, name)) = some {
             self.delete_run(key, name).await;
-            if self.rng.one_in(1, 2) {
+            if self.rng.one_in(2) {
                 self.create().await;
             }
         }

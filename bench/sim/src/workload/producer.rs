@@ -3,10 +3,10 @@
 //! the core reports it.
 
 use super::{is_quiet, settings};
-use crate::chance::Chance;
 use crate::oracle::{ProducerKind, SentRecord};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::{Client, Plan};
+use crate::rng::{self, Rng};
 use crate::sim::{Shared, Sim};
 use crate::transport::{Driver, SharedEngine};
 use flumen_client::core::producer::{Done, ProducerEngine, RecordRef};
@@ -37,7 +37,7 @@ pub(crate) struct Producer {
 
 impl Producer {
     pub(crate) fn new(client: Client, number: u32, plan: &Plan) -> Producer {
-        let mut rng = Chance::of(plan.seed, 0x9d0 + u64::from(number));
+        let mut rng = rng::stream(plan.seed, 0x9d0 + u64::from(number));
         let kind = match client {
             Client::Idempotent(_) => ProducerKind::Idempotent,
             Client::Plain => ProducerKind::InOrder,
@@ -62,7 +62,7 @@ impl Producer {
             batches_in_flight_max: if kind == ProducerKind::InOrder { 1 } else { 5 },
             buffer_bytes_max: 4 << 20,
         };
-        let engine = ProducerEngine::new(settings("producer", rng.next()), producer);
+        let engine = ProducerEngine::new(settings("producer", rng.next_u64()), producer);
         let held = SharedEngine::new(engine.expect("the settings are consistent"));
         Producer { held, number, kind, acks, client }
     }
@@ -74,7 +74,7 @@ impl Producer {
             driver: Driver::start(backend, self.held.clone()),
             backend: backend.clone(),
             shared: shared.clone(),
-            rng: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
+            rng: rng::stream(seed, (incarnation << 8) + u64::from(self.number)),
         }
     }
 }
@@ -85,7 +85,7 @@ pub(crate) struct ProducerTask {
     driver: Rc<Driver<ProducerEngine>>,
     backend: MemBackend,
     shared: Shared,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl ProducerTask {
@@ -127,7 +127,7 @@ impl ProducerTask {
         if !self.driver.act(|engine, _| engine.has_room()) {
             return self.shared.count("client waits for buffer space", 1);
         }
-        let quiet_too = self.rng.one_in(1, 100);
+        let quiet_too = self.rng.one_in(100);
         let names: Vec<(String, u32)> = {
             let sim = self.shared.lock();
             let live = sim.oracle.topics.live().filter(|run| quiet_too || !is_quiet(run.key));
@@ -135,10 +135,10 @@ impl ProducerTask {
         };
         let Some((topic, partitions)) = self.rng.pick(&names).cloned() else { return };
         let count = self.rng.skewed(1, BURST_MAX);
-        let explicit = self.rng.one_in(1, 3).then(|| self.rng.below(u64::from(partitions)) as u32);
+        let explicit = self.rng.one_in(3).then(|| self.rng.below(u64::from(partitions)) as u32);
         for _ in 0..count {
             let len = self.record_bytes();
-            let key = self.rng.one_in(1, 3).then(|| format!("key-{}", self.rng.below(9)));
+            let key = self.rng.one_in(3).then(|| format!("key-{}", self.rng.below(9)));
             self.send(&topic, explicit, key.as_deref(), len);
             if len > LARGE_BYTES as usize / 2 {
                 break;

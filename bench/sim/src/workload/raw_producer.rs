@@ -5,9 +5,9 @@
 
 use super::producer::one_record;
 use super::{PartitionRef, is_quiet, live_partitions, random_partition};
-use crate::chance::Chance;
 use crate::oracle::{Invariant, PartitionKey, ProducerKind, SentRecord};
 use crate::payload::{RecordId, value};
+use crate::rng::{self, Rng};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
 use bytes::Bytes;
@@ -58,7 +58,7 @@ impl RawProducer {
     }
 
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> RawProducerTask {
-        let rng = Chance::of(shared.lock().plan.seed, (incarnation << 8) + u64::from(self.number));
+        let rng = rng::stream(shared.lock().plan.seed, (incarnation << 8) + u64::from(self.number));
         let rpc = NativeClient::new(backend, "by-hand");
         RawProducerTask { own: self.clone(), backend: backend.clone(), shared: shared.clone(), rpc, rng }
     }
@@ -82,7 +82,7 @@ pub(crate) struct RawProducerTask {
     backend: MemBackend,
     shared: Shared,
     rpc: NativeClient,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl RawProducerTask {

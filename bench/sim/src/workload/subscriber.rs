@@ -2,10 +2,10 @@
 //! seeks. Every delivered record goes to the oracle first.
 
 use super::settings;
-use crate::chance::Chance;
 use crate::oracle::{Invariant, PartitionKey, ReaderId};
 use crate::payload::id_of;
 use crate::plan::{Client, Plan};
+use crate::rng::{self, Rng};
 use crate::sim::Shared;
 use crate::transport::{Driver, SharedEngine};
 use flumen_client::core::CallId;
@@ -41,14 +41,14 @@ pub(crate) struct Subscriber {
     number: u32,
 }
 
-fn engine(name: Option<&str>, rng: &mut Chance) -> SubscriberEngine {
+fn engine(name: Option<&str>, rng: &mut Rng) -> SubscriberEngine {
     let subscriber = SubscriberSettings {
         name: name.map(str::to_string),
         start: Start::Earliest,
         out_of_range: OutOfRange::Earliest,
         credit_bytes: [2_000, 60_000, 1_000_000][rng.below(3) as usize],
     };
-    let engine = SubscriberEngine::new(settings("subscriber", rng.next()), subscriber);
+    let engine = SubscriberEngine::new(settings("subscriber", rng.next_u64()), subscriber);
     engine.expect("the settings are consistent")
 }
 
@@ -58,7 +58,7 @@ impl Subscriber {
             Client::Subscriber(one) => Some(format!("s{one}")),
             _ => None,
         };
-        let mut rng = Chance::of(plan.seed, 0x5b0 + u64::from(number));
+        let mut rng = rng::stream(plan.seed, 0x5b0 + u64::from(number));
         let held = SharedEngine::new(engine(name.as_deref(), &mut rng));
         Subscriber { held, state: Arc::default(), name, number }
     }
@@ -70,7 +70,7 @@ impl Subscriber {
             driver: Driver::start(backend, self.held.clone()),
             backend: backend.clone(),
             shared: shared.clone(),
-            rng: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
+            rng: rng::stream(seed, (incarnation << 8) + u64::from(self.number)),
         };
         if task.state().reader.is_none() {
             task.begin_reading();
@@ -85,7 +85,7 @@ pub(crate) struct SubscriberTask {
     driver: Rc<Driver<SubscriberEngine>>,
     backend: MemBackend,
     shared: Shared,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl SubscriberTask {
@@ -108,7 +108,7 @@ impl SubscriberTask {
             match self.rng.below(30) {
                 0..=1 => self.commit(),
                 2 => self.seek(),
-                3 if self.rng.one_in(1, 4) => self.restart(),
+                3 if self.rng.one_in(4) => self.restart(),
                 4 => {
                     let wait = self.rng.skewed(1, 3_000);
                     self.backend.sleep(Duration::from_millis(wait)).await;

@@ -6,7 +6,7 @@ use super::disk_faults::{Target, WriteDestination};
 use super::injector::{Fault, FaultInjector};
 use super::names::{Inode, Node, Tree};
 use super::process::ProcessId;
-use super::rng::Rng;
+use crate::rng::Rng;
 use crate::traits::{Access, PathKind, Space};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

@@ -3,9 +3,9 @@
 //! then it jumps to the next event. It knows nothing of disks or networks and reads no real clock.
 
 use super::process::{Process, ProcessId};
-use super::rng::Rng;
 use super::trace::{EventKind, Trace};
 use crate::Mono;
+use crate::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -133,7 +133,7 @@ impl Exec {
     }
 
     pub(super) fn entropy(&self) -> u64 {
-        self.rng.borrow_mut().next()
+        self.rng.borrow_mut().next_u64()
     }
 
     /// A process id that is unique within this run.

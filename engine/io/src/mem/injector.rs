@@ -3,8 +3,8 @@
 
 use super::event_log::EventLog;
 use super::faults::{Corruption, Faults, Frequency, Rate};
-use super::rng::Rng;
 use super::trace::{EventKind, Trace};
+use crate::rng::Rng;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -151,8 +151,10 @@ impl FaultInjector {
         now: Rc<Cell<u64>>,
         event_log: Rc<EventLog>,
     ) -> FaultInjector {
-        let streams =
-            NAMES.iter().map(|_| FaultStream { rng: Rng::new(0, 0), occurrences: 0, due: None }).collect();
+        let streams = NAMES
+            .iter()
+            .map(|_| FaultStream { rng: Rng::with_salt(0, 0), occurrences: 0, due: None })
+            .collect();
         let injector = FaultInjector {
             faults: RefCell::default(),
             streams: RefCell::new(streams),
@@ -171,7 +173,7 @@ impl FaultInjector {
 
     fn reseed(&self, seed: u64) {
         for (number, stream) in self.streams.borrow_mut().iter_mut().enumerate() {
-            stream.rng = Rng::new(seed, FAULT_SALT + number as u64);
+            stream.rng = Rng::with_salt(seed, FAULT_SALT + number as u64);
             stream.due = None;
         }
     }

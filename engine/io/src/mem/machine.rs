@@ -4,10 +4,10 @@ use super::backend::MemBackend;
 use super::channel::{MemRxHalf, MemTxHalf, channel};
 use super::exec::{Bounds, Exec, Outcome};
 use super::process::Process;
-use super::rng::Rng;
 use super::trace::Trace;
 use super::trigger::DiskTrigger;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
+use crate::rng::Rng;
 use crate::traits::{Core, Machine};
 use std::future::Future;
 use std::io;
@@ -75,7 +75,7 @@ impl Machine for MemMachine {
         let trace = Rc::new(Trace::default());
         self.world.begin_run(self.seed, start, trace.clone());
         let injector = &self.world.0.injector;
-        let exec = Exec::new(Rng::new(self.seed, SCHEDULER_SALT), trace, injector.time());
+        let exec = Exec::new(Rng::with_salt(self.seed, SCHEDULER_SALT), trace, injector.time());
         let process = Process::new(&exec, injector, "");
         if let Some(trigger) = self.trigger {
             process.add_trigger(trigger, None);

@@ -28,7 +28,6 @@ mod names;
 mod net;
 mod pipe;
 mod process;
-mod rng;
 mod stream;
 #[cfg(test)]
 mod tests;

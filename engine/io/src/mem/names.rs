@@ -2,7 +2,7 @@
 //! only after its directory is synced; a crash keeps or loses each unsynced change as a whole, at random. It
 //! knows inode numbers, not contents.
 
-use super::rng::Rng;
+use crate::rng::Rng;
 use crate::traits::PathKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

@@ -9,8 +9,8 @@ use super::faults::{Corruption, Faults};
 use super::injector::{CorruptionHook, Fault, FaultCounts, FaultInjector};
 use super::net::Net;
 use super::process::ProcessId;
-use super::rng::Rng;
 use super::trace::Trace;
+use crate::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Range;
@@ -72,8 +72,8 @@ impl MemWorld {
 
     pub(super) fn of(injector: Rc<FaultInjector>, attachment: Option<Attachment>) -> MemWorld {
         MemWorld(Rc::new(Inner {
-            disk: RefCell::new(Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&injector))),
-            net: RefCell::new(Net::new(Rng::new(0, NET_SALT), Rc::clone(&injector))),
+            disk: RefCell::new(Disk::new(Rng::with_salt(0, DISK_SALT), Rc::clone(&injector))),
+            net: RefCell::new(Net::new(Rng::with_salt(0, NET_SALT), Rc::clone(&injector))),
             injector,
             clock: Cell::new(0),
             wall: WallClock::default(),
@@ -85,8 +85,8 @@ impl MemWorld {
 
     pub(super) fn begin_run(&self, seed: u64, now: u64, trace: Rc<Trace>) {
         self.0.injector.begin_run(seed, now, trace);
-        self.0.disk.borrow_mut().reseed(Rng::new(seed, DISK_SALT));
-        self.0.net.borrow_mut().reseed(Rng::new(seed, NET_SALT));
+        self.0.disk.borrow_mut().reseed(Rng::with_salt(seed, DISK_SALT));
+        self.0.net.borrow_mut().reseed(Rng::with_salt(seed, NET_SALT));
     }
 
     pub(super) fn end_run(&self, report: RunReport) {
@@ -109,7 +109,7 @@ impl MemWorld {
     /// or lost at random, from `seed`.
     pub fn crash(&self, seed: u64) {
         self.0.injector.begin_crash(seed);
-        self.0.disk.borrow_mut().crash(&mut Rng::new(seed, CRASH_SALT));
+        self.0.disk.borrow_mut().crash(&mut Rng::with_salt(seed, CRASH_SALT));
     }
 
     /// Powers a cluster machine on.
@@ -120,13 +120,13 @@ impl MemWorld {
     /// Simulates a power loss during a run, after the machine's processes have ended.
     pub(super) fn lose_power(&self) {
         let seed = self.0.injector.below(Fault::Crash, u64::MAX);
-        self.0.disk.borrow_mut().crash(&mut Rng::new(seed, CRASH_SALT));
+        self.0.disk.borrow_mut().crash(&mut Rng::with_salt(seed, CRASH_SALT));
     }
 
     /// Replaces the disk with an empty one, after the machine's processes have ended.
     pub(super) fn replace_disk(&self) {
         let seed = self.0.injector.below(Fault::Crash, u64::MAX);
-        let mut disk = Disk::new(Rng::new(seed, DISK_SALT), Rc::clone(&self.0.injector));
+        let mut disk = Disk::new(Rng::with_salt(seed, DISK_SALT), Rc::clone(&self.0.injector));
         disk.faults_changed();
         *self.0.disk.borrow_mut() = disk;
         self.0.injector.log_event(|| "has an empty disk");
@@ -135,7 +135,7 @@ impl MemWorld {
     /// Permanently frees the disk's contents. A killed process has dropped its tasks, but reference cycles in
     /// its memory remain and would keep the disk alive.
     pub fn release_memory(self) {
-        *self.0.disk.borrow_mut() = Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
+        *self.0.disk.borrow_mut() = Disk::new(Rng::with_salt(0, DISK_SALT), Rc::clone(&self.0.injector));
     }
 
     /// Replaces the fault settings, even during a run. Counts and limits carry over. Existing effects
@@ -250,7 +250,7 @@ impl MemWorld {
     pub fn copy(&self) -> MemWorld {
         let copy = MemWorld::new();
         copy.0.clock.set(self.0.injector.now());
-        let disk = self.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&copy.0.injector));
+        let disk = self.0.disk.borrow().copy(Rng::with_salt(0, DISK_SALT), Rc::clone(&copy.0.injector));
         *copy.0.disk.borrow_mut() = disk;
         copy
     }
@@ -268,7 +268,7 @@ impl MemWorld {
 
     /// Replaces the disk with a copy of another world's, before anything runs.
     pub fn copy_disk_from(&self, other: &MemWorld) {
-        let copy = other.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
+        let copy = other.0.disk.borrow().copy(Rng::with_salt(0, DISK_SALT), Rc::clone(&self.0.injector));
         *self.0.disk.borrow_mut() = copy;
     }
 

@@ -1,10 +1,11 @@
 //! Tests that corrupt a killed node's files by hand. `check` names the file and position, corrupt data is
 //! never served, intact data is, and a repair discards only the corrupt records.
 
-use crate::common::chance::Chance;
+use crate::common::seed::rng_of_run;
 use crate::common::{Node, assert_checks, assert_output, flumen, output_text, start_command_with};
 use flumen_client::blocking::Client;
 use flumen_client::{ProducerSettings, Settings};
+use flumen_io::rng::Rng;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,8 +17,8 @@ const ROUNDS: u64 = 1;
 /// Records per partition, in tests where all of them are still in the journal.
 const RECORDS: u64 = 150;
 
-fn chance() -> Chance {
-    Chance::of_run("damage", "FLUMEN_DAMAGE_SEED")
+fn new_rng() -> Rng {
+    rng_of_run("damage", "FLUMEN_DAMAGE_SEED")
 }
 
 /// A record's value.
@@ -120,7 +121,7 @@ fn repair(data: &Path, partition: u32) -> Vec<(u64, u64)> {
 }
 
 /// Flips a bit of one byte of a file.
-fn flip_a_bit(path: &Path, position: u64, rng: &mut Chance) {
+fn flip_a_bit(path: &Path, position: u64, rng: &mut Rng) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[position as usize] ^= 1 << rng.below(8);
     std::fs::write(path, bytes).unwrap();
@@ -208,7 +209,7 @@ fn group_of(data: &Path, partition: u64) -> u64 {
 
 #[test]
 fn a_corrupt_journal_is_reported_its_partition_is_served_up_to_it_and_a_repair_discards_one_record() {
-    let mut rng = chance();
+    let mut rng = new_rng();
     let rounds = std::env::var("FLUMEN_DAMAGE_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());
     for _ in 0..rounds {
         let directory = tempfile::tempdir().unwrap();
@@ -248,7 +249,7 @@ fn a_corrupt_journal_is_reported_its_partition_is_served_up_to_it_and_a_repair_d
 
 #[test]
 fn one_corrupt_copy_of_a_journal_file_header_loses_nothing() {
-    let mut rng = chance();
+    let mut rng = new_rng();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
     for file in files_below(&data, |path| path.parent().unwrap().ends_with("journal")) {
@@ -351,13 +352,13 @@ fn segments(data: &Path, ending: &str) -> Vec<PathBuf> {
 
 #[test]
 fn corrupt_and_missing_indexes_are_reported_and_lose_no_record() {
-    let mut rng = chance();
+    let mut rng = new_rng();
     let directory = tempfile::tempdir().unwrap();
     let data = stored_node(directory.path());
     let indexes = segments(&data, "idx");
     assert!(indexes.len() > 3, "the log has rolled: {indexes:?}");
     // Somewhere in the header or the first entry, which every read needs.
-    let place = rng.of(&[0, BLOCK_BYTES as u64]) + rng.below(32);
+    let place = *rng.pick(&[0, BLOCK_BYTES as u64]).unwrap() + rng.below(32);
     flip_a_bit(&indexes[0], place, &mut rng);
     std::fs::remove_file(&indexes[1]).unwrap();
     let block = place / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
@@ -376,10 +377,10 @@ fn corrupt_and_missing_indexes_are_reported_and_lose_no_record() {
 
 #[test]
 fn a_corrupt_segment_is_reported_and_served_up_to_the_corruption_and_a_repair_discards_only_its_chunk() {
-    let mut rng = chance();
+    let mut rng = new_rng();
     let directory = tempfile::tempdir().unwrap();
     let data = stored_node(directory.path());
-    let segment = rng.of(&segments(&data, "log"));
+    let segment = rng.pick(&segments(&data, "log")).unwrap().clone();
     let base: u64 = segment.file_stem().unwrap().to_str().unwrap().parse().unwrap();
     // In the first half, to avoid the padding at the end.
     let place = rng.below(std::fs::metadata(&segment).unwrap().len() / 2);
@@ -410,7 +411,7 @@ fn a_corrupt_segment_is_reported_and_served_up_to_the_corruption_and_a_repair_di
 fn a_backup_reports_a_corrupt_partition_copies_all_others_and_has_no_offset_beyond_its_records() {
     let directory = tempfile::tempdir().unwrap();
     let (data, copy) = (stored_node(directory.path()), directory.path().join("copy"));
-    flip_a_bit(&segments(&data, "log")[0], 100, &mut chance());
+    flip_a_bit(&segments(&data, "log")[0], 100, &mut new_rng());
     let node = start_of_stored(&data);
     node.ok(&["group", "reset", "g", "--to", "end", "--topic", "t"]);
     assert_output(&consume(&node, 0, &["--to-end"]), 65, "");
@@ -423,7 +424,7 @@ fn a_backup_reports_a_corrupt_partition_copies_all_others_and_has_no_offset_beyo
 
 #[test]
 fn one_corrupt_or_missing_superblock_copy_is_rewritten_and_two_are_refused() {
-    let mut rng = chance();
+    let mut rng = new_rng();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
     let copies = ["super.A", "super.B"].map(|name| data.join(name));
@@ -454,7 +455,7 @@ fn one_corrupt_or_missing_superblock_copy_is_rewritten_and_two_are_refused() {
 
 #[test]
 fn a_corrupt_first_superblock_without_a_second_does_not_cause_data_to_be_formatted() {
-    let mut rng = chance();
+    let mut rng = new_rng();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
     let whole = std::fs::read(data.join("super.A")).unwrap();

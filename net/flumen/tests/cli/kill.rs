@@ -8,9 +8,10 @@ mod reader;
 mod verify;
 mod writer;
 
-use crate::common::chance::Chance;
+use crate::common::seed::rng_of_run;
 use crate::common::{BACKENDS, Node, assert_checks, start_command_with};
 use flumen_client::Settings;
+use flumen_io::rng::Rng;
 use ledger::{Ledger, PARTITIONS, WRITERS};
 use operator::Operator;
 use std::net::SocketAddr;
@@ -31,11 +32,11 @@ const BYTES_AHEAD: u64 = 8 << 20;
 const RECOVERY_MILLIS: u64 = 250;
 
 /// Client settings: reconnect quickly, and do not time out on a busy machine.
-fn settings(rng: &mut Chance) -> Settings {
+fn settings(rng: &mut Rng) -> Settings {
     Settings {
         backoff_max: Duration::from_millis(100),
         delivery_timeout: Duration::from_secs(600),
-        seed: rng.next(),
+        seed: rng.next_u64(),
         ..Settings::default()
     }
 }
@@ -89,9 +90,9 @@ impl Victim<'_> {
     }
 
     /// Starts the node and kills it after a random delay.
-    fn start_and_kill(&mut self, rng: &mut Chance) {
+    fn start_and_kill(&mut self, rng: &mut Rng) {
         let mut child = self.command().spawn().unwrap();
-        std::thread::sleep(rng.millis_below(RECOVERY_MILLIS));
+        std::thread::sleep(rng.duration_below(Duration::from_millis(RECOVERY_MILLIS)));
         child.kill().unwrap();
         child.wait().unwrap();
         self.kills += 1;
@@ -103,7 +104,7 @@ impl Victim<'_> {
 }
 
 /// Waits for the moment of a kill.
-fn wait_for_kill_time(ledger: &Ledger, rng: &mut Chance) {
+fn wait_for_kill_time(ledger: &Ledger, rng: &mut Rng) {
     let bytes = || ledger.bytes.load(Ordering::Relaxed);
     let any_moment = rng.one_in(4);
     let wanted = if any_moment { 0 } else { rng.below(2 * BYTES_A_ROUND) };
@@ -112,7 +113,7 @@ fn wait_for_kill_time(ledger: &Ledger, rng: &mut Chance) {
     while bytes() < wanted && ledger.is_running() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    std::thread::sleep(rng.millis_below(50));
+    std::thread::sleep(rng.duration_below(Duration::from_millis(50)));
 }
 
 /// In a short run, some operation may not have happened yet.
@@ -133,7 +134,7 @@ fn rounds(
     rounds: u64,
     ledger: &Ledger,
     operator: &Mutex<Operator>,
-    rng: &mut Chance,
+    rng: &mut Rng,
 ) -> Node {
     for round in 0..rounds {
         wait_for_kill_time(ledger, rng);
@@ -181,7 +182,7 @@ fn wait_until_deleted_topics_are_gone(data: &Path, live: usize) {
     panic!("the files of deleted topics are never removed");
 }
 
-fn campaign(backend: &str, count: u64, mut rng: Chance) {
+fn campaign(backend: &str, count: u64, mut rng: Rng) {
     let directory = Data(Some(tempfile::tempdir().unwrap()));
     let data = directory.path();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -190,7 +191,7 @@ fn campaign(backend: &str, count: u64, mut rng: Chance) {
     (0..rng.below(3)).for_each(|_| victim.start_and_kill(&mut rng));
     let node = victim.start();
     victim.addr = node.addr;
-    let ledger = Ledger::new(rng.next());
+    let ledger = Ledger::new(rng.next_u64());
     let operator = Mutex::new(Operator::new(node.addr, rng.fork()));
     operator.lock().unwrap().admin.create_topic("load", PARTITIONS as u32, &[]).unwrap();
     let addr = node.addr;
@@ -241,7 +242,7 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
 
 #[test]
 fn everything_acked_survives_kill_9_under_load_in_order_and_once() {
-    let mut rng = Chance::of_run("kill -9", "FLUMEN_KILL_SEED");
+    let mut rng = rng_of_run("kill -9", "FLUMEN_KILL_SEED");
     let rounds = std::env::var("FLUMEN_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());
     for backend in BACKENDS {
         campaign(backend, rounds, rng.fork());

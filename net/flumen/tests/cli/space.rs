@@ -6,6 +6,7 @@ use crate::common::{Node, output_text};
 use flumen_client::blocking::{Client, Producer, RawConnection};
 use flumen_client::core::connection::Event;
 use flumen_client::{NewRecord, ProducerSettings, Settings};
+use flumen_io::rng::Rng;
 use flumen_model::{Code, Error, Offset, ShardId};
 use flumen_wire::{CommitPositionsRequest, Position, decode_reply};
 use rustix::fs::{FallocateFlags, fallocate};
@@ -23,10 +24,9 @@ const OTHER_BURSTS: usize = 32;
 /// A record's value: its number, and padding that a filesystem cannot compress.
 fn value(number: usize) -> String {
     let mut text = format!("{number:08}");
-    let mut chance = number as u64 ^ 0x9E37_79B9_7F4A_7C15;
+    let mut rng = Rng::new(number as u64);
     while text.len() < VALUE_BYTES {
-        chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        text.push_str(&format!("{:08x}", chance >> 32));
+        text.push_str(&format!("{:08x}", rng.next_u64() >> 32));
     }
     text
 }

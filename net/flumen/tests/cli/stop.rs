@@ -2,11 +2,12 @@
 //! client is stopped under load and then resumed. No record is lost or duplicated, whether the other side
 //! waits or drops the connection. A single stalled core aborts the node.
 
-use crate::common::chance::Chance;
+use crate::common::seed::rng_of_run;
 use crate::common::{ChildGuard, Node, output_text, send_signal, start_command};
 use flumen_client::blocking::{Client, Producer, RawConnection, Subscriber};
 use flumen_client::wire::PingRequest;
 use flumen_client::{NewRecord, ProducerSettings, Settings, SubscriberSettings};
+use flumen_io::rng::Rng;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
@@ -106,7 +107,7 @@ fn assert_records(node: &Node, partition: u64, total: u64) {
 }
 
 /// Pauses and resumes the node under load, with clients that use `settings`.
-fn stop_the_node(settings: &Settings, mut rng: Chance) {
+fn stop_the_node(settings: &Settings, mut rng: Rng) {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     node.ok(&["topic", "create", "t", "--partitions", &PARTITIONS.to_string()]);
@@ -123,9 +124,9 @@ fn stop_the_node(settings: &Settings, mut rng: Chance) {
         load.wait_for_more(&load.read, 500);
         for _ in 0..SHORT_STOPS {
             send_signal(node.pid(), "STOP");
-            std::thread::sleep(rng.millis_below(SHORT_STOP_MILLIS));
+            std::thread::sleep(rng.duration_below(Duration::from_millis(SHORT_STOP_MILLIS)));
             send_signal(node.pid(), "CONT");
-            std::thread::sleep(rng.millis_below(SHORT_STOP_MILLIS));
+            std::thread::sleep(rng.duration_below(Duration::from_millis(SHORT_STOP_MILLIS)));
         }
         load.wait_for_more(&load.acked, 1);
         send_signal(node.pid(), "STOP");
@@ -155,13 +156,13 @@ fn stop_the_node(settings: &Settings, mut rng: Chance) {
 
 #[test]
 fn a_paused_node_resumes_and_waiting_connections_survive() {
-    let rng = Chance::of_run("a stopped node", "FLUMEN_STOP_SEED");
+    let rng = rng_of_run("a stopped node", "FLUMEN_STOP_SEED");
     stop_the_node(&Settings::default(), rng);
 }
 
 #[test]
 fn a_paused_node_whose_clients_timed_out_duplicates_nothing() {
-    let rng = Chance::of_run("an abandoned node", "FLUMEN_STOP_SEED");
+    let rng = rng_of_run("an abandoned node", "FLUMEN_STOP_SEED");
     let request_timeout = Duration::from_millis(300);
     stop_the_node(
         &Settings { request_timeout, connect_timeout: request_timeout, ..Settings::default() },

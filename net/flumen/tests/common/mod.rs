@@ -2,8 +2,8 @@
 //! A test kills only the processes that it started, by their id.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::disallowed_methods)]
 
-pub mod chance;
 pub mod cluster;
+pub mod seed;
 pub mod small_disk;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -6,7 +6,6 @@ pub mod log;
 pub mod packed;
 mod packed_files;
 pub mod raw;
-pub mod rng;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::mem::{MemMachine, MemWorld};

@@ -5,10 +5,10 @@
 //! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
 //! seed.
 
-use crate::common::rng::Rng;
 use crate::common::{MemHost, NativeClient, config, run_node, values_of};
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_wire::{
     CreateTopicRequest, DescribeQueuesRequest, MetadataRequest, SettleRequest, Settlement, TakeReply,
@@ -172,7 +172,8 @@ async fn produce(
 async fn live(backend: MemHost, history: Shared, seed: u64, steps: u64) {
     let queue = queue(&backend).await;
     let held = Held::default();
-    let producing = backend.spawn(produce(backend.clone(), queue, history.clone(), Rng::of(seed, 1), steps));
+    let producing =
+        backend.spawn(produce(backend.clone(), queue, history.clone(), Rng::with_salt(seed, 1), steps));
     let mut working = Vec::new();
     for number in 0..WORKERS {
         let mut worker = Worker {
@@ -182,7 +183,7 @@ async fn live(backend: MemHost, history: Shared, seed: u64, steps: u64) {
             connection: NativeClient::connect_newest(&backend, queue.1).await,
             history: history.clone(),
             held: held.clone(),
-            rng: Rng::of(seed, 100 + number),
+            rng: Rng::with_salt(seed, 100 + number),
         };
         working.push(backend.spawn(async move {
             for _ in 0..steps {
@@ -202,7 +203,7 @@ async fn finish(backend: MemHost, history: Shared) {
     let queue = queue(&backend).await;
     let connection = NativeClient::connect_newest(&backend, queue.1).await;
     let number = u64::MAX;
-    let (held, rng) = (Held::default(), Rng::of(0, 0));
+    let (held, rng) = (Held::default(), Rng::with_salt(0, 0));
     let worker =
         Worker { backend: backend.clone(), queue, number, connection, history: history.clone(), held, rng };
     let until = backend.now().plus(Duration::from_secs(60));
@@ -255,10 +256,10 @@ fn no_record_is_skipped_or_processed_twice_across_kills_and_power_losses() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 12) {
         let _named = SeedReporter(seed);
-        let (world, history, mut rng) = (MemWorld::new(), Shared::default(), Rng::of(seed, 1));
+        let (world, history, mut rng) = (MemWorld::new(), Shared::default(), Rng::with_salt(seed, 1));
         const ROUNDS: u64 = 6;
         for round in 0..=ROUNDS {
-            let (is_last, shared, run) = (round == ROUNDS, history.clone(), rng.next());
+            let (is_last, shared, run) = (round == ROUNDS, history.clone(), rng.next_u64());
             let polls = rng.skewed(200, 40_000);
             let client = move |backend: MemHost| async move {
                 match is_last {
@@ -273,7 +274,7 @@ fn no_record_is_skipped_or_processed_twice_across_kills_and_power_losses() {
             let seen = run_node(&world, run, 2, config(2), limit, client);
             assert_eq!(seen.failed.get(), None, "round {round}: the node failed");
             if !is_last && rng.below(3) > 0 {
-                world.crash(rng.next());
+                world.crash(rng.next_u64());
             }
         }
     }

@@ -8,11 +8,11 @@
 //! seed.
 
 use crate::common::raw::request;
-use crate::common::rng::Rng;
 use crate::common::*;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::Limits;
 use flumen_model::records::Records;
@@ -162,7 +162,7 @@ impl Client {
             connections.push(NativeClient::connect(&backend, shard).await);
         }
         let control = NativeClient::connect(&backend, 0).await;
-        let rng = Rng::of(seed, 77);
+        let rng = Rng::with_salt(seed, 77);
         Client { backend, control, connections, model, rng, large: style.large }
     }
 
@@ -599,12 +599,12 @@ fn check_directory(world: &MemWorld, model: &Shared) {
 fn torture(seed: u64, style: Style) -> Shared {
     let world = MemWorld::new();
     let model: Shared = Arc::default();
-    let mut rng = Rng::of(seed, 1);
+    let mut rng = Rng::with_salt(seed, 1);
     for round in 0..=style.rounds {
         let last = round == style.rounds;
         let polls = if last { u64::MAX } else { rng.skewed(10, style.polls_max) };
         let shared = model.clone();
-        let run = rng.next();
+        let run = rng.next_u64();
         let client = move |backend: MemHost| async move {
             let mut client = Client::connect(backend, shared, run, style).await;
             client.verify().await;
@@ -622,7 +622,7 @@ fn torture(seed: u64, style: Style) -> Shared {
         assert_eq!(seen.failed.get(), None, "round {round}: the node failed");
         // A kill keeps what the kernel has; a power loss keeps what is durable, and parts of the rest.
         if !last && rng.below(4) > 0 {
-            world.crash(rng.next());
+            world.crash(rng.next_u64());
         }
         check_directory(&world, &model);
     }

@@ -11,6 +11,7 @@ use crate::common::raw::*;
 use crate::common::*;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::mem::MemWorld;
+use flumen_io::rng::Rng;
 use flumen_io::{IoBackend, Stream};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::limits::{COLD_REQUEST_BYTES_MAX, FRAME_BYTES_MAX, HELLO_BYTES_MAX};
@@ -121,27 +122,12 @@ fn filler(bytes: usize) -> Bytes {
     batch(&[&value])
 }
 
-/// A small seeded RNG, so that a seed reproduces a failure.
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let mixed = (self.0 ^ (self.0 >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-        mixed ^ (mixed >> 29)
-    }
-
-    fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
-    }
-}
-
 /// A valid frame that may then be mutated: bits flipped, truncated, extended, or replaced by noise.
 fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
     let raft_group = if rng.below(4) == 0 { RaftGroupId(rng.below(16)) } else { raft_group };
-    let offset = Offset(if rng.below(4) == 0 { rng.next() } else { rng.below(4) });
+    let offset = Offset(if rng.below(4) == 0 { rng.next_u64() } else { rng.below(4) });
     let handle = rng.below(4) as u32;
-    let correlation = rng.next() as u32;
+    let correlation = rng.next_u64() as u32;
     let small = rng.below(2_000) as u32;
     let valid = match rng.below(14) {
         0 => request(
@@ -159,7 +145,7 @@ fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
         3 => {
             request(correlation, &SubscribeRequest { group: raft_group, handle, offset, credit_bytes: small })
         }
-        4 => request(correlation, &CreditRequest { handle, credit_bytes: rng.next() as u32 }),
+        4 => request(correlation, &CreditRequest { handle, credit_bytes: rng.next_u64() as u32 }),
         5 => request(correlation, &UnsubscribeRequest { handle }),
         6 => request(
             correlation,
@@ -200,9 +186,9 @@ fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
             let at = rng.below(bytes.len() as u64) as usize;
             bytes.truncate(at);
         }
-        1 => (0..rng.below(64)).for_each(|_| bytes.push(rng.next() as u8)),
-        2 => bytes.iter_mut().skip(16).for_each(|byte| *byte = rng.next() as u8),
-        3 => bytes.iter_mut().for_each(|byte| *byte = rng.next() as u8),
+        1 => (0..rng.below(64)).for_each(|_| bytes.push(rng.next_u64() as u8)),
+        2 => bytes.iter_mut().skip(16).for_each(|byte| *byte = rng.next_u64() as u8),
+        3 => bytes.iter_mut().for_each(|byte| *byte = rng.next_u64() as u8),
         4 | 5 => {
             for _ in 0..1 + rng.below(4) {
                 let at = rng.below(bytes.len() as u64) as usize;
@@ -220,7 +206,7 @@ fn random_frames_on_one_connection_never_harm_another() {
     for seed in 0..seeds {
         println!("seed {seed}");
         attack(1000 + seed, move |backend, raft_group| async move {
-            let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
+            let mut rng = Rng::new(seed);
             let witness = NativeClient::connect(&backend, 0).await;
             let own = witness.create("own", 1).await[0];
             let before = allocator::live_bytes();

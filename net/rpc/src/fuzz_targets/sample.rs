@@ -31,6 +31,7 @@ use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, 
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
+use flumen_io::rng::Rng;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
@@ -40,20 +41,9 @@ use flumen_model::{
 };
 use std::time::Duration;
 
-/// A deterministic pseudo-random generator.
-pub(super) struct Rng(pub(super) u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
-    }
+/// A number below `end`. It uses a remainder, unlike [`Rng::below`], because the fuzz corpus was generated so.
+fn below(rng: &mut Rng, end: u64) -> u64 {
+    rng.next_u64() % end
 }
 
 /// A type of which random values can be generated.
@@ -65,7 +55,7 @@ macro_rules! numbers {
     ($($type:ty)*) => { $(
         impl Sample for $type {
             fn draw(rng: &mut Rng) -> $type {
-                rng.next() as $type
+                rng.next_u64() as $type
             }
         }
     )* };
@@ -107,7 +97,7 @@ macro_rules! one_of {
         impl Sample for $type {
             fn draw($rng: &mut Rng) -> $type {
                 let make: &[fn(&mut Rng) -> $type] = &[$(|$rng| { let _ = &$rng; $value }),*];
-                make[$rng.below(make.len() as u64) as usize]($rng)
+                make[below($rng, make.len() as u64) as usize]($rng)
             }
         }
     )* };
@@ -281,39 +271,39 @@ impl Sample for NewProducer {
 /// A byte count within the fetch limit. Also used for core numbers and other counts.
 impl Sample for usize {
     fn draw(rng: &mut Rng) -> usize {
-        rng.below(PEER_FETCH_BYTES_MAX as u64) as usize
+        below(rng, PEER_FETCH_BYTES_MAX as u64) as usize
     }
 }
 
 impl Sample for Duration {
     fn draw(rng: &mut Rng) -> Duration {
-        Duration::from_nanos(rng.next())
+        Duration::from_nanos(rng.next_u64())
     }
 }
 
 impl Sample for AppendsDone {
     fn draw(rng: &mut Rng) -> AppendsDone {
-        let accepted = Mono(rng.below(NOW.0));
+        let accepted = Mono(below(rng, NOW.0));
         AppendsDone { results: Sample::draw(rng), accepted, durable: NOW }
     }
 }
 
 impl Sample for TopicId {
     fn draw(rng: &mut Rng) -> TopicId {
-        TopicId::from_random(u128::from(rng.next()) << 64 | u128::from(rng.next()))
+        TopicId::from_random(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()))
     }
 }
 
 impl Sample for Code {
     fn draw(rng: &mut Rng) -> Code {
-        Code::ALL[rng.below(Code::ALL.len() as u64) as usize]
+        Code::ALL[below(rng, Code::ALL.len() as u64) as usize]
     }
 }
 
 /// Short, and with multi-byte characters.
 impl Sample for String {
     fn draw(rng: &mut Rng) -> String {
-        (0..rng.below(12)).map(|_| ['a', 'b', '-', 'ß', '流'][rng.below(5) as usize]).collect()
+        (0..below(rng, 12)).map(|_| ['a', 'b', '-', 'ß', '流'][below(rng, 5) as usize]).collect()
     }
 }
 
@@ -331,7 +321,7 @@ impl Sample for Box<str> {
 
 impl Sample for Bytes {
     fn draw(rng: &mut Rng) -> Bytes {
-        (0..rng.below(40)).map(|_| rng.next() as u8).collect()
+        (0..below(rng, 40)).map(|_| rng.next_u64() as u8).collect()
     }
 }
 
@@ -349,7 +339,7 @@ impl<T: Sample> Sample for Option<T> {
 
 impl<T: Sample> Sample for Vec<T> {
     fn draw(rng: &mut Rng) -> Vec<T> {
-        (0..rng.below(4)).map(|_| T::draw(rng)).collect()
+        (0..below(rng, 4)).map(|_| T::draw(rng)).collect()
     }
 }
 

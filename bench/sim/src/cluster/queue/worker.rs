@@ -2,10 +2,10 @@
 //! stalls, or disconnects.
 
 use super::{LOCK, QUEUE, Queue, partition_client};
-use crate::chance::Chance;
 use crate::cluster::checks::{AckType, Delivery};
 use crate::cluster::partition_client::PartitionClient;
 use crate::oracle::Invariant;
+use crate::rng::{self, Rng};
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
@@ -27,7 +27,7 @@ pub(super) struct Worker {
     queue: Rc<Queue>,
     number: u32,
     partition_client: PartitionClient,
-    rng: Chance,
+    rng: Rng,
     /// The share session epoch of the next request; 0 without a session.
     epoch: i32,
     /// The number of sessions so far; each has its own member id.
@@ -41,7 +41,7 @@ impl Worker {
     pub(super) fn new(queue: &Rc<Queue>, number: u32) -> Worker {
         let context = &queue.context;
         let (partition_client, rng) =
-            (partition_client(context, QUEUE), Chance::of(context.plan.seed, 0x7100 + u64::from(number)));
+            (partition_client(context, QUEUE), rng::stream(context.plan.seed, 0x7100 + u64::from(number)));
         let partition_client =
             partition_client.with_request_timeout(context.plan.request_timeout(number).max(LOCK));
         Worker {

@@ -4,9 +4,9 @@
 use super::Catalog;
 use super::membership::Membership;
 use super::session::FetchSession;
-use crate::chance::Chance;
 use crate::oracle::{Credentials, PartitionKey, PartitionName};
 use crate::plan::Plan;
+use crate::rng::{self, Rng};
 use crate::sim::Shared;
 use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
@@ -60,7 +60,7 @@ impl Member {
 
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> MemberTask {
         let plan: Plan = shared.lock().plan.clone();
-        let mut rng = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
+        let mut rng = rng::stream(plan.seed, (incarnation << 8) + u64::from(self.number));
         self.progress.lock().unwrap_or_else(PoisonError::into_inner).clear();
         MemberTask {
             own: self.clone(),
@@ -73,7 +73,7 @@ impl Member {
             catalog: Catalog::default(),
             next_heartbeat: 0,
             has_returned: self.lock().membership.is_some(),
-            is_disruptive: rng.one_in(1, 2),
+            is_disruptive: rng.one_in(2),
             rng,
         }
     }
@@ -99,7 +99,7 @@ pub(crate) struct MemberTask {
     is_disruptive: bool,
     /// The member belongs to a generation from an earlier incarnation, and has not contacted the node since.
     pub(super) has_returned: bool,
-    pub(super) rng: Chance,
+    pub(super) rng: Rng,
 }
 
 impl MemberTask {

@@ -4,10 +4,10 @@
 //! request without a response stays unknown.
 
 use super::{Catalog, REQUEST_TIMEOUT, ResolvedPartition, topic_name};
-use crate::chance::Chance;
 use crate::oracle::{PartitionKey, PartitionName, ProducerKind, SentRecord, TopicState};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::Client;
+use crate::rng::{self, Rng};
 use crate::sim::Shared;
 use crate::transport::{Dialect, KafkaClient};
 use crate::workload::is_quiet;
@@ -78,7 +78,7 @@ impl KafkaProducer {
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> KafkaProducerTask {
         let plan = shared.lock().plan.clone();
         let dialect = if self.is_idempotent { Dialect::Java } else { Dialect::Librdkafka };
-        let mut rng = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
+        let mut rng = rng::stream(plan.seed, (incarnation << 8) + u64::from(self.number));
         KafkaProducerTask {
             own: self.clone(),
             backend: backend.clone(),
@@ -105,7 +105,7 @@ pub(crate) struct KafkaProducerTask {
     catalog: Catalog,
     acks: i16,
     large: u64,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl KafkaProducerTask {
@@ -116,7 +116,7 @@ impl KafkaProducerTask {
             self.expire_batches();
         }
         while self.shared.step() {
-            if self.catalog.resolved_by_name.is_empty() || self.rng.one_in(1, 8) {
+            if self.catalog.resolved_by_name.is_empty() || self.rng.one_in(8) {
                 self.refresh_metadata().await;
             }
             let depth = self.rng.between(1, IN_FLIGHT_MAX as u64) as usize;

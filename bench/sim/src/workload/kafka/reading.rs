@@ -56,9 +56,9 @@ impl MemberTask {
         if wanted.is_empty() {
             return;
         }
-        let is_long_poll = self.rng.one_in(1, 3);
+        let is_long_poll = self.rng.one_in(3);
         let wait_ms = if is_long_poll { self.rng.below(500) as i32 } else { 0 };
-        if self.rng.one_in(1, 4) {
+        if self.rng.one_in(4) {
             self.bytes_max = self.rng.skewed(1, 1 << 20) as i32;
         }
         let bytes_max = self.bytes_max;

@@ -17,10 +17,10 @@ use super::exec::{Bounds, Exec};
 use super::injector::{FaultCounts, FaultInjector};
 use super::machine::{REBOOT_NANOS, add_mains, verdict};
 use super::process::{Exit, Process};
-use super::rng::Rng;
 use super::trace::{EventKind, Trace};
 use super::wait::Sleep;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
+use crate::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
@@ -132,7 +132,7 @@ impl MemCluster {
         for (number, world) in self.0.machines.borrow().iter().enumerate() {
             begin(world, number, seed, &trace);
         }
-        let exec = Exec::new(Rng::new(seed, SCHEDULER_SALT), trace, Rc::clone(&self.0.time));
+        let exec = Exec::new(Rng::with_salt(seed, SCHEDULER_SALT), trace, Rc::clone(&self.0.time));
         let outside = self.world(0);
         let process = Process::new(&exec, &outside.0.injector, "script");
         add_mains(&process, &outside, vec![script]);
@@ -257,7 +257,7 @@ impl MemCluster {
 
 /// Prepares a machine for a run.
 fn begin(world: &MemWorld, number: usize, seed: u64, trace: &Rc<Trace>) {
-    let own_seed = Rng::new(seed, MACHINE_SALT + number as u64).next();
+    let own_seed = Rng::with_salt(seed, MACHINE_SALT + number as u64).next_u64();
     world.begin_run(own_seed, world.0.injector.now(), Rc::clone(trace));
     world.boot();
 }

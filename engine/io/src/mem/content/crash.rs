@@ -2,7 +2,7 @@
 //! All files of a disk get the same shape of loss.
 
 use super::{Content, LOST, PAGE_BYTES, SECTOR_BYTES, Versions};
-use crate::mem::rng::Rng;
+use crate::rng::Rng;
 use std::collections::BTreeSet;
 
 /// Which non-durable writes a power loss keeps.
@@ -25,7 +25,7 @@ impl Shape {
     pub(in crate::mem) fn draw(rng: &mut Rng, last: u64) -> Shape {
         match rng.below(6) {
             0 | 1 => Shape::EachSector,
-            2 => Shape::WholeWrites(rng.next()),
+            2 => Shape::WholeWrites(rng.next_u64()),
             3 => Shape::UpTo(rng.below(last + 1)),
             4 => Shape::Everything,
             _ => Shape::Nothing,
@@ -40,7 +40,7 @@ impl Shape {
         };
         match self {
             Shape::EachSector => rng.below(len as u64 + 1) as usize,
-            Shape::WholeWrites(salt) => last_kept(&|number| Rng::new(salt, number).coin()),
+            Shape::WholeWrites(salt) => last_kept(&|number| Rng::with_salt(salt, number).coin()),
             Shape::UpTo(last) => last_kept(&|number| number <= last),
             Shape::Everything => len - 1,
             Shape::Nothing => len,

@@ -2,7 +2,7 @@
 //! requested and acked. Every client records its observations here, and a contradiction fails the test: an
 //! offset that was once acked or read must hold the same record until it is trimmed.
 
-use crate::common::chance::Chance;
+use flumen_io::rng::Rng;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -151,15 +151,15 @@ impl Ledger {
     /// A record's value, derived from its mark. Most are small, a few are large.
     fn value(&self, partition: usize, mark: Mark) -> Vec<u8> {
         let Mark { writer, number } = mark;
-        let mut rng = Chance::new(self.seed ^ number << 8 ^ (partition as u64) << 4 ^ writer as u64);
-        let longest = rng.of(&[200, 200, 200, 200, 2_000, 2_000, 10_000, 60_000]);
+        let mut rng = Rng::new(self.seed ^ number << 8 ^ (partition as u64) << 4 ^ writer as u64);
+        let longest = *rng.pick(&[200, 200, 200, 200, 2_000, 2_000, 10_000, 60_000]).unwrap();
         let filling = rng.below(longest) as usize;
         let mut value = Vec::with_capacity(HEAD_BYTES + filling + 8);
         value.extend_from_slice(&(writer as u32).to_le_bytes());
         value.extend_from_slice(&(partition as u32).to_le_bytes());
         value.extend_from_slice(&number.to_le_bytes());
         while value.len() < HEAD_BYTES + filling {
-            value.extend_from_slice(&rng.next().to_le_bytes());
+            value.extend_from_slice(&rng.next_u64().to_le_bytes());
         }
         value.truncate(HEAD_BYTES + filling);
         value

@@ -4,10 +4,10 @@
 
 use super::ledger::Ledger;
 use super::{PARTITIONS, settings};
-use crate::common::chance::Chance;
 use flumen_client::blocking::{Admin, Client, Producer};
 use flumen_client::model::{Code, Error, Kind, Offset, TopicId};
 use flumen_client::{NewRecord, ProducerSettings};
+use flumen_io::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -39,7 +39,7 @@ pub(crate) struct OperationCounts {
 pub(crate) struct Operator {
     pub(crate) admin: Admin,
     client: Client,
-    rng: Chance,
+    rng: Rng,
     /// Exactly the small topics that exist.
     pub(crate) topics: BTreeMap<String, SmallTopic>,
     /// The ids of deleted topics.
@@ -49,15 +49,15 @@ pub(crate) struct Operator {
 }
 
 /// Runs random operations until stopped, and releases the lock between them.
-pub(crate) fn operate(operator: &Mutex<Operator>, ledger: &Ledger, mut rng: Chance) {
+pub(crate) fn operate(operator: &Mutex<Operator>, ledger: &Ledger, mut rng: Rng) {
     while ledger.is_running() {
         operator.lock().unwrap().something(ledger);
-        std::thread::sleep(rng.millis_below(5) + Duration::from_millis(1));
+        std::thread::sleep(rng.duration_below(Duration::from_millis(5)) + Duration::from_millis(1));
     }
 }
 
 impl Operator {
-    pub(crate) fn new(addr: SocketAddr, mut rng: Chance) -> Operator {
+    pub(crate) fn new(addr: SocketAddr, mut rng: Rng) -> Operator {
         let client = Client::new(&addr.to_string(), settings(&mut rng));
         Operator {
             admin: client.admin().unwrap(),
@@ -71,7 +71,7 @@ impl Operator {
     }
 
     fn something(&mut self, ledger: &Ledger) {
-        let name = self.rng.of(&NAMES);
+        let name = *self.rng.pick(&NAMES).unwrap();
         match self.rng.below(4) {
             0 => self.trim(ledger),
             1 if self.topics.contains_key(name) => self.delete(name),

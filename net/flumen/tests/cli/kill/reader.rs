@@ -4,10 +4,10 @@
 
 use super::ledger::Ledger;
 use super::{PARTITIONS, settings};
-use crate::common::chance::Chance;
 use flumen_client::Record;
 use flumen_client::SubscriberSettings;
 use flumen_client::blocking::{Client, Subscriber};
+use flumen_io::rng::Rng;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) const NAME: &str = "named";
 
 /// Reads until stopped.
-pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
+pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut rng: Rng) {
     let client = Client::new(&addr.to_string(), settings(&mut rng));
     while ledger.is_running() {
         let how = SubscriberSettings { name: Some(NAME.to_owned()), ..SubscriberSettings::default() };

@@ -4,11 +4,11 @@
 use super::ledger::{Ledger, Snapshot};
 use super::operator::Operator;
 use super::{PARTITIONS, reader, settings};
-use crate::common::chance::Chance;
 use flumen_client::blocking::{Admin, Client};
 use flumen_client::model::Code;
 use flumen_client::wire::OffsetOf;
 use flumen_client::{Record, SubscriberSettings};
+use flumen_io::rng::Rng;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) fn verify(
     ledger: &Ledger,
     operator: &mut Operator,
     snapshot: &[Snapshot],
-    rng: &mut Chance,
+    rng: &mut Rng,
 ) {
     topics(operator);
     positions(&mut operator.admin, ledger, snapshot);
@@ -108,7 +108,7 @@ fn bounds(admin: &mut Admin, topic: &str, partition: u32) -> (u64, u64) {
 fn read_back(
     addr: SocketAddr,
     ends: &BTreeMap<PartitionKey, (u64, u64)>,
-    rng: &mut Chance,
+    rng: &mut Rng,
 ) -> BTreeMap<PartitionKey, Vec<Record>> {
     let client = Client::new(&addr.to_string(), settings(rng));
     let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();

@@ -3,10 +3,10 @@
 
 use super::ledger::{Ledger, Mark};
 use super::{PARTITIONS, settings};
-use crate::common::chance::Chance;
 use flumen_client::blocking::{Client, Producer, Ticket};
 use flumen_client::wire::Acks;
 use flumen_client::{NewRecord, ProducerSettings};
+use flumen_io::rng::Rng;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -16,11 +16,11 @@ use std::time::Duration;
 type Sent = (usize, Mark, u64);
 
 /// Writes until stopped, then waits for all acks.
-pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
+pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: Rng) {
     let how = ProducerSettings {
         acks: Acks::Quorum,
         idempotence: true,
-        batch_bytes: rng.of(&[1 << 10, 16 << 10, 128 << 10]),
+        batch_bytes: *rng.pick(&[1 << 10, 16 << 10, 128 << 10]).unwrap(),
         ..ProducerSettings::default()
     };
     let client = Client::new(&addr.to_string(), settings(&mut rng));
