@@ -156,13 +156,3 @@ fn frame(index: u64) -> Frame {
         payload: payload.into(),
     }
 }
-
-/// A small deterministic RNG.
-struct TestRng(u64);
-
-impl TestRng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
-    }
-}

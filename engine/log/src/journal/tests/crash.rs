@@ -2,6 +2,7 @@
 //! the order is preserved, and appends are atomic.
 
 use super::*;
+use flumen_io::rng::Rng;
 
 /// An append that may be in the journal.
 struct Append {
@@ -71,7 +72,7 @@ async fn incarnation(
     drop(backend.spawn(async move {
         writing.run_writer(move |durable| ack(Event::Acked(durable))).await.expect("nothing failed");
     }));
-    let mut rng = TestRng(seed);
+    let mut rng = Rng::new(seed);
     loop {
         let frames: Vec<_> = (0..1 + rng.below(2)).map(|more| frame(next_index + more)).collect();
         next_index += frames.len() as u64;
@@ -170,7 +171,7 @@ impl History {
 fn crashes(seed: u64, lives: u64) -> u64 {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
-    let mut rng = TestRng(seed);
+    let mut rng = Rng::new(seed);
     let mut history = History { next_index: 1, ..History::default() };
     for number in 0..lives {
         world.crash(rng.below(1 << 30));

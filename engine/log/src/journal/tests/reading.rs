@@ -3,6 +3,7 @@
 
 use super::*;
 use flumen_io::mem::DiskOp;
+use flumen_io::rng::Rng;
 
 /// Files that take several reads, with writes that span read boundaries.
 fn large() -> JournalSpec {
@@ -55,7 +56,7 @@ fn a_scan_in_several_reads_finds_every_write_and_every_corruption() {
     let (seen, report) = scanned_on_disk(&world, &spec);
     assert_eq!(seen.frames(), (1..=70).map(large_frame).collect::<Vec<_>>());
     assert!(report.writes > 10 && report.bytes > 2 * spec.file_bytes, "{report:?}");
-    let mut rng = TestRng(8);
+    let mut rng = Rng::new(8);
     for _ in 0..6 {
         let (slot, byte) = (rng.below(3) as usize, rng.below(spec.file_bytes));
         world.corrupt(spec.file_path(slot), byte, 1).expect("there");

@@ -1,6 +1,7 @@
 //! Tests of the ring: it wraps around, never overwrites a needed file, and grows instead of blocking.
 
 use super::*;
+use flumen_io::rng::Rng;
 use flumen_model::node::limits::BLOCK_BYTES;
 
 fn large(index: u64) -> Frame {
@@ -55,7 +56,7 @@ fn admitted_appends_always_fit_without_the_reserved_files() {
     let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
         let (journal, writer) = opened(&backend, &main_spec, acked).await;
-        let mut rng = TestRng(3);
+        let mut rng = Rng::new(3);
         let mut admitted = 0;
         loop {
             let len = rng.below(3700) as usize;

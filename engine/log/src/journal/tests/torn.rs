@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::journal::file::DATA_START;
+use flumen_io::rng::Rng;
 
 const SECTOR: usize = 512;
 
@@ -82,7 +83,7 @@ fn a_write_torn_at_any_sector_is_dropped_whole() {
 #[test]
 fn a_write_with_any_subset_of_its_sectors_is_dropped_whole() {
     let open = open();
-    let mut rng = TestRng(5);
+    let mut rng = Rng::new(5);
     for round in 0..400 {
         let (last, chosen) = (rng.below(open.acks.len() as u64) as usize, rng.below(u64::MAX >> 1));
         open.check(last, |sector| chosen >> (sector % 31) & 1 == 1, &format!("round {round}"));

@@ -5,6 +5,7 @@
 use super::*;
 use crate::shard_log::SnapshotState;
 use crate::superblock::Feature;
+use flumen_io::rng::Rng;
 use flumen_model::batch::Batches;
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,16 +13,6 @@ use std::sync::mpsc::Sender;
 
 const RAFT_GROUPS: u64 = 3;
 const SEEDS: u64 = 60;
-
-/// A small deterministic RNG.
-struct TestRng(u64);
-
-impl TestRng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
-    }
-}
 
 /// The expected state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,7 +131,7 @@ impl History {
     }
 
     /// Writes a `Ready` with new entries, which may replace others, and a commit index.
-    fn write(&mut self, raft_group: RaftGroupId, rng: &mut TestRng) {
+    fn write(&mut self, raft_group: RaftGroupId, rng: &mut Rng) {
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let (before, mut first) = (model.committed(), model.log.len());
         let replaces = rng.below(3) == 0;
@@ -169,7 +160,7 @@ impl History {
         self.committed.extend(newly.into_iter().map(|entry| (number, raft_group, entry)));
     }
 
-    async fn install(&mut self, raft_group: RaftGroupId, rng: &mut TestRng) {
+    async fn install(&mut self, raft_group: RaftGroupId, rng: &mut Rng) {
         self.apply(true).await;
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let ahead = 1 + rng.below(20);
@@ -206,7 +197,7 @@ impl History {
         self.backend.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
     }
 
-    async fn step(&mut self, rng: &mut TestRng) {
+    async fn step(&mut self, rng: &mut Rng) {
         self.apply(false).await;
         let raft_group = RaftGroupId(RAFT_GROUP.0 + rng.below(RAFT_GROUPS));
         let there = self.log.raft_group(raft_group);
@@ -247,7 +238,7 @@ async fn live(backend: MemBackend, seed: u64, sender: Sender<HistoryEvent>) {
         steps: 0,
         replicas: 10,
     };
-    let mut rng = TestRng(seed);
+    let mut rng = Rng::new(seed);
     for _ in 0..rng.below(300) {
         history.step(&mut rng).await;
     }
@@ -294,7 +285,7 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
         let world = MemWorld::new();
         run(&world, seed, |backend| async move { formatted_as(&backend, &small_files()).await });
         let (sender, received) = mpsc::channel();
-        let end = Duration::from_micros(TestRng(!seed).below(600_000));
+        let end = Duration::from_micros(Rng::new(!seed).below(600_000));
         let main = move |backend| live(backend, seed, sender);
         MemMachine::new(world.clone(), seed).stop_after(end).run(vec![main]).expect("the run ends");
         world.crash(seed);

@@ -1,11 +1,10 @@
 //! Tests of the `Segments` handle: in-memory queries, rolling, retention, and the cost of an empty partition.
 
-use super::support::{
-    TestRng, batch, batches, budget, check_read, empty, read_all, roll, run, spec, spec_at,
-};
+use super::support::{batch, batches, budget, check_read, empty, read_all, roll, run, spec, spec_at};
 use crate::segment::{Segments, SegmentsState, fuzz_index, fuzz_state};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_model::{Code, Offset, UnixMillis};
 use proptest::prelude::*;
 
@@ -136,7 +135,7 @@ fn reads_stop_at_the_high_watermark() {
         all.iter().for_each(|batch| segments.push(batch.clone()));
         segments.flush(&backend, true, roll(128 * 1024)).await.expect("space");
         segments.evict(usize::MAX);
-        let mut rng = TestRng(4);
+        let mut rng = Rng::new(4);
         for _ in 0..200 {
             let end = rng.below(segments.end_offset().0 + 1);
             let from = rng.below(end + 1);

@@ -3,12 +3,13 @@
 //! that no block is written twice in one incarnation.
 
 use super::recorder::Recorder;
-use super::support::{DIR, TestRng, VerifyResults, batches, budget, check_read, read_all, roll, spec};
+use super::support::{DIR, VerifyResults, batches, budget, check_read, read_all, roll, spec};
 use crate::segment::files::{FileKind, path};
 use crate::segment::format::index_file::block_position;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemMachine, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_io::{IoBackend, Machine};
 use flumen_model::Offset;
 use std::path::Path;
@@ -27,7 +28,7 @@ struct Journal {
 struct Incarnation {
     all: Vec<BatchRef>,
     journal: Journal,
-    rng: TestRng,
+    rng: Rng,
     segment_bytes: u64,
     steps: u64,
     tell: Sender<Journal>,
@@ -146,13 +147,13 @@ fn protect(backend: &Recorder, state: &SegmentsState) {
 
 fn survives(seed: u64) {
     let world = MemWorld::new();
-    let mut rng = TestRng(seed);
+    let mut rng = Rng::new(seed);
     let all = batches(seed, 1500, 1500, seed.is_multiple_of(3));
     let segment_bytes = [30_000, 150_000, 512 * 1024, 64 << 20][rng.below(4) as usize];
     let mut journal = Journal::default();
     for incarnation in 0..6 {
         let (tell, told) = mpsc::channel();
-        let incarnation_rng = TestRng(rng.next());
+        let incarnation_rng = Rng::new(rng.next_u64());
         let is_last = incarnation == 5;
         // All incarnations but the last are killed.
         let steps = if is_last { 40 } else { u64::MAX };
@@ -164,7 +165,7 @@ fn survives(seed: u64) {
             steps,
             tell,
         };
-        let mut machine = MemMachine::new(world.clone(), rng.next()).poll_budget(5_000_000);
+        let mut machine = MemMachine::new(world.clone(), rng.next_u64()).poll_budget(5_000_000);
         if !is_last {
             machine = machine.stop_after_polls(rng.below(500));
         }
@@ -172,7 +173,7 @@ fn survives(seed: u64) {
         journal = told.try_iter().last().unwrap_or(journal);
         assert!(!is_last || journal.finished);
         journal.finished = false;
-        world.crash(rng.next());
+        world.crash(rng.next_u64());
     }
 }
 

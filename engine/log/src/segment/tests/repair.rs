@@ -1,12 +1,11 @@
 //! Tests of repair: exactly the corrupt records are discarded or rewritten, and all others are served
 //! unchanged.
 
-use super::support::{
-    DIR, TestRng, VerifyResults, batch, batches, budget, check_read, outside, roll, run, spec,
-};
+use super::support::{DIR, VerifyResults, batch, batches, budget, check_read, outside, roll, run, spec};
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_model::batch::Batches;
 use flumen_model::{Code, Offset, UnixMillis};
 use proptest::prelude::*;
@@ -333,7 +332,7 @@ proptest! {
 #[test]
 fn corrupt_records_are_rewritten_in_place() {
     for seed in 0..24 {
-        let (world, mut rng) = (MemWorld::new(), TestRng(seed));
+        let (world, mut rng) = (MemWorld::new(), Rng::new(seed));
         let all = batches(seed, 300, 3000, seed % 2 == 0);
         let state = stored(&world, &all, 400_000);
         let sound = world.read_file(file(0, "log")).expect("there");

@@ -7,6 +7,7 @@ use crate::segment::{
 use crate::{PartitionLabel, RollLimits};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId, UnixMillis};
@@ -24,24 +25,6 @@ pub(super) fn roll(segment_bytes: u64) -> RollLimits {
     RollLimits { segment_bytes, segment_ms: u64::MAX }
 }
 
-/// A SplitMix64 RNG, the tests' only source of randomness.
-#[derive(Clone)]
-pub(super) struct TestRng(pub(super) u64);
-
-impl TestRng {
-    pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound.max(1)
-    }
-}
-
 /// A batch of `records` records whose values have `value_bytes` bytes that differ from batch to batch.
 pub(super) fn batch(
     index: u64,
@@ -51,10 +34,10 @@ pub(super) fn batch(
     timestamp: i64,
 ) -> BatchRef {
     let mut builder = BatchBuilder::new(4 << 20, Compression::None).expect("no codec is needed");
-    let mut rng = TestRng(index ^ 0xabcd);
+    let mut rng = Rng::new(index ^ 0xabcd);
     for _ in 0..records {
         let mut value: Vec<u8> =
-            (0..value_bytes.div_ceil(8)).flat_map(|_| rng.next().to_le_bytes()).collect();
+            (0..value_bytes.div_ceil(8)).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
         value.truncate(value_bytes);
         builder.append(UnixMillis(timestamp), None, Some(&value), &[]).expect("fits");
     }
@@ -73,7 +56,7 @@ pub(super) fn batch(
 
 /// Batches of varied sizes. Their offsets are consecutive, with occasional gaps if `gaps` is set.
 pub(super) fn batches(seed: u64, count: u64, value_bytes_max: u64, gaps: bool) -> Vec<BatchRef> {
-    let mut rng = TestRng(seed);
+    let mut rng = Rng::new(seed);
     let mut offset = 0;
     let mut all = Vec::new();
     for i in 0..count {

@@ -1,12 +1,13 @@
 //! Tests of timestamp lookups, trimming, the trash, orphan removal and concurrent use.
 
 use super::support::{
-    DIR, TestRng, VerifyResults, batch, batches, budget, check_read, empty, read_all, roll, run, spec,
+    DIR, VerifyResults, batch, batches, budget, check_read, empty, read_all, roll, run, spec,
 };
 use crate::segment::{BatchRef, OpenFiles, ReadBudget, Segments, SegmentsState, delete_all, empty_trash};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::{MemBackend, MemWorld};
+use flumen_io::rng::Rng;
 use flumen_model::{Code, Offset, UnixMillis};
 use std::cell::Cell;
 use std::path::Path;
@@ -36,7 +37,7 @@ fn time_lookup_agrees_with_brute_force() {
                 );
             }
             new.iter().for_each(|batch| segments.push(batch.clone()));
-            let mut rng = TestRng(seed);
+            let mut rng = Rng::new(seed);
             for _ in 0..300 {
                 let timestamp = 999_800 + rng.below(7_600) as i64;
                 let from = rng.below(3) * rng.below(segments.end_offset().0 + 1) / 2;
@@ -352,7 +353,7 @@ fn readers_flusher_and_trimmer_run_concurrently() {
                 let (backend, segments, all, log_start) =
                     (backend.clone(), segments.clone(), all.clone(), log_start.clone());
                 tasks.push(Box::pin(backend.clone().spawn(async move {
-                    let mut rng = TestRng(seed ^ reader);
+                    let mut rng = Rng::new(seed ^ reader);
                     for _ in 0..150 {
                         let end = segments.end_offset();
                         let from = log_start.get() + rng.below(end.0 - log_start.get() + 1);
