@@ -32,9 +32,6 @@ pub(crate) fn stop<P: Protocol>(connection: &P) -> bool {
     if transport.is_closed.replace(true) {
         return false;
     }
-    if P::SHUTS_DOWN_FIRST {
-        let _ = transport.stream.shutdown(Shutdown::Read);
-    }
     transport.wake_writer();
     transport.drained.notify_all();
     connection.on_closed();

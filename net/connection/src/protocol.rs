@@ -65,9 +65,6 @@ pub trait Protocol: Sized + 'static {
     /// State that only the reader task uses.
     type ReadState;
 
-    /// Whether closing shuts the socket down before it wakes the connection's tasks. Only the simulator's schedule depends on it.
-    const SHUTS_DOWN_FIRST: bool = false;
-
     /// This core's I/O backend.
     fn backend(&self) -> &Self::Backend;
 

@@ -38,8 +38,6 @@ impl<B: IoBackend> Protocol for Connection<B> {
     type State = ClientState;
     type ReadState = ReadState;
 
-    const SHUTS_DOWN_FIRST: bool = true;
-
     fn backend(&self) -> &B {
         self.server.backend()
     }
