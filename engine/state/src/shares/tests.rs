@@ -87,6 +87,12 @@ impl Model {
         self.shares.get("jobs").unwrap()
     }
 
+    /// The window may move past dead records before their dead-letter records are written.
+    fn first_unfinished(&self) -> u64 {
+        let start = self.ledger().start().0.max(self.log_start);
+        (start..RECORDS).find(|&offset| !self.seen[offset as usize].acknowledged).unwrap_or(RECORDS)
+    }
+
     fn bounds(&self) -> PartitionBounds {
         let (log_start, end) = (Offset(self.log_start), Offset(RECORDS));
         PartitionBounds { log_start, end, start: self.ledger().start(), now: at(self.ms) }
@@ -149,7 +155,7 @@ impl Model {
                         <= records_max
                 );
                 for acquired in acquired {
-                    assert!(acquired.end.0 <= self.ledger().start().0.max(self.log_start) + RULES.window);
+                    assert!(acquired.end.0 <= self.first_unfinished() + RULES.window);
                     for offset in acquired.first.0..acquired.end.0 {
                         let seen = &mut self.seen[offset as usize];
                         assert!(offset >= self.log_start, "{offset} is deleted");
