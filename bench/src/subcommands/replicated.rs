@@ -7,6 +7,7 @@ use crate::args::Common;
 use crate::baseline::replicated::Replicated;
 use crate::cluster::{Failover, Members, Setup, ThreeNodes};
 use crate::limit::{Base, Limit};
+use crate::measure::Part;
 use crate::measure::figures::Figure;
 use crate::plan::{Environment, Plan};
 use crate::subject::Load;
@@ -64,23 +65,7 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
     if common.wants(&["still", "moving", "full", "full_moving", "moved", "backed_up"]) {
         let (cluster, subject) = start("four", Setup::WithFourth)?;
         cluster.preload(&MOVED, common.seconds)?;
-        let beside = |name, load, counts_moved| {
-            cluster.clone().during_reassignment(
-                subject.produce(name, load, LoadMode::Window),
-                MOVED,
-                counts_moved,
-            )
-        };
-        parts.extend([subject.produce("still", SINGLE, LoadMode::Window), beside("moving", SINGLE, false)]);
-        parts.extend([
-            subject.produce("full", FULL, LoadMode::Window),
-            beside("full_moving", FULL, false),
-            beside("moved", FULL, true),
-            cluster.clone().during_backup(
-                subject.produce("backed_up", SINGLE, LoadMode::Window),
-                testbed.path().join("backup"),
-            ),
-        ]);
+        parts.extend(background_work_parts(&cluster, &subject));
     }
     parts.push(Box::new(Failover::new(testbed, members)));
     Ok(Plan {
@@ -92,6 +77,22 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
         backend_baseline: "host_floor".to_owned(),
         limits: limits(),
     })
+}
+
+/// Produce workloads on four nodes: undisturbed, during a reassignment, and during a backup.
+fn background_work_parts(cluster: &Arc<ThreeNodes>, subject: &NodeUnderTest) -> [Box<dyn Part>; 6] {
+    let produce = |name, load| subject.produce(name, load, LoadMode::Window);
+    let reassigning = |name, load, counts_moved| {
+        cluster.clone().during_reassignment(produce(name, load), MOVED, counts_moved)
+    };
+    [
+        produce("still", SINGLE),
+        reassigning("moving", SINGLE, false),
+        produce("full", FULL),
+        reassigning("full_moving", FULL, false),
+        reassigning("moved", FULL, true),
+        cluster.clone().during_backup(produce("backed_up", SINGLE), subject.testbed.path().join("backup")),
+    ]
 }
 
 fn limits() -> Vec<Limit> {

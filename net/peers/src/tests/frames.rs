@@ -133,7 +133,7 @@ fn invalid_frames_are_rejected_with_a_reason() {
         (10, 1, "more bytes than messages"),
         (10, 3, "fewer messages"),
         (12, 255, "longer than the frame"),
-        (12, 141, "ends before"),
+        (12, 141, "truncated Raft message"),
         (78, 99, "upgrade"),
     ] {
         let message = reason(&with_checksum(changed(at, byte)));
