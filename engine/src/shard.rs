@@ -1,6 +1,7 @@
 //! One shard: its partitions, its log and, on shard 0, the controller and the group coordinator. Appends are
-//! proposed, Readys go to the journal (the write-ahead log), and durable Readys come back as commits and
-//! acknowledgements. Nothing blocks between a batch's arrival and its acknowledgement.
+//! proposed to Raft. Raft hands back what must be persisted (a `Ready`), which goes to the journal (the
+//! write-ahead log); once it is durable, commits and acknowledgements follow. Nothing blocks between a batch's
+//! arrival and its acknowledgement.
 
 mod acquire;
 mod apply_metadata;

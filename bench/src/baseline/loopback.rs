@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// The write size: large enough to amortize system calls, and small enough for the CPU cache.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// The part that measures loopback bandwidth.
+/// The measurement of loopback bandwidth.
 pub struct Loopback {
     testbed: Arc<Testbed>,
 }

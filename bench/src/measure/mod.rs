@@ -1,5 +1,5 @@
 //! Measurement and evaluation: histograms, results, interleaved rounds, verdicts and resource accounting.
-//! Only [`accounts`] does I/O, to read kernel counters. Nothing here knows what the parts do.
+//! Only [`accounts`] does I/O, to read kernel counters. A [`Part`] is one measurement of any workload.
 
 pub mod accounts;
 pub mod claim;

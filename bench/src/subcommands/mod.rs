@@ -1,4 +1,4 @@
-//! The subcommands: each defines its parts and targets. They measure nothing themselves.
+//! The subcommands: each defines its parts (the measurements to run) and its targets.
 
 pub mod ack;
 pub mod backends;

@@ -4,7 +4,7 @@
 
 use super::Shard;
 use super::disk_health::DiskState;
-use super::liveness::{PeerLiveness, Place};
+use super::liveness::{PeerLiveness, ShardAddress};
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
@@ -319,7 +319,7 @@ impl<B: IoBackend> Shard<B> {
     /// Whether all other members of a Raft group led here are alive and covered by another sentinel.
     fn is_monitored(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
         let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.liveness);
-        let is_covered = |id: ReplicaId, place: Place| {
+        let is_covered = |id: ReplicaId, place: ShardAddress| {
             if driver.responsive().any(|responsive| responsive == id) {
                 watch.claim_sentinel(place, raft_group, now_ticks);
             }

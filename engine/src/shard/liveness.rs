@@ -12,24 +12,24 @@ const SILENCE_TIMEOUT_TICKS: u64 = 50;
 const SENTINEL_TIMEOUT_TICKS: u64 = 20;
 
 /// A shard of a node.
-pub(super) type Place = (NodeId, ShardId);
+pub(super) type ShardAddress = (NodeId, ShardId);
 
 /// What a shard knows about the shards that it shares Raft groups with.
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
-    last_seen: RefCell<BTreeMap<Place, u64>>,
+    last_seen: RefCell<BTreeMap<ShardAddress, u64>>,
     /// Per remote shard, the Raft group led here that stays awake for all with a member there.
-    sentinels: RefCell<BTreeMap<Place, (RaftGroupId, u64)>>,
+    sentinels: RefCell<BTreeMap<ShardAddress, (RaftGroupId, u64)>>,
 }
 
 impl PeerLiveness {
     /// Records a message from a remote shard.
-    pub(super) fn record_message(&self, place: Place, now_ticks: u64) {
+    pub(super) fn record_message(&self, place: ShardAddress, now_ticks: u64) {
         self.last_seen.borrow_mut().insert(place, now_ticks);
     }
 
     /// Whether a message came from there recently.
-    pub(super) fn is_alive(&self, place: Place, now_ticks: u64) -> bool {
+    pub(super) fn is_alive(&self, place: ShardAddress, now_ticks: u64) -> bool {
         let last_seen = self.last_seen.borrow().get(&place).copied();
         last_seen.is_some_and(|at| now_ticks.saturating_sub(at) <= SILENCE_TIMEOUT_TICKS)
     }
@@ -44,14 +44,19 @@ impl PeerLiveness {
     }
 
     /// Makes an awake Raft group led here the sentinel for a shard, unless another one is.
-    pub(super) fn claim_sentinel(&self, place: Place, raft_group: RaftGroupId, now_ticks: u64) {
+    pub(super) fn claim_sentinel(&self, place: ShardAddress, raft_group: RaftGroupId, now_ticks: u64) {
         if !self.has_other_sentinel(place, raft_group, now_ticks) {
             self.sentinels.borrow_mut().insert(place, (raft_group, now_ticks));
         }
     }
 
     /// Whether another Raft group is the sentinel for a shard.
-    pub(super) fn has_other_sentinel(&self, place: Place, raft_group: RaftGroupId, now_ticks: u64) -> bool {
+    pub(super) fn has_other_sentinel(
+        &self,
+        place: ShardAddress,
+        raft_group: RaftGroupId,
+        now_ticks: u64,
+    ) -> bool {
         let sentinels = self.sentinels.borrow().get(&place).copied();
         sentinels.is_some_and(|(by, at)| {
             by != raft_group && now_ticks.saturating_sub(at) <= SENTINEL_TIMEOUT_TICKS
@@ -63,7 +68,7 @@ impl PeerLiveness {
 mod tests {
     use super::*;
 
-    const THERE: Place = (NodeId(2), ShardId(1));
+    const THERE: ShardAddress = (NodeId(2), ShardId(1));
 
     #[test]
     fn a_raft_group_stays_the_sentinel_until_it_is_no_longer_seen_awake() {

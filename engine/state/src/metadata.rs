@@ -30,7 +30,7 @@ pub use factor::ReplicationFactor;
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
-    InitialReplicas, Partition, PartitionReassignment, PartitionRef, Place, Places, Replica, Replicas,
+    InitialReplicas, Partition, PartitionReassignment, PartitionRef, Places, Replica, Replicas, ShardAddress,
     Tombstone, Topic, Unpurged,
 };
 pub use topology::{Assignment, JoinNode, TopologyChange};

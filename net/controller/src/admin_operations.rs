@@ -6,7 +6,7 @@ use crate::reassignment_log::Initiator;
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::{
-    Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
+    Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, ReplicationFactor, ShardAddress,
     TopologyChange,
 };
 use flumen_io::IoBackend;
@@ -177,7 +177,7 @@ impl<B: IoBackend> ControllerService<B> {
 /// Chooses shards for replicas of which the request names only the node.
 struct ReplicaPlacer<'a> {
     metadata: &'a Metadata,
-    assigned: BTreeMap<Place, u32>,
+    assigned: BTreeMap<ShardAddress, u32>,
     per_shard_max: usize,
 }
 
@@ -219,7 +219,12 @@ impl ReplicaPlacer<'_> {
             .filter(|new| new.places != partition.places() || new.is_single == Some(!partition.is_single)))
     }
 
-    fn place(&mut self, view: &MetadataView, partition: &Partition, (node, shard): Target) -> Result<Place> {
+    fn place(
+        &mut self,
+        view: &MetadataView,
+        partition: &Partition,
+        (node, shard): Target,
+    ) -> Result<ShardAddress> {
         let held = |shard: &ShardId| {
             self.metadata.held_by(node, *shard) + self.assigned.get(&(node, *shard)).copied().unwrap_or(0)
         };

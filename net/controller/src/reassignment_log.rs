@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use flumen_engine::metadata::{MetadataView, NodeState, Partition, Place};
+use flumen_engine::metadata::{MetadataView, NodeState, Partition, ShardAddress};
 use flumen_io::Mono;
 use flumen_model::{NodeId, RaftGroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +39,8 @@ impl Initiator {
     pub(crate) fn of_plan(
         view: &MetadataView,
         dead: &BTreeSet<NodeId>,
-        from: &[Place],
-        to: &[Place],
+        from: &[ShardAddress],
+        to: &[ShardAddress],
     ) -> Self {
         let vacated = from.iter().filter(|place| !to.contains(place)).filter_map(|(id, _)| view.node(*id));
         let mut causes = vacated.filter_map(|node| match node.state {
@@ -162,7 +162,13 @@ impl ReassignmentLog {
     }
 
     /// Logs an event for the reassignment of a partition from `original` to its target replicas.
-    fn log(&mut self, event: Event, (topic, target): (&str, &Partition), original: &[Place], by: Initiator) {
+    fn log(
+        &mut self,
+        event: Event,
+        (topic, target): (&str, &Partition),
+        original: &[ShardAddress],
+        by: Initiator,
+    ) {
         let message = match event {
             Event::Started => "reassignment started",
             Event::Completed => "reassignment completed",
@@ -192,6 +198,6 @@ impl ReassignmentLog {
 }
 
 /// Replicas as `node:shard`, the preferred leader first.
-fn replicas(places: &[Place]) -> String {
+fn replicas(places: &[ShardAddress]) -> String {
     places.iter().map(|(node, shard)| format!("{node}:{shard}")).collect::<Vec<_>>().join(",")
 }

@@ -6,7 +6,7 @@
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::PartitionName;
-use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, TopologyChange};
+use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, ShardAddress, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{QuorumLoss, ReplicaReport, ReplicaReportScope};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -22,7 +22,7 @@ const PRODUCER_IDS_SKIPPED: u32 = 1 << 24;
 const FENCING_DELAY: Duration = Duration::from_secs(2);
 
 /// A loss, the location of the surviving replica, and the older offset ranges that no replica has.
-type LossPlan = (QuorumLoss, Option<Place>, Vec<(Offset, Offset)>);
+type LossPlan = (QuorumLoss, Option<ShardAddress>, Vec<(Offset, Offset)>);
 
 /// Reports what the cluster loses by continuing without the `lost` nodes and, if `is_confirmed`, forces
 /// the reconfiguration. Runs on the first core.
@@ -126,7 +126,7 @@ async fn force_reconfigurations<B: IoBackend>(
         (0..node.shards).map(move |shard| (id, ShardId(shard)))
     };
     let mut candidates = view.nodes().iter().filter(|node| node.is_eligible()).flat_map(shards).cycle();
-    let (mut by_survivor, mut empty) = (BTreeMap::<Place, Vec<_>>::new(), Vec::new());
+    let (mut by_survivor, mut empty) = (BTreeMap::<ShardAddress, Vec<_>>::new(), Vec::new());
     for (loss, survivor, unrecoverable) in losses {
         let name = PartitionName::in_view(view, loss.group);
         tracing::warn!(

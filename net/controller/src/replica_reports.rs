@@ -1,6 +1,6 @@
 //! Replica reports: the state of each replica, collected from all shards of the cluster.
 
-use flumen_engine::metadata::{Node, Place};
+use flumen_engine::metadata::{Node, ShardAddress};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
@@ -15,14 +15,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The replica reports of a cluster's shards.
 #[derive(Default)]
 pub(crate) struct ReplicaReports {
-    replicas: BTreeMap<RaftGroupId, Vec<(Place, ReplicaReport)>>,
+    replicas: BTreeMap<RaftGroupId, Vec<(ShardAddress, ReplicaReport)>>,
     /// Nodes with a shard that did not respond.
     pub(crate) unresponsive: BTreeSet<NodeId>,
 }
 
 impl ReplicaReports {
     /// The replicas of a Raft group that reported, with their locations.
-    pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(Place, ReplicaReport)] {
+    pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(ShardAddress, ReplicaReport)] {
         self.replicas.get(&raft_group).map_or(&[], Vec::as_slice)
     }
 
@@ -51,7 +51,7 @@ impl ReplicaReports {
         scope: ReplicaReportScope,
     ) -> ReplicaReports {
         let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
-        let send = |(node, shard): Place| {
+        let send = |(node, shard): ShardAddress| {
             let (backend, call) = (router.backend().clone(), router.call_node(node, shard, scope));
             (
                 (node, shard),

@@ -28,7 +28,7 @@ const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A shard of another node.
-type Place = (NodeId, ShardId);
+type ShardAddress = (NodeId, ShardId);
 
 /// The outcome of a call to another node.
 enum CallOutcome {
@@ -41,7 +41,7 @@ enum CallOutcome {
 }
 
 struct PendingCall {
-    at: Place,
+    at: ShardAddress,
     kind: u16,
     sender: Sender<CallOutcome>,
 }
@@ -49,12 +49,12 @@ struct PendingCall {
 /// One core's calls to other nodes.
 pub(crate) struct RemoteCalls {
     me: NodeId,
-    send: Box<dyn Fn(Place, Vec<Bytes>) -> Result<()>>,
+    send: Box<dyn Fn(ShardAddress, Vec<Bytes>) -> Result<()>>,
     pending: RefCell<Slab<PendingCall>>,
 }
 
 impl RemoteCalls {
-    fn call(&self, at: Place, request: AnyRequest) -> Receiver<CallOutcome> {
+    fn call(&self, at: ShardAddress, request: AnyRequest) -> Receiver<CallOutcome> {
         let (sender, receiver) = oneshot();
         let id = self.pending.borrow_mut().insert(PendingCall { at, kind: request.kind(), sender });
         let sent = request.encode(id as u64).and_then(|frame| (self.send)(at, frame));

@@ -1,7 +1,7 @@
 //! Partition availability under node failures: which partitions are unavailable now, and which would be after
 //! one more failure. A pure function of the metadata and the set of live nodes.
 
-use super::topic::{Partition, Place};
+use super::topic::{Partition, ShardAddress};
 use super::view::MetadataView;
 use flumen_model::NodeId;
 use flumen_model::node::limits::REPLICAS_MAX;
@@ -47,7 +47,7 @@ impl Availability {
             .reassignment
             .as_ref()
             .map_or_else(|| partition.places(), |reassignment| reassignment.original.clone());
-        let is_alive = |(node, _): &&Place| self.unavailable_without.contains_key(node);
+        let is_alive = |(node, _): &&ShardAddress| self.unavailable_without.contains_key(node);
         let here = places.iter().filter(is_alive).count();
         self.replicas_missing += wanted.saturating_sub(here);
         let voters = if places.len() == 2 { &places[..1] } else { &places[..] };

@@ -21,16 +21,16 @@ pub struct Replica {
 
 impl Replica {
     /// Its node and shard.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> ShardAddress {
         (self.node, self.shard)
     }
 }
 
 /// A shard of a node.
-pub type Place = (NodeId, ShardId);
+pub type ShardAddress = (NodeId, ShardId);
 
 /// The locations of a partition's replicas, with the preferred leader first.
-pub type Places = SmallVec<[Place; REPLICAS_MAX]>;
+pub type Places = SmallVec<[ShardAddress; REPLICAS_MAX]>;
 
 /// A reassignment in progress. All replicas stay until the target replicas have caught up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Partition {
     }
 
     /// The replica on a shard, if any.
-    pub fn at(&self, place: Place) -> Option<&Replica> {
+    pub fn at(&self, place: ShardAddress) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.place() == place)
     }
 

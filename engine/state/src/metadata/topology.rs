@@ -5,7 +5,7 @@ use super::command::Command;
 use super::factor::ReplicationFactor;
 use super::flat::{Reader, put_list};
 use super::node::{Address, Member, ThrottleSide, put_member, read_flag, read_member};
-use super::topic::{Place, Places};
+use super::topic::{Places, ShardAddress};
 use bytes::{BufMut, BytesMut};
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
@@ -28,7 +28,7 @@ pub enum TopologyChange {
     /// Sets a topic's replication factor.
     SetReplication(TopicId, ReplicationFactor),
     /// Recreates partitions that have lost all replicas, without records, on the given shards.
-    RecreateEmpty(Vec<(RaftGroupId, Place)>),
+    RecreateEmpty(Vec<(RaftGroupId, ShardAddress)>),
     /// Requests one rebalancing of replicas and leaders over the nodes.
     Balance,
     /// Ends the rebalancing with this ticket, whether completed or cancelled.
@@ -176,11 +176,11 @@ fn read_assignment(reader: &mut Reader<'_>) -> Result<Assignment> {
     })
 }
 
-pub(super) fn put_place(out: &mut BytesMut, (node, shard): &Place) {
+pub(super) fn put_place(out: &mut BytesMut, (node, shard): &ShardAddress) {
     out.put_u32_le(node.0);
     out.put_u16_le(shard.0);
 }
 
-pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<Place> {
+pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<ShardAddress> {
     Ok((NodeId(reader.u32()?), ShardId(reader.u16()?)))
 }

@@ -4,7 +4,7 @@
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
-use super::topic::{Partition, PartitionRef, Place, Replica, Tombstone, Topic};
+use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
 use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS};
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
@@ -132,7 +132,7 @@ impl MetadataView {
     }
 
     /// Whether any of these locations is on an offline or unknown node.
-    pub fn is_any_offline(&self, places: &[Place]) -> bool {
+    pub fn is_any_offline(&self, places: &[ShardAddress]) -> bool {
         places.iter().any(|(node, _)| self.node(*node).is_none_or(|node| node.offline))
     }
 

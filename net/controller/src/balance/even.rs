@@ -3,7 +3,7 @@
 
 use super::for_each_partition;
 use super::layout::{Count, Layout};
-use flumen_engine::metadata::{Place, Places};
+use flumen_engine::metadata::{Places, ShardAddress};
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{NodeId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
@@ -32,7 +32,7 @@ pub(super) enum Level {
 
 /// A node, or a shard.
 struct Bin {
-    place: Place,
+    place: ShardAddress,
     parts: VecDeque<usize>,
     load: i64,
 }
@@ -45,7 +45,7 @@ struct Balancer<'l, 'a> {
 
 impl Layout<'_> {
     pub(super) async fn even(&mut self, level: Level, pause: &impl AsyncFn()) {
-        let places: Vec<Place> = match level {
+        let places: Vec<ShardAddress> = match level {
             Level::Cores(node) => (0..self.node(node).shards).map(|shard| (node, ShardId(shard))).collect(),
             _ => self
                 .view

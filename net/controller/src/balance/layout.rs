@@ -1,7 +1,7 @@
 //! The cluster layout that results from the plan so far, with the counts that placement decisions use.
 
 use super::{PlanInput, Reassignment, Weight, for_each_partition};
-use flumen_engine::metadata::{MetadataView, Node, Partition, Place, Places, ReplicationFactor};
+use flumen_engine::metadata::{MetadataView, Node, Partition, Places, ReplicationFactor, ShardAddress};
 use flumen_model::{NodeId, ShardId};
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ impl PlannedPartition<'_> {
     }
 
     /// The number of new replicas that this placement needs.
-    pub(super) fn copies(&self, places: &[Place]) -> usize {
+    pub(super) fn copies(&self, places: &[ShardAddress]) -> usize {
         places.iter().filter(|place| self.partition.at(**place).is_none()).count()
     }
 }
@@ -57,7 +57,7 @@ pub(super) struct Layout<'a> {
     pub(super) input: &'a PlanInput,
     pub(super) parts: Vec<PlannedPartition<'a>>,
     pub(super) by_node: Counts<NodeId>,
-    pub(super) by_core: Counts<Place>,
+    pub(super) by_core: Counts<ShardAddress>,
     pub(super) by_topic: Counts<(usize, NodeId)>,
 }
 
@@ -113,7 +113,7 @@ impl<'a> Layout<'a> {
 
     /// The partition's shard on a node: the shard of its existing replica, or else the emptiest one. `None`
     /// if that shard is full.
-    pub(super) fn place_on(&self, part: &PlannedPartition<'_>, node: &Node) -> Option<Place> {
+    pub(super) fn place_on(&self, part: &PlannedPartition<'_>, node: &Node) -> Option<ShardAddress> {
         part.partition.on(node.id).map(|replica| replica.place()).or_else(|| {
             let places = (0..node.shards).map(|shard| (node.id, ShardId(shard)));
             let (held, place) = places.map(|place| (self.by_core.of(place).replicas, place)).min()?;
@@ -122,7 +122,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The number of `places`, other than the one at `except`, that are in the node's rack.
-    pub(super) fn in_same_rack(&self, places: &[Place], except: usize, node: &Node) -> usize {
+    pub(super) fn in_same_rack(&self, places: &[ShardAddress], except: usize, node: &Node) -> usize {
         let others = places.iter().enumerate().filter(|(at, _)| *at != except && !node.rack.is_empty());
         others.filter(|(_, (other, _))| node.shares_rack(self.node(*other))).count()
     }

@@ -3,7 +3,7 @@
 
 use super::layout::{Layout, PlannedPartition};
 use super::{Objection, for_each_partition, objection};
-use flumen_engine::metadata::{Node, PartitionReassignment, Place, Places};
+use flumen_engine::metadata::{Node, PartitionReassignment, Places, ShardAddress};
 use flumen_model::node::limits::REPLICAS_MAX;
 
 impl Layout<'_> {
@@ -17,13 +17,13 @@ impl Layout<'_> {
         .await;
     }
 
-    fn objection(&self, (node, _): Place) -> Objection {
+    fn objection(&self, (node, _): ShardAddress) -> Objection {
         objection(self.node(node), &self.input.dead)
     }
 
     /// A required new replica on a full node counts as dead. One that an operator or a rebalance placed there
     /// waits for free space.
-    fn objection_in(&self, part: &PlannedPartition<'_>, place: Place) -> Objection {
+    fn objection_in(&self, part: &PlannedPartition<'_>, place: ShardAddress) -> Objection {
         let Some(PartitionReassignment { original: before, .. }) = part.partition.reassignment.as_deref()
         else {
             return self.objection(place);
@@ -75,7 +75,12 @@ impl Layout<'_> {
     }
 
     /// The best alternative node for the replica at an index.
-    fn best_place(&self, part: &PlannedPartition<'_>, places: &[Place], at: usize) -> Option<Place> {
+    fn best_place(
+        &self,
+        part: &PlannedPartition<'_>,
+        places: &[ShardAddress],
+        at: usize,
+    ) -> Option<ShardAddress> {
         let is_free = |node: &&Node| {
             self.input.accepts_replicas(node) && places.iter().all(|(taken, _)| *taken != node.id)
         };

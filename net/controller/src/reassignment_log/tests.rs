@@ -164,7 +164,8 @@ fn a_thousand_reassignments_write_few_info_lines_and_the_summaries_count_the_res
 fn a_planned_reassignment_is_attributed_to_the_node_that_it_vacates() {
     let mut cluster = Cluster::new(1);
     let (_, view) = cluster.commit(Command::SetNodeState { node: NodeId(1), state: NodeState::Draining });
-    let of = |from: &[Place], to| Initiator::of_plan(&view, &BTreeSet::from([NodeId(2)]), from, &on(to));
+    let of =
+        |from: &[ShardAddress], to| Initiator::of_plan(&view, &BTreeSet::from([NodeId(2)]), from, &on(to));
     assert_eq!(of(&on([1, 2, 3]), [4, 2, 3]), Initiator::Drain);
     assert_eq!(of(&on([1, 2, 3]), [1, 4, 3]), Initiator::Repair);
     assert_eq!(of(&on([1, 2, 3]), [1, 2, 4]), Initiator::Balancer);

@@ -1,7 +1,7 @@
 //! The reassignment budget: how much data may be in transit to each node. Re-replication for an offline node
 //! has a separate budget, so it never waits for other reassignments. No I/O.
 
-use flumen_engine::metadata::{MetadataView, Place};
+use flumen_engine::metadata::{MetadataView, ShardAddress};
 use flumen_model::NodeId;
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(super) struct Budget<'a> {
 }
 
 /// The nodes to which a reassignment copies data.
-pub(super) fn receivers(from: &[Place], to: &[Place]) -> impl Iterator<Item = NodeId> {
+pub(super) fn receivers(from: &[ShardAddress], to: &[ShardAddress]) -> impl Iterator<Item = NodeId> {
     to.iter().filter(|place| !from.contains(place)).map(|(node, _)| *node)
 }
 
@@ -27,7 +27,7 @@ impl<'a> Budget<'a> {
     }
 
     /// Whether a reassignment may start. The first one to a node always may, however large.
-    pub(super) fn admits(&self, from: &[Place], to: &[Place], bytes: u64) -> bool {
+    pub(super) fn admits(&self, from: &[ShardAddress], to: &[ShardAddress], bytes: u64) -> bool {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         let mut reserved = receivers(from, to).filter_map(|node| self.reserved.get(&(node, is_repair)));
         reserved.all(|(reassignments, reserved)| {
@@ -35,7 +35,7 @@ impl<'a> Budget<'a> {
         })
     }
 
-    pub(super) fn reserve(&mut self, from: &[Place], to: &[Place], bytes: u64) {
+    pub(super) fn reserve(&mut self, from: &[ShardAddress], to: &[ShardAddress], bytes: u64) {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         for node in receivers(from, to) {
             let (reassignments, reserved) = self.reserved.entry((node, is_repair)).or_default();
@@ -44,7 +44,7 @@ impl<'a> Budget<'a> {
     }
 }
 
-fn bytes_each(from: &[Place], to: &[Place], bytes: u64) -> u64 {
+fn bytes_each(from: &[ShardAddress], to: &[ShardAddress], bytes: u64) -> u64 {
     bytes / receivers(from, to).count().max(1) as u64
 }
 

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
 use flumen_engine::metadata::{
-    MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Topic, TopologyChange,
+    MetadataView, Node, NodeState, Partition, ReplicationFactor, ShardAddress, Topic, TopologyChange,
 };
 use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_partition_reassignments_response::{
@@ -234,7 +234,7 @@ impl<B: IoBackend> Connection<B> {
                 requested.as_ref().is_none_or(|requested| requested.contains(&partition.raft_group))
             })?;
             let all = brokers.placement(partition).replicas;
-            let without = |brokers: &[BrokerId], places: &[Place]| {
+            let without = |brokers: &[BrokerId], places: &[ShardAddress]| {
                 brokers
                     .iter()
                     .copied()
@@ -303,7 +303,8 @@ impl<B: IoBackend> Connection<B> {
         partitions: impl Iterator<Item = &Partition>,
         kind: i8,
     ) -> BTreeMap<RaftGroupId, StaticError> {
-        let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<Place, Vec<RaftGroupId>>::new());
+        let (mut refused, mut by_leader) =
+            (BTreeMap::new(), BTreeMap::<ShardAddress, Vec<RaftGroupId>>::new());
         for Partition { raft_group, replicas, .. } in partitions {
             let only = || {
                 Some(replicas[0].place())

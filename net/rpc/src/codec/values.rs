@@ -1,5 +1,5 @@
-//! The encoding of each RPC value. Most are checked rkyv archives of themselves; some have a custom
-//! description. Record batches are never copied into an archive.
+//! The encoding of each RPC value. A value travels as a description (its fields, as a checked rkyv archive)
+//! followed by its record batches, which are never copied into the archive.
 
 use super::{RpcFrame, malformed};
 use crate::ReaderHeartbeat;

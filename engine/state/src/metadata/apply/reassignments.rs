@@ -5,7 +5,7 @@
 use super::replace::recreate_empty;
 use super::{Metadata, Outcome, ids_exhausted};
 use crate::metadata::factor::ReplicationFactor;
-use crate::metadata::topic::{Partition, PartitionReassignment, Place, Replica, Replicas, Topic};
+use crate::metadata::topic::{Partition, PartitionReassignment, Replica, Replicas, ShardAddress, Topic};
 use crate::metadata::topology::Assignment;
 use crate::metadata::view::MetadataView;
 use flumen_model::node::limits::{REASSIGNMENT_REPLICAS_MAX, REPLICAS_MAX};
@@ -22,7 +22,7 @@ pub(super) struct IdAllocator {
 }
 
 impl IdAllocator {
-    pub(super) fn replica(&mut self, (node, shard): Place) -> Result<Replica> {
+    pub(super) fn replica(&mut self, (node, shard): ShardAddress) -> Result<Replica> {
         let id = ReplicaId(self.next_replica);
         self.next_replica = id.0.checked_add(1).ok_or_else(ids_exhausted)?;
         Ok(Replica { id, node, shard })
@@ -34,7 +34,7 @@ impl MetadataView {
     ///
     /// # Errors
     /// [`Code::InvalidReplication`], with the reason.
-    pub fn check_places(&self, partition: &Partition, places: &[Place]) -> Result<()> {
+    pub fn check_places(&self, partition: &Partition, places: &[ShardAddress]) -> Result<()> {
         let refused = |cause: String| {
             let topic = self.partition(partition.raft_group).map_or("", |(topic, _)| topic.name.as_str());
             let message = format!("failed to reassign {topic}/{}: {cause}", partition.number.0);
@@ -142,7 +142,7 @@ impl Metadata {
         Ok(if **self.topic(id)? == topic { Outcome::Unchanged } else { self.put(topic) })
     }
 
-    pub(super) fn recreate_empty(&mut self, places: &[(RaftGroupId, Place)]) -> Result<Outcome> {
+    pub(super) fn recreate_empty(&mut self, places: &[(RaftGroupId, ShardAddress)]) -> Result<Outcome> {
         let view = self.view();
         self.edit(places, |partition, place, ids| {
             view.check_places(partition, &[*place])?;
@@ -157,13 +157,13 @@ impl Metadata {
 
 /// Sets a partition's target replicas. Reordering the same voters only changes the preferred leader, and is
 /// not a reassignment.
-fn set_target(partition: &mut Partition, places: &[Place], ids: &mut IdAllocator) -> Result<()> {
+fn set_target(partition: &mut Partition, places: &[ShardAddress], ids: &mut IdAllocator) -> Result<()> {
     let old = partition.places();
     let is_same = old.len() == places.len()
         && places.iter().all(|place| old.contains(place))
         && (places.len() == REPLICAS_MAX || places[0] == old[0]);
     let replica =
-        |place: &Place| partition.at(*place).map_or_else(|| ids.replica(*place), |known| Ok(*known));
+        |place: &ShardAddress| partition.at(*place).map_or_else(|| ids.replica(*place), |known| Ok(*known));
     let mut replicas: Replicas = places.iter().map(replica).collect::<Result<_>>()?;
     let is_elsewhere = |replica: &Replica| !places.contains(&replica.place());
     replicas.extend(partition.replicas.iter().copied().filter(is_elsewhere));
