@@ -37,28 +37,24 @@ impl<'a> Reader<'a> {
     /// A 32-bit varint.
     #[inline]
     pub(crate) fn int(&mut self) -> Result<i32> {
-        // Fast path: nearly all lengths and deltas are below 64 and take one byte.
-        if let Some((&first, rest)) = self.rest.split_first()
-            && first < 0x80
-        {
-            self.rest = rest;
-            return Ok(unzigzag(u64::from(first)) as i32);
-        }
         let value = unzigzag(self.unsigned(5)?);
         i32::try_from(value).map_err(|_| wide())
     }
 
     /// A 64-bit varint.
+    #[inline]
     pub(crate) fn long(&mut self) -> Result<i64> {
         Ok(unzigzag(self.unsigned(10)?))
     }
 
     /// A length that must not be negative.
+    #[inline]
     pub(crate) fn len(&mut self) -> Result<usize> {
         usize::try_from(self.int()?).map_err(|_| negative())
     }
 
     /// Length-prefixed bytes. A length of -1 is null, which differs from empty.
+    #[inline]
     pub(crate) fn nullable(&mut self) -> Result<Option<&'a [u8]>> {
         match self.int()? {
             -1 => Ok(None),
@@ -66,7 +62,19 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Nearly all lengths and deltas take one or two bytes.
+    #[inline(always)]
     fn unsigned(&mut self, bytes_max: u32) -> Result<u64> {
+        let (value, rest) = match self.rest {
+            [low @ ..0x80, rest @ ..] => (u64::from(*low), rest),
+            [low, high @ ..0x80, rest @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, rest),
+            _ => return self.unsigned_of_any_length(bytes_max),
+        };
+        self.rest = rest;
+        Ok(value)
+    }
+
+    fn unsigned_of_any_length(&mut self, bytes_max: u32) -> Result<u64> {
         let mut value = 0u64;
         for at in 0..bytes_max {
             let byte = self.byte()?;

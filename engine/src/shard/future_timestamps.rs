@@ -23,8 +23,12 @@ impl<B: IoBackend> Shard<B> {
         client: impl FnOnce() -> (String, SocketAddr),
     ) {
         let Ok(batch) = BatchView::parse(batch) else { return };
-        let ahead_ms =
-            batch.max_timestamp().0.max(batch.base_timestamp().0).saturating_sub(self.timestamp().0);
+        let newest = batch.max_timestamp().0.max(batch.base_timestamp().0);
+        // The previous append's clock reading clears nearly every batch, which saves reading the clock again.
+        if newest.saturating_sub(self.retention.last_timestamp.get().0) <= FUTURE_TIMESTAMP_MS {
+            return;
+        }
+        let ahead_ms = newest.saturating_sub(self.timestamp().0);
         if ahead_ms <= FUTURE_TIMESTAMP_MS {
             return;
         }

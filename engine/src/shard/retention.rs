@@ -63,6 +63,8 @@ pub(super) struct RetentionState {
     status: RefCell<RetentionStatus>,
     /// Topics whose held records were logged, while their hold lasts.
     warned: RefCell<BTreeSet<TopicId>>,
+    /// The last result of [`Shard::timestamp`].
+    pub(super) last_timestamp: Cell<UnixMillis>,
     pub(super) future_timestamp_warned_at: Cell<Option<Mono>>,
 }
 
@@ -97,10 +99,12 @@ impl<B: IoBackend> Shard<B> {
     /// The time to store with records and committed offsets; see [`ClusterTime::for_timestamps`].
     pub fn timestamp(&self) -> UnixMillis {
         let local = UnixMillis(self.backend.wall_ms());
-        match self.retention.policy.borrow().time {
+        let timestamp = match self.retention.policy.borrow().time {
             time @ ClusterTime::Majority(_) => time.for_timestamps(self.backend.now(), local),
             ClusterTime::Local | ClusterTime::Unknown => local,
-        }
+        };
+        self.retention.last_timestamp.set(timestamp);
+        timestamp
     }
 
     /// The local clock, or the majority's if the local one is far from it in either direction.
