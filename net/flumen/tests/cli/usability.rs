@@ -17,7 +17,7 @@ fn a_windows_file_loses_its_bom_and_crs_with_one_note_and_utf_16_is_refused() {
     let written = node
         .feed(&words(r"produce t --file - -K \t -k none -H a=b -Z"), b"\xef\xbb\xbfk\tv\r\nl\t\r\nx\ry\r\n");
     assert_output(&written, 0, "line 1 had a byte order mark and a carriage return removed");
-    assert_eq!(output_text(&written).matches("loses").count(), 1);
+    assert_eq!(output_text(&written).matches("removed").count(), 1);
     for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0", b"a\0\n\0", b"\0a\0\n\0b", b"\n\0a\0"] {
         assert_output(&node.feed(&words("produce t"), wide), 64, "UTF-16");
     }
