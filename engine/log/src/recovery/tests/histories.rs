@@ -281,7 +281,12 @@ async fn found(
 #[test]
 fn any_crashed_history_recovers_to_a_state_of_the_model() {
     let (mut cut, mut grown) = (0, 0);
-    for seed in 0..SEEDS {
+    let is_covered = |cut, grown| cut > SEEDS as usize / 4 && grown > SEEDS as usize / 4;
+    for seed in 0..2 * SEEDS {
+        // How many crashes interrupt a write depends on the seeds, so add seeds until enough do.
+        if seed >= SEEDS && is_covered(cut, grown) {
+            break;
+        }
         let world = MemWorld::new();
         run(&world, seed, |backend| async move { formatted_as(&backend, &small_files()).await });
         let (sender, received) = mpsc::channel();
@@ -334,8 +339,5 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
             }
         });
     }
-    assert!(
-        cut > SEEDS as usize / 4 && grown > SEEDS as usize / 4,
-        "{cut} histories were interrupted, {grown} were long"
-    );
+    assert!(is_covered(cut, grown), "{cut} histories were interrupted, {grown} were long");
 }
