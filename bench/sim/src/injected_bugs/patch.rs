@@ -169,14 +169,14 @@ mod tests {
 # scenario: power torn
 --- a/one.rs
 +++ b/one.rs
-use crate::rng; -1,3 +1,3 use crate::rng;
+@@ -1,3 +1,3 @@
  first
 -- a
 +++ b
  third
 --- a/two.rs
 +++ b/two.rs
-use crate::rng; -1,1 +1,1 use crate::rng;
+@@ -1,1 +1,1 @@
 -x
 +y
 ";
