@@ -47,3 +47,10 @@ install_prerequisites() {
     rustc --version
     cargo metadata --locked --format-version 1 >/dev/null
 }
+# Installs a cargo subcommand unoptimized, which builds three times as fast.
+install_cargo_tool() {
+    [[ "$(cargo "$1" --version 2>/dev/null)" == "cargo-$1 $2" ]] ||
+        CARGO_TARGET_DIR="$target/tools" CARGO_PROFILE_DEV_DEBUG=0 \
+            cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
+                --force --version "$2" "cargo-$1"
+}
