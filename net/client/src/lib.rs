@@ -1,18 +1,14 @@
 //! The client for Flumen's native protocol: producer, subscriber, queue worker and admin client. The async
-//! and the blocking API
-//! share one sans-I/O [`core`], which never reads a clock or a socket.
+//! and the blocking API share one sans-I/O [`core`], which never reads a clock or a socket.
 //!
 //! - Async, on tokio: [`Client`], [`Producer`], [`Subscriber`], [`Worker`], [`Admin`].
 //! - Blocking, for the lowest latency: [`blocking::Client`] and the types that it creates.
-//!   [`blocking::RawConnection`] is for callers
-//!   that do their own routing and retries.
+//!   [`blocking::RawConnection`] is for callers that do their own routing and retries.
 //!
 //! **Producer guarantees**, with idempotence (the default): every acked record is in the log exactly once, at
-//! the offset in its ack,
-//! and in call order within its partition, across connection and node failures. A record that fails with
-//! `Timeout` may or may not be
-//! in the log. Any other error means that it is not, unless it was sent earlier over a connection that was
-//! lost.
+//! the offset in its ack, and in call order within its partition, across connection and node failures. A
+//! record that fails with `Timeout` may or may not be in the log. Any other error means that it is not,
+//! unless it was sent earlier over a connection that was lost.
 //!
 //! **Flush before exiting.** A record is durable once its [`Delivery`] has resolved. Await each one, or call
 //! [`Producer::flush`]:
@@ -23,9 +19,9 @@
 //! Records that were read but not committed under the subscription's name are delivered again after a
 //! restart.
 //!
-//! To divide a topic among several consumers, join a consumer group with [`Client::consumer_group`]. Unreachable nodes
-//! are retried forever,
-//! which is logged through `tracing`; [`Client::ping`] detects a wrong address immediately.
+//! To divide a topic among several consumers, join a consumer group with [`Client::consumer_group`].
+//! Unreachable nodes are retried forever, which is logged through `tracing`; [`Client::ping`] detects a wrong
+//! address immediately.
 //!
 //! ```no_run
 //! use flumen_client::{Client, NewRecord, ProducerSettings, Settings};

@@ -7,8 +7,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 
 /// The bootstrap addresses of one cluster, in the order in which they are tried: a comma-separated list of
-/// `host:port`. A host is a
-/// name or an IP address, with IPv6 in brackets.
+/// `host:port`. A host is a name or an IP address, with IPv6 in brackets.
 ///
 /// ```
 /// use flumen_client::Servers;

@@ -2,8 +2,7 @@
 //! runs are incremental.
 //!
 //! Committed offsets are read first and written last, so none points beyond the copied records. The end
-//! offsets of all partitions
-//! are read before any is copied; they define the backup's point in time.
+//! offsets of all partitions are read before any is copied; they define the backup's point in time.
 
 pub(crate) mod label;
 

@@ -103,8 +103,8 @@ impl<B: IoBackend> KafkaListeners<B> {
 
     /// The address of the first broker of each listener.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        let first = self.listeners.iter().filter(|port_index| port_index.core.is_none_or(|core| core == 0));
-        first.map(|port_index| port_index.listener.local_addr()).collect()
+        let first = self.listeners.iter().filter(|bound| bound.core.is_none_or(|core| core == 0));
+        first.map(|bound| bound.listener.local_addr()).collect()
     }
 
     /// Accepts connections until [`KafkaListeners::close`]. Each goes to the core of its port, or to the
@@ -137,7 +137,7 @@ impl<B: IoBackend> KafkaListeners<B> {
 
     /// Releases the ports.
     pub(crate) fn close(&self) {
-        self.listeners.iter().for_each(|port_index| port_index.listener.close());
+        self.listeners.iter().for_each(|bound| bound.listener.close());
     }
 }
 
@@ -157,11 +157,10 @@ async fn listen<B: IoBackend>(
         }
         let listener = ports::listen_for_kafka(backend, address).await?;
         let bound = listener.local_addr();
-        let port = advertised.as_ref().and_then(|advertised_as| advertised_as.port);
+        let port = advertised.as_ref().and_then(|advertised| advertised.port);
         let port = port.map_or(bound.port(), |port| port.saturating_add(port_index));
-        let host = advertised
-            .as_ref()
-            .map_or_else(|| bound.ip().to_string(), |advertised_as| advertised_as.host.clone());
+        let host =
+            advertised.as_ref().map_or_else(|| bound.ip().to_string(), |advertised| advertised.host.clone());
         brokers.push(Broker { id: first + i32::from(port_index), host, port });
         listeners.push(listener);
     }

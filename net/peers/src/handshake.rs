@@ -1,6 +1,5 @@
 //! Both sides of the peer handshake: greetings, proofs of the secret, and a final status. Until it completes,
-//! the other side is
-//! unauthenticated and gets a fixed-size buffer and a timeout.
+//! the other side is unauthenticated and gets a fixed-size buffer and a timeout.
 //!
 //! ```text
 //! initiator ── greeting ──► acceptor
@@ -35,8 +34,7 @@ const _: () =
     assert!(GREETING_BYTES + PROOF_BYTES <= BUFFER_BYTES && 3 + PEER_REASON_BYTES_MAX <= BUFFER_BYTES);
 
 /// Requests the identity of the node at an address, before the cluster is formed or after this node has lost
-/// its disk. Both nodes
-/// must know the secret.
+/// its disk. Both nodes must know the secret.
 ///
 /// # Errors
 /// The connection times out, the other end is not a Flumen peer, or it does not know the secret.

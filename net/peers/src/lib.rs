@@ -12,10 +12,9 @@
 //! ```
 //!
 //! Each shard has its [`Links`] for Raft messages, and each core has separate ones for RPC, so that neither
-//! waits for the other. Each
-//! core has a [`Roster`] with this node's identity and the members. One core runs the [`PeerListener`].
-//! Nothing is encrypted, and only
-//! the handshake is authenticated: peers belong on a private network.
+//! waits for the other. Each core has a [`Roster`] with this node's identity and the members. One core runs
+//! the [`PeerListener`]. Nothing is encrypted, and only the handshake is authenticated: peers belong on a
+//! private network.
 #![forbid(unsafe_code)]
 
 mod connection;

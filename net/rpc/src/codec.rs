@@ -213,8 +213,7 @@ impl AnyResponse {
     }
 
     /// Decodes a frame that arrived at `now` into its call id and response. `kind_of` returns the kind of the
-    /// pending request with
-    /// a call id.
+    /// pending request with a call id.
     ///
     /// # Errors
     /// The header is malformed, or no call with that id is pending.

@@ -211,8 +211,8 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Calls a shard of this node. For a local shard, appends are queued and fetches are registered when this
-    /// returns. For a
-    /// shard on another core, that happens after all earlier messages to that core have arrived.
+    /// returns. For a shard on another core, that happens after all earlier messages to that core have
+    /// arrived.
     ///
     /// # Errors
     /// The shard's error, or [`Code::Closed`] if the node shuts down meanwhile.

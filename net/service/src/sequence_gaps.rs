@@ -19,9 +19,8 @@ pub(crate) struct SequenceGaps(BTreeMap<(RaftGroupId, ProducerId), (i16, i32)>);
 
 impl SequenceGaps {
     /// Checks whether a batch may be proposed. `is_known` says whether the partition knows the producer by
-    /// now and so checks
-    /// sequences itself: the batch that was rejected here may have been accepted while another node was the
-    /// leader.
+    /// now and so checks sequences itself: the batch that was rejected here may have been accepted while
+    /// another node was the leader.
     ///
     /// # Errors
     /// [`Code::OutOfOrderSequence`] while an earlier batch is missing. Clients then resend both.

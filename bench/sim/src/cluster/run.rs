@@ -194,7 +194,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     if !context.wait(WARM_UP).await {
         return;
     }
-    let reshaped = backend.spawn(TopologyChanger::new(context).run());
+    let topology_changed = backend.spawn(TopologyChanger::new(context).run());
     let mut under_way = Vec::new();
     for fault in context.plan.faults.clone() {
         if !context.wait(fault.after).await {
@@ -220,7 +220,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     context.log(|| "all faults have ended".to_string());
     context.heal_links();
     context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
-    reshaped.await;
+    topology_changed.await;
     // Make removed machines refuse connections: the final checks try all nodes in turn, and would waste their
     // time on timeouts.
     for sim_node in context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used()) {

@@ -63,7 +63,7 @@ pub enum Change {
 pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
     targeted("growing", "One node becomes three, four or five.", &KINDS, |rng, plan| {
         let joins = vec![Change::Join; rng.between(2, 4) as usize];
-        reshape(rng, plan, 1, joins);
+        plan_changes(rng, plan, 1, joins);
     }),
     targeted(
         "moving",
@@ -73,22 +73,22 @@ pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
             let drawn = (0..3)
                 .map(|_| [Change::Move, Change::Move, Change::Single, Change::Drain][rng.below(4) as usize]);
             let changes = [Change::Join, Change::Join].into_iter().chain(drawn).collect();
-            reshape(rng, plan, REPLICAS, changes);
+            plan_changes(rng, plan, REPLICAS, changes);
         },
     ),
     targeted("replacing", "Machine after machine leaves or dies, and new ones join.", &KINDS, |rng, plan| {
         let changes = (0..rng.between(1, 3))
             .flat_map(|_| [Change::Join, if rng.one_in(2) { Change::Die } else { Change::Remove }])
             .collect();
-        reshape(rng, plan, REPLICAS, changes);
+        plan_changes(rng, plan, REPLICAS, changes);
     }),
     targeted("shrinking", "Three nodes become two or one, and three again.", &KINDS, |rng, plan| {
         let fewer = rng.between(1, 2) as usize;
-        reshape(rng, plan, REPLICAS, [vec![Change::Remove; fewer], vec![Change::Join; fewer]].concat());
+        plan_changes(rng, plan, REPLICAS, [vec![Change::Remove; fewer], vec![Change::Join; fewer]].concat());
     }),
 ];
 
-fn reshape(rng: &mut Rng, plan: &mut ClusterPlan, initial_nodes: usize, changes: Vec<Change>) {
+fn plan_changes(rng: &mut Rng, plan: &mut ClusterPlan, initial_nodes: usize, changes: Vec<Change>) {
     plan.nodes = initial_nodes + changes.iter().filter(|change| **change == Change::Join).count();
     (plan.cores, plan.producers, plan.replicas_min, plan.large) =
         (plan.cores.min(2), 1, 1, plan.large.min(5));
@@ -137,14 +137,14 @@ impl TopologyChanger {
     /// Applies all changes of the plan and leaves the cluster balanced.
     pub(super) async fn run(mut self) {
         if !self.context.plan.changes.is_empty() {
-            self.reshape().await;
+            self.apply_changes().await;
             let unused = self.context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used());
             self.context.observed.unused.replace(unused.map(|sim_node| sim_node.number).collect());
         }
     }
 
     /// Returns `None` if an invariant is violated.
-    async fn reshape(&mut self) -> Option<()> {
+    async fn apply_changes(&mut self) -> Option<()> {
         for change in self.context.plan.changes.clone() {
             self.context.log(|| format!("CHANGE: {change:?}"));
             self.context.count(&format!("change: {change:?}"), 1);

@@ -46,7 +46,7 @@ impl Metadata {
             Command::ReplaceNode(new) => self.replace_node(new),
             Command::NodeRebuilt { node, directory } => self.node_rebuilt(*node, *directory),
             Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),
-            Command::Topology(reshape) => self.change_topology(reshape),
+            Command::Topology(change) => self.change_topology(change),
         }
     }
 

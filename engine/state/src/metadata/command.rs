@@ -261,7 +261,7 @@ impl Command {
                 out.put_u32_le(node.0);
                 out.put_u8((*offline).into());
             }
-            Command::Topology(reshape) => reshape.put(&mut out),
+            Command::Topology(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -350,7 +350,7 @@ impl Command {
             Command::ReplaceNode(_) => 12,
             Command::NodeRebuilt { .. } => 13,
             Command::RenewReplica { .. } => 14,
-            Command::Topology(reshape) => reshape.kind(),
+            Command::Topology(change) => change.kind(),
         }
     }
 }

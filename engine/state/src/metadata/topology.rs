@@ -58,8 +58,8 @@ pub struct Assignment {
 }
 
 impl From<TopologyChange> for Command {
-    fn from(reshape: TopologyChange) -> Command {
-        Command::Topology(reshape)
+    fn from(change: TopologyChange) -> Command {
+        Command::Topology(change)
     }
 }
 

@@ -80,9 +80,8 @@ impl Client {
     }
 
     /// Joins a consumer group, which divides the partitions of `topics` among its members, including Kafka
-    /// consumers. The member starts
-    /// at the group's committed offsets and waits for topics that do not exist yet. It leaves the group when
-    /// dropped, so `commit` first.
+    /// consumers. The member starts at the group's committed offsets and waits for topics that do not exist
+    /// yet. It leaves the group when dropped, so `commit` first.
     ///
     /// ```no_run
     /// # use flumen_client::{Client, GroupSettings};

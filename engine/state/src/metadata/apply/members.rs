@@ -18,9 +18,9 @@ impl Metadata {
         }
     }
 
-    pub(super) fn change_topology(&mut self, reshape: &TopologyChange) -> Result<Outcome> {
+    pub(super) fn change_topology(&mut self, change: &TopologyChange) -> Result<Outcome> {
         self.check_reassignments()?;
-        match reshape {
+        match change {
             TopologyChange::Join(join) => self.join(join),
             TopologyChange::RemoveNode(node) => self.remove_node(*node),
             TopologyChange::SetVoters(voters) => self.set_voters(voters),

@@ -1,6 +1,6 @@
 //! The send queue of one partition. Records are collected into batches, sent in order, kept until the node
-//! responds, and retried
-//! in the same order with the same sequence numbers. All rules that make retries safe are here:
+//! responds, and retried in the same order with the same sequence numbers. All rules that make retries safe
+//! are here:
 //!
 //! - A batch that was sent stays queued until a response resolves it, even after its records have failed with
 //!   `Timeout`.
@@ -8,14 +8,11 @@
 //! - The next batch to send is always the first that is not in flight, so sending resumes there after an
 //!   error.
 //! - A discarded batch leaves a sequence gap. Later batches are renumbered, but only when none of them can
-//!   have been appended
-//!   under its old number; those that may have been are first resent under it.
+//!   have been appended under its old number; those that may have been are first resent under it.
 //! - If it is unknown whether the discarded batch was appended, its number must not be reused, and the queue
-//!   continues under a
-//!   new producer id.
+//!   continues under a new producer id.
 //! - Until the first batch of a producer id is acked, only one batch is in flight: a node accepts an unknown
-//!   producer's first
-//!   batch with any sequence number, so a later batch must not overtake it.
+//!   producer's first batch with any sequence number, so a later batch must not overtake it.
 //!
 //! No I/O and no routing.
 
