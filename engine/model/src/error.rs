@@ -155,6 +155,26 @@ codes! {
     UnsupportedAssignor = 85, Invalid, kafka 112;
     /// The regular expression of a topic subscription is not valid.
     InvalidPattern = 86, Invalid, kafka 128;
+    /// The login failed, or the connection needs one.
+    AuthenticationFailed = 90, Invalid, kafka 58;
+    /// The ACLs do not allow the operation on the topic, whether or not it exists.
+    TopicAuthorizationFailed = 91, Invalid, kafka 29;
+    /// The ACLs do not allow the operation on the group or subscription.
+    GroupAuthorizationFailed = 92, Invalid, kafka 30;
+    /// The ACLs do not allow the operation on the cluster.
+    ClusterAuthorizationFailed = 93, Invalid, kafka 31;
+    /// The ACLs do not allow the operation on the transactional id.
+    TransactionalIdAuthorizationFailed = 94, Invalid, kafka 53;
+    /// The node runs without `--security`.
+    SecurityDisabled = 95, Invalid, kafka 54;
+    /// The user, or its credential for the mechanism, does not exist.
+    UnknownUser = 96, Invalid, kafka 91;
+    /// A user with that name already exists.
+    UserExists = 97, Invalid, kafka 92;
+    /// The user name or credential is not acceptable.
+    InvalidCredential = 98, Invalid, kafka 93;
+    /// A TLS handshake failed, or a certificate or key is unusable.
+    Tls = 99, Invalid, kafka 58;
 }
 
 // These stay constants, because the variants' names are in `Debug` output and in released programs' imports.

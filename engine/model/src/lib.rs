@@ -16,6 +16,7 @@ pub mod node;
 pub mod partitioner;
 mod pieces;
 pub mod records;
+pub mod security;
 mod time;
 pub mod topic;
 pub mod units;

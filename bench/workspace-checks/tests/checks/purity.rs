@@ -5,19 +5,21 @@ use crate::{assert_no_findings, rust};
 use flumen_workspace_checks::rust_text::{without_tests, words};
 
 /// Folders with pure code: time and randomness are passed in as arguments.
-const PURE: [&str; 6] = [
+const PURE: [&str; 7] = [
     "replication/src/",
     "engine/model/src/",
     "engine/state/src/",
+    "net/sasl/src/",
     "net/wire/src/",
     "net/kafka/src/",
     "net/client/src/core/",
 ];
 
 /// Folders that may do I/O only through the I/O traits.
-const THROUGH_IO_TRAITS: [&str; 10] = [
+const THROUGH_IO_TRAITS: [&str; 11] = [
     "engine/src/",
     "engine/log/src/",
+    "net/access/src/",
     "net/connection/src/",
     "net/native-server/src/",
     "net/rpc/src/",

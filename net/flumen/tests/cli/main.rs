@@ -31,6 +31,7 @@ mod queue;
 mod quickstart;
 mod reconnect;
 mod released_names;
+mod security;
 mod sizing;
 mod space;
 mod start;

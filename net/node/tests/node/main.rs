@@ -30,6 +30,7 @@ mod native_cluster;
 mod offsets_corruption;
 mod queue_torture;
 mod queues;
+mod security;
 mod segment_corruption;
 mod settings;
 mod share_groups;

@@ -1,0 +1,3 @@
+//! Access control for client connections: sessions, logins, authorization, quotas and the audit log.
+
+#![forbid(unsafe_code)]

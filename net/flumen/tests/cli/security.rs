@@ -1,0 +1,6 @@
+//! Tests of security on the binary.
+
+mod admin;
+mod certificates;
+mod clients;
+mod nodes;

@@ -1,0 +1,9 @@
+//! Tests of security on simulated nodes.
+
+mod authorization_kafka;
+mod authorization_native;
+mod fixture;
+mod login;
+mod metadata;
+mod startup;
+mod tls;

@@ -1,0 +1,3 @@
+//! SASL mechanisms for clients and nodes, free of I/O.
+
+#![forbid(unsafe_code)]
