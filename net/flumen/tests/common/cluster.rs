@@ -2,7 +2,7 @@
 
 use super::{Node, start_command_with};
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -32,6 +32,7 @@ pub struct Cluster {
     nodes: [Option<Node>; 3],
     addresses: [Addresses; 3],
     settings: Vec<String>,
+    credentials: Option<PathBuf>,
     directory: tempfile::TempDir,
 }
 
@@ -49,6 +50,7 @@ impl Cluster {
             nodes: [None, None, None],
             addresses,
             settings,
+            credentials: None,
             directory: tempfile::tempdir().unwrap(),
         };
         cluster.start_nodes(&[1, 2, 3], &[]);
@@ -65,10 +67,17 @@ impl Cluster {
             })
             .collect();
         for (id, thread) in starting {
-            let node =
+            let mut node =
                 thread.join().unwrap().unwrap_or_else(|printed| panic!("node {id} did not start: {printed}"));
+            node.credentials.clone_from(&self.credentials);
             self.nodes[id - 1] = Some(node);
         }
+    }
+
+    /// Sets the `--credentials` of all nodes' subcommands, also after a restart.
+    pub fn set_credentials(&mut self, credentials: Option<&Path>) {
+        self.credentials = credentials.map(Path::to_owned);
+        self.nodes.iter_mut().flatten().for_each(|node| node.credentials.clone_from(&self.credentials));
     }
 
     /// The `flumen start` command of a node.

@@ -3,6 +3,7 @@
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::disallowed_methods)]
 
 pub mod cluster;
+pub mod security;
 pub mod seed;
 pub mod small_disk;
 
@@ -35,6 +36,8 @@ pub struct Node {
     pub addr: SocketAddr,
     pub data: PathBuf,
     pub ready_line: String,
+    /// The `--credentials` of its subcommands.
+    pub credentials: Option<PathBuf>,
     child: Child,
     rest_of_stdout: Option<JoinHandle<String>>,
     stderr: Option<JoinHandle<String>>,
@@ -109,7 +112,15 @@ impl Node {
         };
         let addr = addr.parse().unwrap();
         let (stdout, stderr) = (Some(collect(stdout)), Some(stderr));
-        Ok(Node { addr, data: data.to_path_buf(), ready_line, child, rest_of_stdout: stdout, stderr })
+        Ok(Node {
+            addr,
+            data: data.to_path_buf(),
+            ready_line,
+            credentials: None,
+            child,
+            rest_of_stdout: stdout,
+            stderr,
+        })
     }
 
     /// The Kafka listen address.
@@ -156,9 +167,22 @@ impl Node {
 
     /// A subcommand that connects to this node.
     pub fn command(&self, args: &[&str]) -> Command {
+        self.command_as(self.credentials.as_deref(), args)
+    }
+
+    /// A subcommand that connects to this node with other credentials, or none.
+    pub fn command_as(&self, credentials: Option<&Path>, args: &[&str]) -> Command {
         let mut command = Command::new(FLUMEN);
+        if let Some(credentials) = credentials {
+            command.arg("--credentials").arg(credentials);
+        }
         command.args(["--server", &self.addr.to_string()]).args(args).stdin(Stdio::null());
         command
+    }
+
+    /// Runs a subcommand with other credentials, or none.
+    pub fn run_as(&self, credentials: Option<&Path>, args: &[&str]) -> Output {
+        self.command_as(credentials, args).output().unwrap()
     }
 
     /// Runs a subcommand.
