@@ -35,32 +35,39 @@ pub enum TopicChange<'a> {
     Deleted,
 }
 
-/// Logs a committed change. Do not call this for a request that failed or was only validated.
+/// Logs a committed change. Do not call this for a request that failed or was only validated. `principal` is
+/// `None` on a node without security.
 ///
 /// Client-supplied text goes into fields, which the log formatter escapes, and never into the message.
-pub fn log_topic_change(topic: &str, change: TopicChange<'_>, client_id: &str, peer: SocketAddr) {
+pub fn log_topic_change(
+    topic: &str,
+    change: TopicChange<'_>,
+    principal: Option<&str>,
+    client_id: &str,
+    peer: SocketAddr,
+) {
     // Kafka allows client ids of 32 KiB.
     let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
     match change {
         TopicChange::Created { partitions, settings } => {
             let settings: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
             let settings = (!settings.is_empty()).then(|| settings.join(", "));
-            tracing::info!(%topic, partitions, settings, client_id, %peer, "created topic");
+            tracing::info!(%topic, partitions, settings, principal, client_id, %peer, "created topic");
         }
         TopicChange::AutoCreated { partitions } => {
-            tracing::info!(%topic, partitions, client_id, %peer, "auto-created topic");
+            tracing::info!(%topic, partitions, principal, client_id, %peer, "auto-created topic");
         }
         // `flumen topic alter --partitions` sends an empty list, which changes nothing.
         TopicChange::Altered { changes: [], resets_others: false } => {}
         TopicChange::Altered { changes, resets_others } => {
             let settings = changes.iter().map(describe).collect::<Vec<_>>().join(", ");
             let resets_others = resets_others.then_some(true);
-            tracing::info!(%topic, settings, resets_others, client_id, %peer, "altered topic settings");
+            tracing::info!(%topic, settings, resets_others, principal, client_id, %peer, "altered topic settings");
         }
         TopicChange::PartitionsAdded { partitions } => {
-            tracing::info!(%topic, partitions, client_id, %peer, "added partitions to topic");
+            tracing::info!(%topic, partitions, principal, client_id, %peer, "added partitions to topic");
         }
-        TopicChange::Deleted => tracing::info!(%topic, client_id, %peer, "deleted topic"),
+        TopicChange::Deleted => tracing::info!(%topic, principal, client_id, %peer, "deleted topic"),
     }
 }
 

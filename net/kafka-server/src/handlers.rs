@@ -104,6 +104,10 @@ impl<B: IoBackend> Connection<B> {
             Api::DeleteAcls => cold!(delete_acls),
             Api::DescribeClientQuotas => cold!(describe_quotas),
             Api::AlterClientQuotas => cold!(alter_quotas),
+            Api::DescribeUserScramCredentials => cold!(describe_users),
+            Api::AlterUserScramCredentials => cold!(alter_users),
+            Api::SaslHandshake => cold!(refuse_handshake),
+            Api::SaslAuthenticate => cold!(refuse_authenticate),
             Api::DescribeQuorum => cold!(describe_quorum, await),
             Api::ListConfigResources => cold!(list_config_resources, await),
             Api::ShareFetch | Api::ShareAcknowledge => return self.share(header, &body).await,
@@ -156,7 +160,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Logs a committed change to a topic, with this connection's client.
     fn log_topic_change(&self, topic: &str, change: TopicChange<'_>) {
-        log_topic_change(topic, change, &self.client_id.borrow(), self.transport.peer_addr());
+        log_topic_change(topic, change, None, &self.client_id.borrow(), self.transport.peer_addr());
     }
 
     /// Waits until this core knows the topic, at least `partitions` of its partitions, and their leaders,

@@ -87,6 +87,8 @@ apis! {
     DescribeGroups = 15, 0 to 6 of 6, flexible 5, WITHOUT_RECORDS, DESCRIBE_GROUPS, "";
     /// Lists all groups.
     ListGroups = 16, 0 to 5 of 5, flexible 3, WITHOUT_RECORDS, LIST_GROUPS, "";
+    /// Selects the SASL mechanism of a login.
+    SaslHandshake = 17, 0 to 1 of 1, flexible NEVER, WITHOUT_RECORDS, SASL_HANDSHAKE, "";
     /// Returns this table.
     ApiVersions = 18, 0 to 4 of 5, flexible 3, WITHOUT_RECORDS, API_VERSIONS,
         "5 names the cluster that is meant (KIP-1242); clients go on with 4";
@@ -100,11 +102,11 @@ apis! {
     InitProducerId = 22, 0 to 5 of 5, flexible 2, WITHOUT_RECORDS, INIT_PRODUCER_ID, "";
     /// Returns the end offset of a leader epoch.
     OffsetForLeaderEpoch = 23, 2 to 4 of 4, flexible 4, WITHOUT_RECORDS, OFFSET_FOR_LEADER_EPOCH, "";
-    /// Reports that ACLs are not enabled.
+    /// Lists the ACLs that match a filter.
     DescribeAcls = 29, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, DESCRIBE_ACLS, "";
-    /// Reports that ACLs are not enabled.
+    /// Creates ACLs.
     CreateAcls = 30, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, LIST_OF_ACLS, "";
-    /// Reports that ACLs are not enabled.
+    /// Deletes the ACLs that match filters.
     DeleteAcls = 31, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, LIST_OF_ACLS, "";
     /// Describes the settings of topics, brokers and groups.
     DescribeConfigs = 32, 1 to 4 of 4, flexible 4, WITHOUT_RECORDS, DESCRIBE_CONFIGS, "";
@@ -113,6 +115,8 @@ apis! {
     /// Returns the disk usage of partitions.
     DescribeLogDirs = 35, 1 to 4 of 5, flexible 2, WITHOUT_RECORDS, DESCRIBE_LOG_DIRS,
         "5 tells whether a directory is cordoned (KIP-1066), which none can be here";
+    /// Carries one step of a login.
+    SaslAuthenticate = 36, 0 to 2 of 2, flexible 2, WITHOUT_RECORDS, SASL_AUTHENTICATE, "";
     /// Adds partitions to topics.
     CreatePartitions = 37, 0 to 3 of 3, flexible 2, WITHOUT_RECORDS, CREATE_PARTITIONS, "";
     /// Deletes empty groups.
@@ -128,10 +132,14 @@ apis! {
     ListPartitionReassignments = 46, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, LIST_PARTITION_REASSIGNMENTS, "";
     /// Deletes a group's committed offsets.
     OffsetDelete = 47, 0 to 0 of 0, flexible NEVER, WITHOUT_RECORDS, OFFSET_DELETE, "";
-    /// Reports that quotas are not enabled.
+    /// Lists the quotas that match a filter.
     DescribeClientQuotas = 48, 0 to 1 of 1, flexible 1, WITHOUT_RECORDS, DESCRIBE_CLIENT_QUOTAS, "";
-    /// Reports that quotas are not enabled.
+    /// Sets or removes quotas.
     AlterClientQuotas = 49, 0 to 1 of 1, flexible 1, WITHOUT_RECORDS, ALTER_CLIENT_QUOTAS, "";
+    /// Lists users, with the mechanisms and iteration counts of their credentials.
+    DescribeUserScramCredentials = 50, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, DESCRIBE_USER_CREDENTIALS, "";
+    /// Sets or deletes the credentials of users.
+    AlterUserScramCredentials = 51, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, ALTER_USER_CREDENTIALS, "";
     /// Describes the leader and replicas of the metadata log.
     DescribeQuorum = 55, 0 to 2 of 2, flexible 0, WITHOUT_RECORDS, DESCRIBE_QUORUM, "";
     /// Lists the cluster's brokers.

@@ -1,5 +1,6 @@
 //! An example request for each API and version, with an element in every list. For tests and fuzzing.
 
+mod security;
 mod share;
 mod tools;
 
@@ -77,6 +78,10 @@ pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
         Api::DeleteAcls => tools::delete_acls(version),
         Api::DescribeClientQuotas => tools::describe_quotas(version),
         Api::AlterClientQuotas => tools::alter_quotas(version),
+        Api::SaslHandshake => security::handshake(version),
+        Api::SaslAuthenticate => security::authenticate(version),
+        Api::DescribeUserScramCredentials => security::describe_users(version),
+        Api::AlterUserScramCredentials => security::alter_users(version),
         Api::DescribeQuorum => tools::describe_quorum(version),
         Api::ListConfigResources => tools::list_config_resources(version),
         Api::ShareGroupHeartbeat => share::heartbeat(),

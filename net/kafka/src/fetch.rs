@@ -193,11 +193,10 @@ pub struct FetchReply {
 
 impl FetchReply {
     /// Starts a response with `topics` topics. `session` is 0 without a session.
-    pub fn new(header: Header, error: i16, session: i32, topics: usize) -> FetchReply {
+    pub fn new(header: Header, error: i16, session: i32, topics: usize, throttle_ms: i32) -> FetchReply {
         let mut out = BytesMut::with_capacity(512);
         put_header(header, &mut out);
-        // throttle_time_ms
-        out.put_i32(0);
+        out.put_i32(throttle_ms);
         if header.version >= 7 {
             out.put_i16(error);
             out.put_i32(session);
@@ -291,7 +290,7 @@ mod tests {
                 ..served
             };
             for (head, records) in [(served, 20_000), (moved, 0)] {
-                let mut reply = FetchReply::new(header, 0, 0, 3);
+                let mut reply = FetchReply::new(header, 0, 0, 3, 0);
                 for _ in 0..3 {
                     reply.topic(&topic, 200);
                     for number in 0..200 {

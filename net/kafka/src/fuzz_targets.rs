@@ -83,6 +83,12 @@ pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
         Api::DeleteAcls => drop(decode::<DeleteAclsRequest>(header, body)?),
         Api::DescribeClientQuotas => drop(decode::<DescribeClientQuotasRequest>(header, body)?),
         Api::AlterClientQuotas => drop(decode::<AlterClientQuotasRequest>(header, body)?),
+        Api::SaslHandshake => drop(decode::<SaslHandshakeRequest>(header, body)?),
+        Api::SaslAuthenticate => drop(decode::<SaslAuthenticateRequest>(header, body)?),
+        Api::DescribeUserScramCredentials => {
+            drop(decode::<DescribeUserScramCredentialsRequest>(header, body)?)
+        }
+        Api::AlterUserScramCredentials => drop(decode::<AlterUserScramCredentialsRequest>(header, body)?),
         Api::DescribeQuorum => drop(decode::<DescribeQuorumRequest>(header, body)?),
         Api::ListConfigResources => drop(decode::<ListConfigResourcesRequest>(header, body)?),
         Api::ShareFetch | Api::ShareAcknowledge => drop(ShareRequest::read(header, &body)?),

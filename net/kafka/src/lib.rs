@@ -18,6 +18,7 @@ mod list;
 pub mod produce;
 mod reader;
 pub mod request;
+mod rule;
 mod shape;
 mod shapes;
 pub mod share;
@@ -31,10 +32,11 @@ pub use kafka_protocol::protocol::StrBytes;
 pub use leader::{CurrentLeader, Endpoint};
 pub use list::EncodedList;
 pub use request::{Frame, Header, decode, encode_reply};
+pub use rule::Rule;
 pub use topic::TopicRef;
 
-/// The Kafka error codes that have no equivalent in `flumen_model::Code`, because only this protocol needs
-/// them (`org.apache.kafka.common.protocol.Errors`).
+/// The Kafka error codes that handlers send without a `flumen_model::Code`
+/// (`org.apache.kafka.common.protocol.Errors`).
 pub mod codes {
     /// No error.
     pub const NONE: i16 = 0;
@@ -48,6 +50,16 @@ pub mod codes {
     pub const COORDINATOR_NOT_AVAILABLE: i16 = 15;
     /// Acks other than 0, 1 and -1.
     pub const INVALID_REQUIRED_ACKS: i16 = 21;
+    /// The client lacks a right on a topic.
+    pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    /// The client lacks a right on a group.
+    pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+    /// The client lacks a right on the cluster.
+    pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+    /// The SASL mechanism is not enabled.
+    pub const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
+    /// A SASL request came at the wrong time, or on a listener without SASL.
+    pub const ILLEGAL_SASL_STATE: i16 = 34;
     /// The API or its version is not supported.
     pub const UNSUPPORTED_VERSION: i16 = 35;
     /// More replicas than brokers.
@@ -58,6 +70,8 @@ pub mod codes {
     pub const INVALID_REQUEST: i16 = 42;
     /// There is no authorizer.
     pub const SECURITY_DISABLED: i16 = 54;
+    /// The login failed.
+    pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
     /// The fetch session does not exist (KIP-227).
     pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
     /// The fetch session's epoch is not the expected one (KIP-227).
@@ -74,6 +88,12 @@ pub mod codes {
     pub const MEMBER_ID_REQUIRED: i16 = 79;
     /// The record batch has no valid records (KIP-467).
     pub const INVALID_RECORD: i16 = 87;
+    /// No such user or credential (KIP-554).
+    pub const RESOURCE_NOT_FOUND: i16 = 91;
+    /// The request names a user more than once.
+    pub const DUPLICATE_RESOURCE: i16 = 92;
+    /// The user name or the iteration count is not acceptable.
+    pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
     /// No topic has this id (KIP-516).
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
     /// Controller endpoints were requested from a broker (KIP-919).

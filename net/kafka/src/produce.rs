@@ -112,6 +112,7 @@ pub fn encode_reply(
     header: Header,
     topics: &[(TopicRef, Vec<ProducePartitionResult>)],
     endpoints: &[Endpoint<'_>],
+    throttle_ms: i32,
 ) -> Bytes {
     let (version, flexible) = (header.version, header.api.is_flexible(header.version));
     let partitions: usize = topics.iter().map(|(_, partitions)| partitions.len()).sum();
@@ -125,8 +126,7 @@ pub fn encode_reply(
         partitions.iter().for_each(|partition| partition.write(&mut writer, version));
         writer.no_tags();
     }
-    // throttle_time_ms
-    writer.out.put_i32(0);
+    writer.out.put_i32(throttle_ms);
     writer.endpoints(if version >= LEADER_FROM { endpoints } else { &[] });
     writer.out.freeze()
 }

@@ -73,6 +73,13 @@ pub(crate) const DESCRIBE_PRODUCERS: &[Field] = &[of(StructArray(&[of(Text), of(
 pub(crate) const DESCRIBE_TOPIC_PARTITIONS: &[Field] =
     &[of(StructArray(&[of(Text)])), of(I32), of(OptionalStruct(&[of(Text), of(I32)]))];
 
+pub(crate) const SASL_HANDSHAKE: &[Field] = &[of(Text)];
+pub(crate) const SASL_AUTHENTICATE: &[Field] = &[of(Blob)];
+pub(crate) const DESCRIBE_USER_CREDENTIALS: &[Field] = &[of(StructArray(&[of(Text)]))];
+pub(crate) const ALTER_USER_CREDENTIALS: &[Field] = &[
+    of(StructArray(&[of(Text), of(I8)])),
+    of(StructArray(&[of(Text), of(I8), of(I32), of(Blob), of(Blob)])),
+];
 /// An ACL, or a filter for ACLs.
 pub(crate) const DESCRIBE_ACLS: &[Field] = &[of(I8), of(Text), of(I8), of(Text), of(Text), of(I8), of(I8)];
 pub(crate) const LIST_OF_ACLS: &[Field] = &[of(StructArray(DESCRIBE_ACLS))];

@@ -133,6 +133,8 @@ pub struct SharePartitionResult {
 pub struct ShareReply {
     /// The top-level error.
     pub error: KafkaError,
+    /// How long the client should wait before its next request, because of a quota.
+    pub throttle_ms: i32,
     /// The acquisition lock timeout.
     pub lock_ms: i32,
     /// The results by topic and partition.
@@ -151,8 +153,7 @@ impl ShareReply {
         let (mut slices, is_fetch) = (Vec::new(), header.api == Api::ShareFetch);
         let mut writer = Writer { out: BytesMut::with_capacity(256), flexible: true };
         put_header(header, &mut writer.out);
-        // throttle_time_ms
-        writer.out.put_i32(0);
+        writer.out.put_i32(self.throttle_ms);
         writer.error(&self.error);
         if is_fetch || header.version >= RENEWALS_FROM {
             writer.out.put_i32(self.lock_ms);

@@ -43,7 +43,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn fetch(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
         let plan = match self.enter_session(header.version, FetchRequest::read(header, body)?) {
             Ok(plan) => plan,
-            Err(code) => return Ok(FetchReply::new(header, code, 0, 0).finish(&[])),
+            Err(code) => return Ok(FetchReply::new(header, code, 0, 0, 0).finish(&[])),
         };
         let topics = &plan.request.topics;
         let count = topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -232,7 +232,7 @@ fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>) -> F
         (&requested.topic, parts.collect::<Vec<_>>())
     });
     let changed: Vec<_> = changed.filter(|(_, parts)| !parts.is_empty()).collect();
-    let mut reply = FetchReply::new(header, codes::NONE, plan.session, changed.len());
+    let mut reply = FetchReply::new(header, codes::NONE, plan.session, changed.len(), 0);
     for (topic, parts) in changed {
         reply.topic(topic, parts.len());
         for (requested, part) in parts {

@@ -4,12 +4,15 @@
 use crate::connection::Connection;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_client_quotas_response::{EntityData, EntryData};
+use flumen_kafka::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use flumen_kafka::messages::create_acls_response::AclCreationResult;
 use flumen_kafka::messages::delete_acls_response::DeleteAclsFilterResult;
 use flumen_kafka::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, CreateAclsRequest, CreateAclsResponse,
-    DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
+    DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use flumen_kafka::{StrBytes, codes};
 
@@ -21,7 +24,48 @@ fn no_quotas() -> Option<StrBytes> {
     Some(StrBytes::from_static_str("quotas are not enabled"))
 }
 
+fn no_users() -> Option<StrBytes> {
+    Some(StrBytes::from_static_str("users are not enabled; start the nodes with --security"))
+}
+
 impl<B: IoBackend> Connection<B> {
+    pub(super) fn refuse_handshake(&self, _: SaslHandshakeRequest, _version: i16) -> SaslHandshakeResponse {
+        SaslHandshakeResponse::default().with_error_code(codes::ILLEGAL_SASL_STATE)
+    }
+
+    pub(super) fn refuse_authenticate(
+        &self,
+        _: SaslAuthenticateRequest,
+        _version: i16,
+    ) -> SaslAuthenticateResponse {
+        SaslAuthenticateResponse::default().with_error_code(codes::ILLEGAL_SASL_STATE)
+    }
+
+    pub(super) fn describe_users(
+        &self,
+        _: DescribeUserScramCredentialsRequest,
+        _version: i16,
+    ) -> DescribeUserScramCredentialsResponse {
+        DescribeUserScramCredentialsResponse::default()
+            .with_error_code(codes::UNSUPPORTED_VERSION)
+            .with_error_message(no_users())
+    }
+
+    pub(super) fn alter_users(
+        &self,
+        request: AlterUserScramCredentialsRequest,
+        _version: i16,
+    ) -> AlterUserScramCredentialsResponse {
+        let deleted = request.deletions.into_iter().map(|one| one.name);
+        let users: std::collections::BTreeSet<_> =
+            deleted.chain(request.upsertions.into_iter().map(|one| one.name)).collect();
+        let result = AlterUserScramCredentialsResult::default()
+            .with_error_code(codes::UNSUPPORTED_VERSION)
+            .with_error_message(no_users());
+        AlterUserScramCredentialsResponse::default()
+            .with_results(users.into_iter().map(|user| result.clone().with_user(user)).collect())
+    }
+
     pub(super) fn describe_acls(&self, _: DescribeAclsRequest, _version: i16) -> DescribeAclsResponse {
         DescribeAclsResponse::default()
             .with_error_code(codes::SECURITY_DISABLED)

@@ -98,7 +98,7 @@ impl<B: IoBackend> Connection<B> {
                 Some(slot) => {
                     let leaders = response.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader);
                     let endpoints = brokers.get().map(|brokers| brokers.endpoints(leaders));
-                    let response = vec![encode_reply(header, &response, &endpoints.unwrap_or_default())];
+                    let response = vec![encode_reply(header, &response, &endpoints.unwrap_or_default(), 0)];
                     if failed {
                         this.respond(slot, response);
                     } else {

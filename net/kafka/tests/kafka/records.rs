@@ -65,10 +65,11 @@ fn a_produce_response_decodes_in_every_version() {
             leader: None,
         };
         let moved = ProducePartitionResult { leader: Some(LEADER), ..part.clone() };
-        let response = encode_reply(header, &[(named(version), vec![moved, part])], &[ENDPOINT]);
+        let response = encode_reply(header, &[(named(version), vec![moved, part])], &[ENDPOINT], 250);
         let mut response = without_header(header, response);
         let read = ProduceResponse::decode(&mut response, version).unwrap();
         assert!(response.is_empty(), "{version}");
+        assert_eq!(read.throttle_time_ms, 250);
         let part = &read.responses[0].partition_responses[1];
         assert_eq!((part.index, part.error_code, part.base_offset), (3, 10, 77));
         assert_eq!(part.log_append_time_ms, 1_700_000_000_000);
@@ -102,7 +103,7 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
     for header in headers(Api::Fetch) {
         let version = header.version;
         let run = Bytes::from(vec![7; 300]);
-        let mut reply = FetchReply::new(header, 0, 0, 1);
+        let mut reply = FetchReply::new(header, 0, 0, 1, 250);
         reply.topic(&named(version), 2);
         let part =
             FetchPartitionResult { number: 4, error: 0, high_watermark: 90, log_start: 2, leader: None };
@@ -121,6 +122,7 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
         let mut response = without_header(header, slices.concat().into());
         let read = FetchResponse::decode(&mut response, version).unwrap();
         assert!(response.is_empty(), "{version}");
+        assert_eq!(read.throttle_time_ms, 250);
         let parts = &read.responses[0].partitions;
         assert_eq!(parts[0].records.as_ref().unwrap()[..], [7; 600]);
         assert_eq!((parts[0].high_watermark, parts[0].last_stable_offset), (90, 90));
