@@ -1,0 +1,31 @@
+//! The cryptography provider, which is ring.
+
+use ring::rand::{SecureRandom, SystemRandom};
+use rustls::CipherSuite;
+use rustls::crypto::CryptoProvider;
+use std::sync::{Arc, LazyLock};
+
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    // AES-128-GCM takes the least CPU time per byte.
+    const PREFERRED: [CipherSuite; 3] = [
+        CipherSuite::TLS13_AES_128_GCM_SHA256,
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+    ];
+    // The deprecation is about post-quantum key exchange, which needs the far larger aws-lc library.
+    #[allow(deprecated)]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| !PREFERRED.contains(&suite.suite()));
+    Arc::new(provider)
+});
+
+pub(crate) fn provider() -> &'static Arc<CryptoProvider> {
+    &PROVIDER
+}
+
+/// Bytes from the operating system's secure random number generator.
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the kernel provides random bytes");
+    bytes
+}
