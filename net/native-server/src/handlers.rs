@@ -118,6 +118,10 @@ impl<B: IoBackend> Connection<B> {
                 let json = crate::status::status_json(&self.shard);
                 Ok(reply::<StatusRequest>(correlation, &StatusReply { json }))
             }
+            _ if request.kind() >= FrameKind::Authenticate => Err(Error::new(
+                Code::SecurityDisabled,
+                "this node runs without --security; connect without credentials, or see `flumen security init`",
+            )),
             _ => return None,
         })
     }

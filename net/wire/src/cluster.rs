@@ -80,6 +80,7 @@ macro_rules! in_order {
         }
     )*};
 }
+pub(crate) use in_order;
 
 in_order! {
     ReassignmentProgress, at least 29 { moving, waiting, bytes_left, leaders_astray, is_balancing, leaving, obstacles }

@@ -63,5 +63,17 @@ fn round_trip<B: Body>(body: &Bytes) {
 
 fn pick(data: &[u8]) -> Option<(FrameKind, Bytes)> {
     let (&first, body) = data.split_first()?;
-    Some((KINDS[usize::from(first) % KINDS.len()].kind, Bytes::copy_from_slice(body)))
+    Some((kinds().nth(usize::from(first) % KINDS.len())?, Bytes::copy_from_slice(body)))
+}
+
+/// The first byte of an input that picks `kind`.
+pub fn selector(kind: FrameKind) -> u8 {
+    kinds().position(|other| other == kind).expect("every kind has a row") as u8
+}
+
+/// The kinds of release 0.1.0 come first, so that new kinds do not change the meaning of their corpus.
+fn kinds() -> impl Iterator<Item = FrameKind> {
+    let is_released = |kind: &FrameKind| crate::FrameKind::of_number(kind.number()).is_some();
+    let all = || KINDS.iter().map(|row| row.kind);
+    all().filter(is_released).chain(all().filter(move |kind| !is_released(kind)))
 }

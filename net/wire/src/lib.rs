@@ -24,6 +24,7 @@ mod produce;
 mod queue;
 mod reply;
 mod routes;
+mod security;
 mod subscribe;
 mod topics;
 

@@ -31,13 +31,9 @@ pub fn encode_request<R: Request>(correlation: u32, request: &R, out: &mut Bytes
     frame::write(R::KIND.number(), correlation, out, |out| request.put(out))
 }
 
-/// Declares structs whose fields are encoded in order.
-macro_rules! message {
-    ($($(#[$doc:meta])* struct $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* })*) => {$(
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct $name { $($(#[$field_doc])* pub $field: $type,)* }
-
+/// Implements the codec of a struct whose fields are encoded in order.
+macro_rules! codec {
+    ($name:ident { $($field:ident: $type:ty),* }) => {
         // A message may have no fields.
         #[allow(unused_variables)]
         impl $crate::fields::Field for $name {
@@ -64,6 +60,18 @@ macro_rules! message {
                 Ok(message)
             }
         }
+    };
+}
+pub(crate) use codec;
+
+/// Declares structs whose fields are encoded in order.
+macro_rules! message {
+    ($($(#[$doc:meta])* struct $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub struct $name { $($(#[$field_doc])* pub $field: $type,)* }
+
+        $crate::message::codec!($name { $($field: $type),* });
     )*};
 }
 pub(crate) use message;

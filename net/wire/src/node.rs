@@ -8,13 +8,43 @@ use crate::*;
 use bytes::{Bytes, BytesMut};
 use flumen_model::{Error, Offset, Result};
 
+pub use crate::security::*;
+
 /// The feature bit with which a client accepts [`Skip`] frames.
 pub const FEATURE_SKIP: u64 = 1;
+/// The feature bit of a node that knows the kinds from Authenticate to SecurityStatus, whether or not it runs with
+/// `--security`.
+pub const FEATURE_SECURITY: u64 = 2;
 /// All feature bits of this release.
-pub const FEATURES: u64 = FEATURE_SKIP;
+pub const FEATURES: u64 = FEATURE_SKIP | FEATURE_SECURITY;
 
 kinds! {
-    requests {}
+    requests {
+        /// One step of a SASL login.
+        Authenticate = 33, AuthenticateRequest => AuthenticateReply, Answered, Any, since 1;
+        /// Lists the users and super users.
+        ListUsers = 34, ListUsersRequest => ListUsersReply, Answered, Any, since 1;
+        /// Creates a user, or replaces its credentials.
+        AlterUser = 35, AlterUserRequest => Empty, Answered, Any, since 1;
+        /// Deletes a user, and returns the ACLs that were deleted with it.
+        DeleteUser = 36, DeleteUserRequest => AclsReply, Answered, Any, since 1;
+        /// Grants or revokes the super user status.
+        SetSuperUser = 37, SetSuperUserRequest => Empty, Answered, Any, since 1;
+        /// Lists ACLs.
+        ListAcls = 38, ListAclsRequest => AclsReply, Answered, Any, since 1;
+        /// Creates ACLs.
+        CreateAcls = 39, CreateAclsRequest => Empty, Answered, Any, since 1;
+        /// Deletes ACLs, and returns them.
+        DeleteAcls = 40, DeleteAclsRequest => AclsReply, Answered, Any, since 1;
+        /// Lists the quotas.
+        ListQuotas = 41, ListQuotasRequest => ListQuotasReply, Answered, Any, since 1;
+        /// Sets or removes quotas.
+        AlterQuota = 42, AlterQuotaRequest => Empty, Answered, Any, since 1;
+        /// Sets the security mode.
+        SetSecurityMode = 43, SetSecurityModeRequest => Empty, Answered, Any, since 1;
+        /// Returns the node's security status.
+        SecurityStatus = 44, SecurityStatusRequest => SecurityStatusReply, Answered, Any, since 1;
+    }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.
         Skip = 0x4004, since 1;
@@ -27,6 +57,11 @@ pub trait Request: Body {
     const KIND: FrameKind;
     /// The body of its response.
     type Reply: Body;
+}
+
+/// As [`crate::encode_request`], for any kind in this table.
+pub fn encode_request<R: Request>(correlation: u32, request: &R, out: &mut BytesMut) -> Result<()> {
+    frame::write(R::KIND.number(), correlation, out, |out| request.put(out))
 }
 
 /// As [`crate::encode_reply`], for any kind in this table.

@@ -8,6 +8,7 @@ mod document;
 mod golden;
 mod properties;
 mod replies;
+mod security;
 
 use bytes::{Bytes, BytesMut};
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, frame};

@@ -55,6 +55,10 @@ proptest! {
     ) {
         fuzz_targets::request(&mutated(picked(REQUESTS, at), &flips, &tail, cut));
         fuzz_targets::reply(&mutated(picked(REPLIES, at), &flips, &tail, cut));
+        let (kind, request, reply) = at.get(crate::security::BODIES);
+        let input = |body| [vec![fuzz_targets::selector(*kind)], hex(body)].concat();
+        fuzz_targets::request(&mutated(input(request), &flips, &tail, cut));
+        fuzz_targets::reply(&mutated(input(reply), &flips, &tail, cut));
     }
 
     #[test]

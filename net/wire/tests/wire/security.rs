@@ -1,0 +1,149 @@
+//! Golden bytes for the kinds of the node's table, written from FORMAT.md.
+
+use crate::hex;
+use bytes::{Bytes, BytesMut};
+use flumen_model::security::*;
+use flumen_model::{NodeId, UnixMillis};
+use flumen_wire::node::*;
+use flumen_wire::{Empty, FRAME_HEADER_BYTES};
+use std::fmt::Debug;
+
+macro_rules! acls {
+    ($before:literal) => {
+        concat!($before, "01000000 02 01000000 74 04 03000000 553a61 01000000 2a 03 02")
+    };
+}
+
+/// The request and reply body of each kind, as hexadecimal text.
+pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
+    (FrameKind::Authenticate, "01000000 6d 02000000 0102", "0000 01000000 03 01 0900000000000000"),
+    (FrameKind::ListUsers, "", "0000 01000000 01000000 61 01000000 02 00100000 01000000 03000000 553a61"),
+    (FrameKind::AlterUser, "01000000 61 01000000 01 00100000 01000000 ab 01000000 ac 01000000 ad 01", "0000"),
+    (FrameKind::DeleteUser, "01000000 61", acls!("0000")),
+    (FrameKind::SetSuperUser, "03000000 553a61 01", "0000"),
+    (FrameKind::ListAcls, "00 00 01 00 00 00 00", acls!("0000")),
+    (FrameKind::CreateAcls, acls!(""), "0000"),
+    (
+        FrameKind::DeleteAcls,
+        "0103 01 01000000 74 03 01 03000000 553a61 01 01000000 2a 0104 0103",
+        acls!("0000"),
+    ),
+    (FrameKind::ListQuotas, "", "0000 01000000 01 01 01000000 61 00 01 0700000000000000"),
+    (FrameKind::AlterQuota, "00 01 00 02000000 00 01 0700000000000000 01 00", "0000"),
+    (FrameKind::SetSecurityMode, "02", "0000"),
+    (
+        FrameKind::SecurityStatus,
+        "",
+        "0000 02000000 01 01 d204000000000000 ffffffffffffffff 01000000 03000000 03000000 683a31 \
+         01000000 03000000 3a3a31 03000000 553a61 01000000 63 01000000 72 01 0500000000000000",
+    ),
+];
+
+fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
+where
+    R::Reply: PartialEq + Debug,
+{
+    let (_, golden_request, golden_reply) = BODIES.iter().find(|(kind, ..)| *kind == R::KIND).unwrap();
+    let mut out = BytesMut::new();
+    encode_request(7, &request, &mut out).unwrap();
+    let (header, body) = crate::one_frame(out);
+    assert_eq!((header.kind(), &body[..]), (R::KIND.number(), &hex(golden_request)[..]), "{request:?}");
+    assert_eq!(R::get(&body), Ok(request));
+    let mut out = BytesMut::new();
+    encode_reply::<R>(7, &reply, &mut out);
+    let body = out.freeze().slice(FRAME_HEADER_BYTES..);
+    assert_eq!(body, hex(golden_reply), "{reply:?}");
+    assert_eq!(decode_reply::<R>(&body), Ok(reply));
+}
+
+fn acls() -> Vec<Acl> {
+    let acl = Acl::allow("U:a", Operation::Read, ResourceType::Topic, "t");
+    vec![Acl { pattern_type: PatternType::Prefixed, permission: Permission::Deny, ..acl }]
+}
+
+fn alter_user() -> AlterUserRequest {
+    let credential = ScramCredential {
+        mechanism: ScramMechanism::Sha256,
+        iterations: 4096,
+        salt: vec![171],
+        stored_key: vec![172],
+        server_key: vec![173],
+    };
+    AlterUserRequest { name: "a".into(), credentials: vec![credential], must_be_new: true }
+}
+
+#[test]
+fn every_request_of_the_nodes_table_has_golden_bytes() {
+    let is_new_request = |row: &&KindRow| {
+        row.flow != flumen_wire::Flow::Push && flumen_wire::FrameKind::of_number(row.number).is_none()
+    };
+    let kinds: Vec<_> = KINDS.iter().filter(is_new_request).map(|row| row.kind).collect();
+    assert_eq!(kinds, BODIES.iter().map(|(kind, ..)| *kind).collect::<Vec<_>>());
+}
+
+#[test]
+fn logins_and_users_are_golden() {
+    check(
+        AuthenticateRequest { mechanism: "m".into(), token: vec![1, 2].into() },
+        AuthenticateReply { token: vec![3].into(), is_complete: true, session_lifetime_ms: 9 },
+    );
+    let user = UserDescription { name: "a".into(), credentials: vec![(ScramMechanism::Sha512, 4096)] };
+    check(ListUsersRequest {}, ListUsersReply { users: vec![user], super_users: vec!["U:a".into()] });
+    check(alter_user(), Empty);
+    check(DeleteUserRequest { name: "a".into() }, AclsReply { acls: acls() });
+    check(SetSuperUserRequest { principal: "U:a".into(), is_super_user: true }, Empty);
+}
+
+#[test]
+fn acls_and_quotas_are_golden() {
+    check(ListAclsRequest { filter: AclFilter::default() }, AclsReply { acls: acls() });
+    check(CreateAclsRequest { acls: acls() }, Empty);
+    let filter = AclFilter {
+        resource_type: Some(ResourceType::Group),
+        resource_name: Some("t".into()),
+        pattern: PatternFilter::Exact(PatternType::Literal),
+        principal: Some("U:a".into()),
+        host: Some("*".into()),
+        operation: Some(Operation::Write),
+        permission: Some(Permission::Allow),
+    };
+    check(DeleteAclsRequest { filter }, AclsReply { acls: acls() });
+    let entity = QuotaEntity { user: Some(QuotaName::Named("a".into())), client_id: None };
+    let quota = Quota { entity, kind: QuotaKind::Fetch, bytes_per_second: 7 };
+    check(ListQuotasRequest {}, ListQuotasReply { quotas: vec![quota] });
+    let entity = QuotaEntity { user: None, client_id: Some(QuotaName::Default) };
+    let rates = vec![(QuotaKind::Produce, Some(7)), (QuotaKind::Fetch, None)];
+    check(AlterQuotaRequest { entity, rates }, Empty);
+}
+
+#[test]
+fn the_mode_and_the_status_are_golden() {
+    check(SetSecurityModeRequest { mode: SecurityMode::Enforce }, Empty);
+    let client = ObservedClient {
+        address: "::1".into(),
+        principal: "U:a".into(),
+        client_id: "c".into(),
+        reason: "r".into(),
+        is_connected: true,
+        age_ms: 5,
+    };
+    let status = SecurityStatusReply {
+        node: NodeId(2),
+        is_secured: true,
+        mode: SecurityMode::Observe,
+        certificate_expiry: Some(UnixMillis(1234)),
+        ca_expiry: None,
+        members: vec![(NodeId(3), "h:1".into())],
+        observed: vec![client],
+    };
+    check(SecurityStatusRequest {}, status);
+}
+
+#[test]
+fn debug_output_has_no_secret() {
+    let token = Bytes::from_static(b"hunter2");
+    let request = AuthenticateRequest { mechanism: "PLAIN".into(), token: token.clone() };
+    let reply = AuthenticateReply { token, is_complete: true, session_lifetime_ms: 0 };
+    let text = format!("{:?} {reply:?} {:?}", AnyRequest::Authenticate(request), alter_user());
+    assert!(text.contains("PLAIN") && !text.contains("hunter2") && !text.contains("17"), "{text}");
+}
