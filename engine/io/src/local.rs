@@ -1,6 +1,10 @@
-//! Single-core async primitives: an allocation-free notification, a queue, select, join and timeout. They use
-//! plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold no borrow across
-//! an await or a wake-up.
+//! Single-core async primitives: an allocation-free notification, a queue, a semaphore, select, join and
+//! timeout. They use plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold no
+//! borrow across an await or a wake-up.
+
+mod semaphore;
+
+pub use semaphore::{Semaphore, SemaphorePermit};
 
 use crate::IoBackend;
 use pin_project_lite::pin_project;

@@ -1,7 +1,7 @@
 //! Tests of the single-core primitives, on the simulated backend or polled by hand where the exact poll
 //! matters.
 
-use crate::local::{Either, LocalQueue, Notify, select2};
+use crate::local::{Either, LocalQueue, Notify, Semaphore, select2, timeout};
 use crate::mem::{MemBackend, MemMachine, MemWorld};
 use crate::{IoBackend, Machine};
 use std::cell::RefCell;
@@ -162,4 +162,33 @@ fn the_first_future_wins_a_tie() {
     assert_eq!(poll_once(&mut race), Poll::Ready(Either::Left(1)));
     let mut race = pin!(select2(pending::<()>(), ready(2)));
     assert_eq!(poll_once(&mut race), Poll::Ready(Either::Right(2)));
+}
+
+#[test]
+fn a_semaphore_admits_in_arrival_order_and_survives_cancelled_waiters() {
+    simulated(|backend| async move {
+        let (semaphore, admitted) = (Semaphore::new(3), Rc::new(RefCell::new(Vec::new())));
+        let running = Rc::new(std::cell::Cell::new(0));
+        let mut tasks = Vec::new();
+        for n in 0..60 {
+            let (task, semaphore) = (backend.clone(), semaphore.clone());
+            let (admitted, running) = (Rc::clone(&admitted), Rc::clone(&running));
+            tasks.push(backend.spawn(async move {
+                let limit = Duration::from_millis(if n % 3 == 0 { task.entropy() % 8 } else { 60_000 });
+                let Ok(_permit) = timeout(&task, limit, semaphore.acquire()).await else {
+                    return assert_eq!(n % 3, 0, "a waiter was never admitted");
+                };
+                admitted.borrow_mut().push(n);
+                assert!(running.replace(running.get() + 1) < 3);
+                task.sleep(Duration::from_millis(task.entropy() % 10)).await;
+                running.set(running.get() - 1);
+            }));
+            backend.sleep(Duration::from_millis(1)).await;
+        }
+        for task in tasks {
+            task.await;
+        }
+        assert!(admitted.borrow().is_sorted(), "{admitted:?}");
+        assert!(!semaphore.is_shared() && !semaphore.has_waiters());
+    });
 }

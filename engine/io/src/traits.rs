@@ -142,6 +142,14 @@ pub trait IoBackend: Clone + 'static {
     /// Lets other ready tasks and the reactor run once. Long loops should yield about every 100 µs.
     fn yield_now(&self) -> impl Future<Output = ()> + 'static;
 
+    /// Runs CPU-bound work that would stall a core, such as a signature or a password hash, on a low-priority
+    /// thread. The work is queued at the first poll, or later if this core's share of the queue is full. Dropping
+    /// the future discards work that has not started. In simulation the work runs on the core, after a delay.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static;
+
     /// Whether this core may spin; false on shared cores and in simulation.
     fn dedicated(&self) -> bool;
 

@@ -59,6 +59,13 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         dispatch_future!(self, backend => backend.yield_now())
     }
 
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        dispatch_future!(self, backend => backend.compute(work))
+    }
+
     fn dedicated(&self) -> bool {
         dispatch!(self, backend => backend.dedicated())
     }

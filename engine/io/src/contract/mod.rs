@@ -124,6 +124,8 @@ macro_rules! whole_contract {
                 yielding_loops_starve_no_task,
                 entropy_varies_and_clocks_advance,
                 a_timeout_ends_a_wait,
+                computations_beyond_the_queue_wait_and_return_their_values,
+                cancelled_computations_do_not_block_later_ones,
             }
             channels::{
                 values_arrive_in_order,

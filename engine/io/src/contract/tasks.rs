@@ -109,3 +109,25 @@ pub(crate) fn a_timeout_ends_a_wait<M: Machine>(fixture: Fixture<M>) {
         assert_eq!(short, Ok(7));
     });
 }
+
+pub(crate) fn computations_beyond_the_queue_wait_and_return_their_values<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
+        let tasks: Vec<_> = (0..200_u64).map(|n| backend.spawn(backend.compute(move || n * n))).collect();
+        for (n, task) in (0..).zip(tasks) {
+            assert_eq!(task.await, n * n);
+        }
+    });
+}
+
+pub(crate) fn cancelled_computations_do_not_block_later_ones<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
+        let captured = std::sync::Arc::new(());
+        for _ in 0..200 {
+            let captured = captured.clone();
+            super::poll_once_and_drop(backend.compute(move || drop(captured))).await;
+        }
+        assert_eq!(backend.compute(|| 7).await, 7);
+        let is_freed = || std::sync::Arc::strong_count(&captured) == 1;
+        super::eventually(&backend, "cancelled work is dropped", is_freed).await;
+    });
+}

@@ -9,7 +9,7 @@ use super::listener::CoreListener;
 use super::machine::CoreConfig;
 use super::stream::{CoreParts, CoreStream};
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking, clock};
+use crate::real::{blocking, clock, compute};
 use crate::traits::{self, Access, Buf, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;
 use std::io;
@@ -91,6 +91,13 @@ impl IoBackend for CoreBackend {
 
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {
         self.running.yield_now()
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        compute::run(work)
     }
 
     fn dedicated(&self) -> bool {

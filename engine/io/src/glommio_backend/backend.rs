@@ -10,7 +10,7 @@ use super::probe;
 use super::stream::{GlommioParts, GlommioStream};
 use crate::local::Notify;
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking as calls, clock};
+use crate::real::{blocking as calls, clock, compute};
 use crate::traits::{Access, Buf, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::timer::Timer;
@@ -157,6 +157,13 @@ impl IoBackend for GlommioBackend {
 
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {
         yield_to_reactor()
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        compute::run(work)
     }
 
     fn dedicated(&self) -> bool {

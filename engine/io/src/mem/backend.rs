@@ -29,6 +29,9 @@ use std::time::Duration;
 const STALE_BYTE: u8 = 0xa5;
 /// The base latency of path lookups and directory changes.
 const NAME_NANOS: u64 = 20_000;
+/// The least latency of work on a compute thread, and the range of its random extra latency.
+const COMPUTE_NANOS_MIN: u64 = 50_000;
+const COMPUTE_NANOS_SPREAD: u64 = 1_000_000;
 /// The base latency of an fsync.
 pub(super) const FLUSH_NANOS: u64 = 60_000;
 
@@ -215,6 +218,18 @@ impl IoBackend for MemBackend {
             cx.waker().wake_by_ref();
             Poll::Pending
         })
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        let process = self.0.process.clone();
+        async move {
+            let nanos = COMPUTE_NANOS_MIN + process.entropy() % COMPUTE_NANOS_SPREAD;
+            Sleep::new(process, nanos).await;
+            work()
+        }
     }
 
     fn dedicated(&self) -> bool {

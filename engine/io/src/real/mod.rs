@@ -3,6 +3,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod clock;
+pub(crate) mod compute;
 pub(crate) mod cores;
 pub(crate) mod diagnostics;
 pub(crate) mod filesystem;

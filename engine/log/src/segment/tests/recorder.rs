@@ -146,6 +146,12 @@ impl IoBackend for Recorder {
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {
         self.inner.yield_now()
     }
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        self.inner.compute(work)
+    }
     fn dedicated(&self) -> bool {
         self.inner.dedicated()
     }
