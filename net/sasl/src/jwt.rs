@@ -1,0 +1,146 @@
+//! The verification of JSON Web Tokens (RFC 7519) from one identity provider.
+
+mod claims;
+mod keys;
+#[cfg(feature = "testing")]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use keys::KeySet;
+
+use crate::failed;
+use arc_swap::ArcSwap;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use flumen_model::{Code, Error, UnixMillis};
+use keys::Algorithm;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The maximum size of a token.
+const TOKEN_BYTES_MAX: usize = 64 * 1024;
+
+/// Verifies tokens against the provider's current keys. All cores share it, and another thread supplies the keys.
+#[derive(Debug)]
+pub struct OAuthVerifier {
+    issuer: String,
+    audience: String,
+    principal_claim: String,
+    keys: ArcSwap<KeySet>,
+    is_refresh_requested: AtomicBool,
+    refreshes: AtomicU64,
+}
+
+/// The result of a successful verification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VerifiedToken {
+    /// The value of the principal claim.
+    pub user: String,
+    /// The end of the token's validity, including the allowed clock skew.
+    pub valid_until: UnixMillis,
+}
+
+/// The reason why a token was not accepted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TokenError {
+    /// No keys have been loaded yet. A refresh has been requested.
+    NoKeys,
+    /// No key verifies the signature. The provider may have rotated its keys, so a refresh has been requested.
+    UnknownKey,
+    /// The token is invalid whatever the keys are. The text gives the cause and the remedy.
+    Invalid(String),
+}
+
+impl From<TokenError> for Error {
+    fn from(error: TokenError) -> Error {
+        match error {
+            TokenError::NoKeys => Error::new(
+                Code::NotReady,
+                "failed to verify the token: this node has no keys of the identity provider yet; retry, and see \
+                 the node's log",
+            ),
+            TokenError::UnknownKey => failed(
+                "no key of the identity provider verifies the token's signature; check where the token is from",
+            ),
+            TokenError::Invalid(cause) => failed(&cause),
+        }
+    }
+}
+
+fn invalid(cause: &str) -> TokenError {
+    TokenError::Invalid(cause.to_owned())
+}
+
+fn not_a_jwt<E>(_: E) -> TokenError {
+    invalid("the token is not a signed JWT; request a JWT access token from the identity provider")
+}
+
+/// Keys and key URLs in a header are never used.
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    crit: Option<IgnoredAny>,
+}
+
+impl OAuthVerifier {
+    /// Creates a verifier without keys. `principal_claim` names the claim that holds the user name, usually `sub`.
+    pub fn new(issuer: &str, audience: &str, principal_claim: &str) -> OAuthVerifier {
+        OAuthVerifier {
+            issuer: issuer.to_owned(),
+            audience: audience.to_owned(),
+            principal_claim: principal_claim.to_owned(),
+            keys: ArcSwap::default(),
+            is_refresh_requested: AtomicBool::new(false),
+            refreshes: AtomicU64::new(0),
+        }
+    }
+
+    /// Verifies a token's signature, and then its claims. This may take a millisecond.
+    pub fn verify(&self, token: &str, now: UnixMillis) -> Result<VerifiedToken, TokenError> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(invalid("the token is larger than 64 KiB; put fewer claims in it"));
+        }
+        let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(not_a_jwt);
+        let (signed, signature) = token.rsplit_once('.').ok_or(()).map_err(not_a_jwt)?;
+        let (header, payload) = signed.split_once('.').ok_or(()).map_err(not_a_jwt)?;
+        let header: Header = serde_json::from_slice(&decode(header)?).map_err(not_a_jwt)?;
+        let (payload, signature) = (decode(payload)?, decode(signature)?);
+        let algorithm = Algorithm::from_name(&header.alg).ok_or_else(|| {
+            invalid(
+                "the token is unsigned or its algorithm is not supported; have it signed with RS256 or ES256",
+            )
+        })?;
+        if header.crit.is_some() {
+            return Err(invalid("the token's header has critical extensions, which are not supported"));
+        }
+        let keys = self.keys.load();
+        if !keys.verifies(header.kid.as_deref(), algorithm, signed.as_bytes(), &signature) {
+            // Also for a known key id, because some providers keep the id when they replace a key.
+            self.is_refresh_requested.store(true, Ordering::Relaxed);
+            return Err(if keys.is_empty() { TokenError::NoKeys } else { TokenError::UnknownKey });
+        }
+        self.check_claims(&payload, now)
+    }
+
+    /// Whether a token has needed an unknown key since the last call. The source of the keys polls this.
+    pub fn take_refresh_request(&self) -> bool {
+        self.is_refresh_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// Ends a refresh. After a failed one, pass `None` to keep the previous keys.
+    pub fn finish_refresh(&self, keys: Option<KeySet>) {
+        if let Some(keys) = keys {
+            self.keys.store(Arc::new(keys));
+        }
+        self.refreshes.fetch_add(1, Ordering::Release);
+    }
+
+    /// The number of finished refreshes, including failed ones.
+    pub fn refreshes(&self) -> u64 {
+        self.refreshes.load(Ordering::Acquire)
+    }
+}
