@@ -80,6 +80,15 @@ pub trait Protocol: Sized + 'static {
     /// Called when the reader task starts.
     fn start_reading(&self) -> Self::ReadState;
 
+    /// Looks for a request at the start of `received`. Override it if the framing depends on the connection's state.
+    fn next_frame(
+        &self,
+        _state: &Self::ReadState,
+        received: &[u8],
+    ) -> Result<Frame<<Self::Framing as Framing>::Header>> {
+        Self::Framing::next_frame(received)
+    }
+
     /// Dispatches one request. The next one is not read until this returns, so waiting here applies backpressure. An error
     /// closes the connection.
     fn handle(

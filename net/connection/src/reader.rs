@@ -2,7 +2,7 @@
 //! buffer grows with the bytes that have arrived, so a length field alone cannot cause a large allocation.
 
 use crate::close::{close, stop_and_linger};
-use crate::protocol::{AfterError, Frame, Framing, Protocol};
+use crate::protocol::{AfterError, Frame, Protocol};
 use crate::transport::Migration;
 use bytes::BytesMut;
 use flumen_io::{IoBackend, Read, Stream};
@@ -57,7 +57,7 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
     let transport = connection.transport();
     let mut state = connection.start_reading();
     while !transport.is_closed() {
-        match P::Framing::next_frame(received)? {
+        match connection.next_frame(&state, received)? {
             Frame::Complete { header, bytes } => {
                 connection.handle(&mut state, header, received.split_to(bytes)).await?;
                 if let Some(core) = connection.preferred_core() {
