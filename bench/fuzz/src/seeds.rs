@@ -4,6 +4,7 @@
 mod clients;
 mod files;
 mod kafka;
+mod logins;
 mod machines;
 mod peers;
 
@@ -12,7 +13,8 @@ pub type Seed = (&'static str, String, Vec<u8>);
 
 /// Generates all seeds, deterministically.
 pub fn all() -> Vec<Seed> {
-    [clients::seeds(), kafka::seeds(), peers::seeds(), machines::seeds(), files::seeds()].concat()
+    [clients::seeds(), kafka::seeds(), logins::seeds(), peers::seeds(), machines::seeds(), files::seeds()]
+        .concat()
 }
 
 fn seed(target: &'static str, name: impl Into<String>, input: impl AsRef<[u8]>) -> Seed {

@@ -62,6 +62,13 @@ pub static TARGETS: &[Target] = &[
     },
     #[cfg(feature = "node")]
     Target { memory_base: MACHINE_MEMORY, ..target("kafka_node", node::kafka_node) },
+    // Logins.
+    target("sasl_plain", flumen_sasl::fuzz_targets::sasl_plain),
+    target("sasl_bearer", flumen_sasl::fuzz_targets::sasl_bearer),
+    target("scram_server", flumen_sasl::fuzz_targets::scram_server),
+    target("scram_client", flumen_sasl::fuzz_targets::scram_client),
+    target("jwt", flumen_sasl::fuzz_targets::jwt),
+    target("jwks", flumen_sasl::fuzz_targets::jwks),
     // Other nodes.
     target("raft_message", flumen_replication::fuzz_targets::raft_message),
     Target {
