@@ -7,6 +7,7 @@ pub(crate) mod manual;
 pub(crate) mod node;
 pub(crate) mod queue;
 pub(crate) mod records;
+pub(crate) mod security;
 pub(crate) mod topic;
 pub(crate) mod values;
 
@@ -23,6 +24,7 @@ use flumen_tuning::TuneArgs;
 use node::{BackupArgs, CheckArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
 use queue::QueueCommand;
 use records::{ConsumeArgs, ProduceArgs};
+use security::SecurityCommand;
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
 use topic::{GroupCommand, TopicCommand};
@@ -91,6 +93,9 @@ pub(crate) enum Command {
     /// Inspect a cluster, reassign partitions, and drain or remove nodes.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Set up TLS and logins, issue certificates, and change the security mode.
+    #[command(subcommand)]
+    Security(SecurityCommand),
     /// Copy a running node or cluster into a directory that a node can start from.
     Backup(BackupArgs),
     /// Check a stopped node's data directory for corruption.

@@ -15,6 +15,7 @@ pub(crate) mod node_client;
 mod produce;
 mod queue;
 mod recover;
+pub(crate) mod security;
 pub(crate) mod status;
 mod topic;
 
@@ -37,6 +38,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
         Command::Queue(command) => return queue::run(command, &servers()?, output),
         Command::Group(command) => group::run(command, &servers()?, output)?,
+        Command::Security(command) => security::run(command, output)?,
         Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,

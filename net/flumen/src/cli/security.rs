@@ -1,0 +1,76 @@
+//! Arguments of `flumen security`.
+
+use crate::config::units::path;
+use clap::{ArgGroup, Args, Subcommand};
+use std::path::PathBuf;
+
+/// `flumen security …`
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum SecurityCommand {
+    /// Create the files of a secured cluster: a CA, a folder for each node, and the admin's client settings.
+    Init(InitArgs),
+    /// Issue or renew the certificate of a node or a client.
+    Cert(CertArgs),
+}
+
+/// `flumen security init`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Writes DIR/ca.pem, a folder DIR/HOST for each node, and DIR/admin with the super user's password and client settings. It
+never overwrites a file. Copy only DIR/HOST to each node, and keep DIR itself private: it holds the CA's key.
+
+Examples:
+  flumen security init secure --hosts localhost
+  flumen security init secure --hosts node1.example,node2.example,10.0.0.3
+  flumen security init secure --hosts node1.example --ca company-ca.pem")]
+pub(crate) struct InitArgs {
+    /// The output directory.
+    #[arg(value_name = "DIR", value_parser = path)]
+    pub(crate) directory: PathBuf,
+    /// The host name or IP address at which clients reach each node, comma-separated.
+    #[arg(long, required = true, value_delimiter = ',', value_name = "HOSTS")]
+    pub(crate) hosts: Vec<String>,
+    /// Further host names or IP addresses for every node's certificate, such as a load balancer's.
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) alt_names: Vec<String>,
+    /// Trust the CAs in this PEM file instead of creating one. Without --ca-key, you add cert.pem and key.pem to
+    /// each node's folder.
+    #[arg(long, value_name = "FILE", value_parser = path)]
+    pub(crate) ca: Option<PathBuf>,
+    /// Issue the certificates with this private key of a CA in --ca. It is copied to DIR.
+    #[arg(long, value_name = "FILE", value_parser = path, requires = "ca")]
+    pub(crate) ca_key: Option<PathBuf>,
+    /// The validity of the node certificates in days [default: 3650].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) days: Option<u32>,
+}
+
+/// `flumen security cert`
+#[derive(Args, Clone, Debug)]
+#[command(
+    group = ArgGroup::new("holder").required(true),
+    after_help = "\
+A renewed node certificate has a new key and keeps its names. A running node loads it without a restart. A client's
+principal is User:CN=NAME, and it has no rights until you add ACLs.
+
+Examples:
+  flumen security cert secure --client billing
+  flumen security cert secure --host node4.example --alt-names 10.0.0.4"
+)]
+pub(crate) struct CertArgs {
+    /// The directory that `flumen security init` wrote.
+    #[arg(value_name = "DIR", value_parser = path)]
+    pub(crate) directory: PathBuf,
+    /// Write a client certificate and client settings to DIR/NAME.
+    #[arg(long, value_name = "NAME", group = "holder")]
+    pub(crate) client: Option<String>,
+    /// Add the node folder DIR/HOST, or renew its certificate.
+    #[arg(long, value_name = "HOST", group = "holder")]
+    pub(crate) host: Option<String>,
+    /// Further host names or IP addresses for the node's certificate, comma-separated.
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", conflicts_with = "client")]
+    pub(crate) alt_names: Vec<String>,
+    /// The validity in days [default: 3650 for a node, 730 for a client].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) days: Option<u32>,
+}

@@ -1,0 +1,98 @@
+//! The names of the security files, and how a folder of them is written.
+
+use flumen_model::{Code, Error, Result};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+pub(super) const CA: &str = "ca.pem";
+pub(super) const CA_KEY: &str = "ca-key.pem";
+pub(super) const CERTIFICATE: &str = "cert.pem";
+pub(super) const KEY: &str = "key.pem";
+pub(super) const PEER_SECRET: &str = "peer-secret";
+pub(super) const ADMIN_VERIFIERS: &str = "admin-verifiers";
+pub(super) const PASSWORD: &str = "password";
+/// The first super user, and its folder.
+pub(super) const ADMIN: &str = "admin";
+
+/// A file's name and contents.
+pub(super) type Entry = (&'static str, String);
+
+pub(super) fn is_node_folder(folder: &Path) -> bool {
+    folder.join(PEER_SECRET).exists() && !folder.join(ADMIN).is_dir()
+}
+
+/// Creates the folder if necessary, and replaces these files in it. All are written before the first is renamed
+/// into place, so a node that reloads them never reads part of a file, and a full disk changes nothing.
+pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
+    create_directory(folder)?;
+    let suffix = random_hex::<4>();
+    let paths: Vec<(PathBuf, PathBuf)> = entries
+        .iter()
+        .map(|(name, _)| (folder.join(format!(".{name}.{suffix}")), folder.join(name)))
+        .collect();
+    let write_all = || {
+        for ((temporary, target), entry) in paths.iter().zip(entries) {
+            write_new(temporary, entry, fs::metadata(target).ok()).map_err(|error| failed(target, &error))?;
+        }
+        for (temporary, target) in &paths {
+            fs::rename(temporary, target).map_err(|error| failed(target, &error))?;
+        }
+        sync_directory(folder)
+    };
+    write_all().inspect_err(|_| paths.iter().for_each(|(temporary, _)| drop(fs::remove_file(temporary))))
+}
+
+/// Writes a file that must not exist yet.
+pub(super) fn create(folder: &Path, entry: &Entry) -> Result<()> {
+    let path = folder.join(entry.0);
+    write_new(&path, entry, None).map_err(|error| failed(&path, &error))
+}
+
+pub(super) fn create_directory(folder: &Path) -> Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed(folder, &error))
+}
+
+pub(super) fn sync_directory(folder: &Path) -> Result<()> {
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed(folder, &error))
+}
+
+fn write_new(path: &Path, (name, text): &Entry, replaced: Option<fs::Metadata>) -> io::Result<()> {
+    let mode = if [CA, CERTIFICATE].contains(name) { 0o644 } else { 0o600 };
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    let mut fill = || {
+        // When root renews a key, the node's user must still be able to read it.
+        if let Some(old) = &replaced
+            && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()
+        {
+            file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode | (old.mode() & 0o040)))?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    };
+    fill().inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+fn failed(path: &Path, error: &io::Error) -> Error {
+    let (code, remedy) = match error.kind() {
+        io::ErrorKind::PermissionDenied => (Code::LimitReached, "check its owner and permissions"),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => (Code::DiskFull, "free some disk space"),
+        _ => (Code::LogFailed, "check the path"),
+    };
+    Error::new(code, format!("failed to write {}: {error}; {remedy}", path.display()))
+}
+
+/// `N` secure random bytes in hexadecimal, which no settings format needs to escape.
+pub(super) fn random_hex<const N: usize>() -> String {
+    flumen_tls::random_bytes::<N>().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A path as one word of a shell command.
+pub(super) fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    if text.chars().all(|char| char.is_ascii_alphanumeric() || "/._-:@+".contains(char)) {
+        return text.into_owned();
+    }
+    format!("'{}'", text.replace('\'', "'\\''"))
+}
