@@ -1,5 +1,6 @@
 //! The ways to end a connection: gracefully, immediately, or with an error that the client must still be able to read.
 
+use crate::link::Link;
 use crate::protocol::Protocol;
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
@@ -23,7 +24,13 @@ pub fn close<P: Protocol>(connection: &P) {
 /// Closes the connection immediately, discarding its output.
 pub(crate) fn abort<P: Protocol>(connection: &P) {
     close(connection);
-    let _ = connection.transport().stream.shutdown(Shutdown::Both);
+    let transport = connection.transport();
+    if transport.stream.is_tls() && transport.writing_since.get().is_none() {
+        // The writer sends close_notify, and then shuts the socket down.
+        transport.is_aborted.set(true);
+    } else {
+        let _ = transport.stream.shutdown(Shutdown::Both);
+    }
 }
 
 /// Marks the connection as closed and wakes all its tasks. Returns false if it was already closed.
@@ -47,9 +54,21 @@ pub(crate) async fn stop_and_linger<P: Protocol>(connection: &P) {
     transport.is_lingering.set(false);
 }
 
-/// Sends an error frame on a socket that was not admitted, and shuts it down. `limit` bounds the write.
-pub async fn reject<B: IoBackend>(backend: &B, stream: &B::Stream, error_frame: Bytes, limit: Duration) {
-    let _ = timeout(backend, limit, stream.write(vec![error_frame])).await;
+/// Sends an error frame on a link that was not admitted, and shuts it down. `limit` bounds the write.
+pub async fn reject<B: IoBackend>(backend: &B, link: &Link<B>, error_frame: Bytes, limit: Duration) {
+    send_and_linger(backend, link, error_frame, limit, async || link.finish().await).await;
+}
+
+/// Writes a stream's last bytes, runs `finish`, and shuts the stream down once the other end has had time to read them.
+pub(crate) async fn send_and_linger<B: IoBackend>(
+    backend: &B,
+    stream: &impl Stream,
+    last_bytes: Bytes,
+    limit: Duration,
+    finish: impl AsyncFnOnce(),
+) {
+    let _ = timeout(backend, limit, stream.write(vec![last_bytes])).await;
+    finish().await;
     let _ = stream.shutdown(Shutdown::Write);
     linger(backend, stream).await;
     let _ = stream.shutdown(Shutdown::Both);
@@ -57,7 +76,7 @@ pub async fn reject<B: IoBackend>(backend: &B, stream: &B::Stream, error_frame: 
 
 /// Discards input until the client disconnects, within limits on time and size. Closing a socket with unread input makes
 /// the kernel reset the connection, and the client would lose the error.
-async fn linger<B: IoBackend>(backend: &B, stream: &B::Stream) {
+async fn linger<B: IoBackend>(backend: &B, stream: &impl Stream) {
     let discard = async {
         let mut buf = BytesMut::with_capacity(LINGER_BUFFER_BYTES);
         let mut discarded = 0;

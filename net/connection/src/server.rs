@@ -2,6 +2,7 @@
 
 use crate::accept::Permit;
 use crate::close::{abort, close};
+use crate::link::{Link, LinkParts};
 use crate::protocol::Protocol;
 use crate::transport::Transport;
 use crate::{reader, writer};
@@ -20,17 +21,17 @@ const SWEEP_LATE: Duration = Duration::from_millis(250);
 
 /// A connection in transit to the core that will serve it. Dropping it closes the socket and releases the permit.
 pub struct Handoff<Socket, State> {
-    socket: Socket,
+    link: LinkParts<Socket>,
     permit: Permit,
-    /// Bytes that have been read from the socket but not handled.
+    /// Bytes that have been read from the link but not handled.
     unread: BytesMut,
     state: State,
 }
 
 impl<Socket, State> Handoff<Socket, State> {
-    /// Detaches a socket from this core. No read or write may be in flight.
-    pub fn new(stream: impl Stream<Parts = Socket>, permit: Permit, unread: BytesMut, state: State) -> Self {
-        Handoff { socket: stream.detach(), permit, unread, state }
+    /// Detaches a link from this core. No read or write may be in flight.
+    pub fn new<B: IoBackend<Parts = Socket>>(link: Link<B>, permit: Permit, unread: BytesMut, state: State) -> Self {
+        Handoff { link: link.detach(), permit, unread, state }
     }
 }
 
@@ -91,9 +92,9 @@ pub async fn serve<P: Protocol, S: Server<P>>(server: Rc<S>, incoming: LocalQueu
     }
 }
 
-fn start<P: Protocol, S: Server<P>>(server: &Rc<S>, Handoff { socket, permit, unread, state }: HandoffOf<P>) {
+fn start<P: Protocol, S: Server<P>>(server: &Rc<S>, Handoff { link, permit, unread, state }: HandoffOf<P>) {
     let backend = server.backend();
-    let stream = match backend.adopt(socket) {
+    let stream = match Link::adopt(backend, link) {
         Ok(stream) => stream,
         Err(error) => return server.on_handoff_failed(&error),
     };

@@ -1,10 +1,11 @@
 //! The protocol-independent state of a connection: its socket, response queue, flow control and timeouts.
 
+use crate::link::Link;
 use crate::protocol::Protocol;
 use crate::responses::ResponseQueue;
 use bytes::BytesMut;
 use flumen_io::local::Notify;
-use flumen_io::{IoBackend, Mono, Stream};
+use flumen_io::{Mono, Stream};
 use flumen_model::node::limits::Limits;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
@@ -22,7 +23,7 @@ pub(crate) struct Migration<S> {
 
 /// The socket and queues of one connection on one core. A reader task and a writer task share it.
 pub struct Transport<P: Protocol> {
-    pub(crate) stream: <P::Backend as IoBackend>::Stream,
+    pub(crate) stream: Link<P::Backend>,
     responses: RefCell<ResponseQueue<P::Framing>>,
     /// Requests in flight that have no response, and therefore no slot.
     one_way_requests: Cell<usize>,
@@ -33,6 +34,8 @@ pub struct Transport<P: Protocol> {
     pub(crate) is_closed: Cell<bool>,
     /// The reader is discarding input after an error, so the writer must leave the read side open.
     pub(crate) is_lingering: Cell<bool>,
+    /// The writer must discard the remaining output.
+    pub(crate) is_aborted: Cell<bool>,
     last_active: Cell<Mono>,
     /// The start of the write in progress.
     pub(crate) writing_since: Cell<Option<Mono>>,
@@ -41,7 +44,7 @@ pub struct Transport<P: Protocol> {
 }
 
 impl<P: Protocol> Transport<P> {
-    pub(crate) fn new(stream: <P::Backend as IoBackend>::Stream, now: Mono) -> Transport<P> {
+    pub(crate) fn new(stream: Link<P::Backend>, now: Mono) -> Transport<P> {
         Transport {
             stream,
             responses: RefCell::default(),
@@ -50,6 +53,7 @@ impl<P: Protocol> Transport<P> {
             drained: Notify::new(),
             is_closed: Cell::new(false),
             is_lingering: Cell::new(false),
+            is_aborted: Cell::new(false),
             last_active: Cell::new(now),
             writing_since: Cell::new(None),
             migration: RefCell::new(None),

@@ -13,6 +13,7 @@ pub(crate) async fn run<P: Protocol>(connection: &P) {
     loop {
         let taken = transport.responses_mut().out.take();
         match taken {
+            _ if transport.is_aborted.get() => break,
             Some(slices) => {
                 let bytes = slices.iter().map(Bytes::len).sum();
                 transport.writing_since.set(Some(connection.backend().now()));
@@ -32,6 +33,7 @@ pub(crate) async fn run<P: Protocol>(connection: &P) {
         }
     }
     stop(connection);
+    transport.stream.finish().await;
     let how = if transport.is_lingering.get() { Shutdown::Write } else { Shutdown::Both };
     let _ = transport.stream.shutdown(how);
 }

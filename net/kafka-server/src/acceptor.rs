@@ -4,7 +4,7 @@
 use crate::connection::ClientState;
 use crate::setup::Setup;
 use bytes::BytesMut;
-use flumen_connection::{ConnectionLimit, Handoff};
+use flumen_connection::{ConnectionLimit, Handoff, Link};
 use flumen_engine::Shard;
 use flumen_io::{IoBackend, Stream};
 use std::rc::Rc;
@@ -29,7 +29,7 @@ pub async fn accept<B: IoBackend>(
     let on_accept = |stream: B::Stream, permit| match permit {
         Some(permit) => {
             is_at_limit = false;
-            send(count, Arrival::new(stream, permit, BytesMut::new(), ClientState::new(setup.clone())));
+            send(count, Arrival::new(Link::<B>::plain(stream), permit, BytesMut::new(), ClientState::new(setup.clone())));
             count += 1;
         }
         // Kafka has no error for this, so the connection is just closed.

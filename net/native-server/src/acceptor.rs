@@ -2,7 +2,7 @@
 //! to the core of the requested shard. Until then a client gets little memory and little time.
 
 use bytes::{Buf, BytesMut};
-use flumen_connection::{ConnectionLimit, Permit, accept, reject};
+use flumen_connection::{ConnectionLimit, Link, Permit, accept, reject};
 use flumen_engine::Shard;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Read, Stream};
@@ -64,8 +64,8 @@ impl<B: IoBackend> Acceptor<B> {
     pub async fn run(self: Rc<Self>, listener: Rc<B::Listener>, is_closing: impl Fn() -> bool) {
         let limit = ConnectionLimit::new(self.open.clone(), self.shard.limits().connections_max);
         let on_accept = |stream, permit| match permit {
-            Some(permit) => self.spawn_handshake(stream, permit),
-            None => self.spawn_rejection(stream),
+            Some(permit) => self.spawn_handshake(Link::plain(stream), permit),
+            None => self.spawn_rejection(Link::plain(stream)),
         };
         let on_error = |error: &_| tracing::warn!(%error, "failed to accept a connection; retrying");
         accept(self.shard.backend(), &listener, limit, is_closing, on_accept, on_error).await;
@@ -83,7 +83,7 @@ impl<B: IoBackend> Acceptor<B> {
         Duration::from_millis(self.shard.limits().handshake_ms_max)
     }
 
-    fn spawn_handshake(self: &Rc<Self>, stream: B::Stream, permit: Permit) {
+    fn spawn_handshake(self: &Rc<Self>, stream: Link<B>, permit: Permit) {
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             let result = timeout(this.shard.backend(), this.handshake_timeout(), this.read_hello(&stream))
@@ -105,7 +105,7 @@ impl<B: IoBackend> Acceptor<B> {
     }
 
     /// Rejects a client because the connection limit is reached.
-    fn spawn_rejection(self: &Rc<Self>, stream: B::Stream) {
+    fn spawn_rejection(self: &Rc<Self>, stream: Link<B>) {
         if self.rejections.get() >= REJECTIONS_MAX {
             return self.shard.metrics().native.connection_refused();
         }
@@ -118,7 +118,7 @@ impl<B: IoBackend> Acceptor<B> {
     }
 
     /// Reads and validates the Hello. Also returns the bytes that arrived after it.
-    async fn read_hello(&self, stream: &B::Stream) -> Result<(Handshake, BytesMut)> {
+    async fn read_hello(&self, stream: &Link<B>) -> Result<(Handshake, BytesMut)> {
         let mut received = BytesMut::with_capacity(HANDSHAKE_BYTES);
         loop {
             match read_opening(&received)? {
@@ -142,7 +142,7 @@ impl<B: IoBackend> Acceptor<B> {
         }
     }
 
-    async fn reject(&self, stream: &B::Stream, error: &Error) {
+    async fn reject(&self, stream: &Link<B>, error: &Error) {
         self.shard.metrics().native.connection_refused();
         let mut frame = BytesMut::new();
         encode_error(FrameKind::Hello, 0, error, &mut frame);

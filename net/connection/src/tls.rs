@@ -1,0 +1,15 @@
+//! TLS on the backend's streams, with rustls's buffered API. Handshakes run on the compute thread, and records are
+//! encrypted and decrypted on the connection's core.
+
+mod acceptor;
+mod handshake;
+mod limit;
+mod session;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use acceptor::TlsAcceptor;
+pub use handshake::{accept_tls, connect_tls, read_first_bytes, starts_tls};
+pub(crate) use session::TlsSession;
+pub(crate) use stream::TlsStream;
