@@ -30,7 +30,12 @@ pub struct Handoff<Socket, State> {
 
 impl<Socket, State> Handoff<Socket, State> {
     /// Detaches a link from this core. No read or write may be in flight.
-    pub fn new<B: IoBackend<Parts = Socket>>(link: Link<B>, permit: Permit, unread: BytesMut, state: State) -> Self {
+    pub fn new<B: IoBackend<Parts = Socket>>(
+        link: Link<B>,
+        permit: Permit,
+        unread: BytesMut,
+        state: State,
+    ) -> Self {
         Handoff { link: link.detach(), permit, unread, state }
     }
 }

@@ -29,7 +29,15 @@ pub async fn accept<B: IoBackend>(
     let on_accept = |stream: B::Stream, permit| match permit {
         Some(permit) => {
             is_at_limit = false;
-            send(count, Arrival::new(Link::<B>::plain(stream), permit, BytesMut::new(), ClientState::new(setup.clone())));
+            send(
+                count,
+                Arrival::new(
+                    Link::<B>::plain(stream),
+                    permit,
+                    BytesMut::new(),
+                    ClientState::new(setup.clone()),
+                ),
+            );
             count += 1;
         }
         // Kafka has no error for this, so the connection is just closed.

@@ -12,6 +12,9 @@ const MAGIC: [u8; 8] = *b"FLMNPEER";
 /// The oldest and newest supported version of the protocol after the handshake.
 const VERSIONS: (u16, u16) = (1, 1);
 
+/// The flag of a node that supports TLS.
+const SECURED: u8 = 1;
+
 /// The size of a greeting.
 pub(crate) const GREETING_BYTES: usize = size_of::<Greeting>();
 
@@ -42,7 +45,8 @@ pub(crate) struct Greeting {
     node: U32,
     batch_bytes_max: U32,
     shards: U16,
-    reserved: [u8; 6],
+    flags: u8,
+    reserved: [u8; 5],
     nonce: [u8; 32],
 }
 
@@ -69,9 +73,19 @@ impl Greeting {
             node: me.node.map_or(0, |node| node.0).into(),
             batch_bytes_max: me.batch_bytes_max.into(),
             shards: me.shards.into(),
-            reserved: [0; 6],
+            flags: 0,
+            reserved: [0; 5],
             nonce,
         }
+    }
+
+    /// Announces whether this node supports TLS.
+    pub(crate) fn with_secured(self, is_secured: bool) -> Greeting {
+        Greeting { flags: if is_secured { SECURED } else { 0 }, ..self }
+    }
+
+    pub(crate) fn is_secured(&self) -> bool {
+        self.flags & SECURED != 0
     }
 
     /// Whether these bytes are a prefix of a greeting. Any other connection is closed immediately.

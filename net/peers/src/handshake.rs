@@ -1,5 +1,6 @@
 //! Both sides of the peer handshake: greetings, proofs of the secret, and a final status. Until it completes,
-//! the other side is unauthenticated and gets a fixed-size buffer and a timeout.
+//! the other side is unauthenticated and gets a fixed-size buffer and a timeout. Between secured nodes it
+//! runs inside TLS.
 //!
 //! ```text
 //! initiator ── greeting ──► acceptor
@@ -12,12 +13,13 @@ use crate::connection::PROCESS_EXITED;
 use crate::greeting::{GREETING_BYTES, Greeting, Purpose, refused};
 use crate::roster::{Identity, Member, Roster};
 use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
+use crate::security::{self, check_plaintext, secret_of};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flumen_connection::{Link, starts_tls};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_INQUIRY_BYTES_MAX, PEER_REASON_BYTES_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 use uuid::Uuid;
@@ -120,7 +122,7 @@ pub(crate) async fn connect<B: IoBackend>(
     node: NodeId,
     (member, address): (&Member, SocketAddr),
     shard: ShardId,
-) -> Result<(B::Stream, BytesMut)> {
+) -> Result<(Link<B>, BytesMut)> {
     let error = match call(backend, roster, &roster.me(), address, Purpose::Link(shard)).await {
         Ok(Established { stream, identity, unread, .. })
             if identity.node == Some(node) && identity.directory == member.directory =>
@@ -159,15 +161,10 @@ async fn call<B: IoBackend>(
     me: &Identity,
     address: SocketAddr,
     purpose: Purpose,
-) -> Result<Established<B::Stream>> {
+) -> Result<Established<Link<B>>> {
     roster.check_address(address)?;
     let handshake = async {
-        let stream = backend.connect(address).await.map_err(|error| match error.kind() {
-            ErrorKind::ConnectionRefused => {
-                Error::new(PROCESS_EXITED, format!("connection refused at {address}"))
-            }
-            _ => closed(format!("{address}: {error}")),
-        })?;
+        let stream = security::connect(backend, roster, address).await?;
         let (identity, is_replacement, unread) = greet(backend, roster, me, &stream, purpose).await?;
         roster.note_features(&identity);
         roster.note_reached(&identity, address);
@@ -178,35 +175,45 @@ async fn call<B: IoBackend>(
     timeout(backend, limit, handshake).await.unwrap_or_else(late)
 }
 
-async fn greet<B: IoBackend>(
+pub(crate) async fn greet<B: IoBackend>(
     backend: &B,
     roster: &Roster,
     me: &Identity,
-    stream: &B::Stream,
+    stream: &Link<B>,
     purpose: Purpose,
 ) -> Result<(Identity, bool, BytesMut)> {
-    let mine = Greeting::new(me, purpose, nonce(backend));
+    let mine = Greeting::new(me, purpose, nonce(backend)).with_secured(roster.security().is_some());
     write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
     let mut received = HandshakeBuffer::default();
     let theirs = Greeting::read(&received.take(stream, GREETING_BYTES).await?)?;
     mine.negotiate(&theirs)?;
+    check_no_downgrade(stream, &mine, &theirs)?;
     if purpose == Purpose::Inquiry && theirs.purpose()? != purpose {
         return Err(refused(
             "the other node runs a release that does not support joining; upgrade all nodes first",
         ));
     }
     let transcript = [mine.bytes(), theirs.bytes()];
-    write(stream, Bytes::copy_from_slice(&prove(roster.secret(), Side::Initiator, transcript))).await?;
+    let secret = secret_of(roster, stream);
+    write(stream, Bytes::copy_from_slice(&prove(secret.as_ref(), Side::Initiator, transcript))).await?;
     let status = received.take(stream, 1).await?.get_u8();
     if status == REFUSED {
         let bytes = usize::from(received.take(stream, 2).await?.get_u16_le()).min(PEER_REASON_BYTES_MAX);
         return Err(refused(printable(&received.take(stream, bytes).await?)));
     }
     let proof = received.take(stream, PROOF_BYTES).await?;
-    match is_proven(roster.secret(), Side::Acceptor, transcript, &proof) {
+    match is_proven(secret.as_ref(), Side::Acceptor, transcript, &proof) {
         true => Ok((theirs.identity(), status == ACCEPTED_REPLACEMENT, received.0)),
-        false => Err(wrong_secret()),
+        false => Err(wrong_secret(stream.is_tls())),
     }
+}
+
+/// Two secured nodes never use plaintext, whatever made the caller fall back to it. The proofs cover both flags.
+fn check_no_downgrade<B: IoBackend>(stream: &Link<B>, mine: &Greeting, theirs: &Greeting) -> Result<()> {
+    if !stream.is_tls() && mine.is_secured() && theirs.is_secured() {
+        return Err(closed("a TLS connection between two secured nodes was interrupted".into()));
+    }
+    Ok(())
 }
 
 /// The initiator of an accepted connection, and its purpose.
@@ -218,27 +225,56 @@ pub(crate) struct Caller {
 }
 
 /// Runs the acceptor's side of the handshake. An initiator that cannot prove the secret learns only this
-/// node's identity.
-pub(crate) async fn accept<B: IoBackend>(backend: &B, roster: &Roster, stream: &B::Stream) -> Result<Caller> {
-    let mut received = HandshakeBuffer::default();
-    let theirs = Greeting::read(&received.take_greeting(stream).await?)?;
+/// node's identity. `local` is the address of the listener.
+pub(crate) async fn accept<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    socket: B::Stream,
+    local: SocketAddr,
+) -> Result<(Link<B>, Caller)> {
+    let (link, first_bytes) = security::accept(backend, roster, socket).await?;
+    let received = first_bytes.map_or_else(HandshakeBuffer::default, HandshakeBuffer);
+    let caller = authenticate(backend, roster, &link, received, local).await?;
+    Ok((link, caller))
+}
+
+async fn authenticate<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    stream: &Link<B>,
+    mut received: HandshakeBuffer,
+    local: SocketAddr,
+) -> Result<Caller> {
+    let greeting = received.take_greeting(stream).await?;
+    if starts_tls(&greeting) {
+        return Err(refused(
+            "the other end started TLS, but this node runs without --security; a secured node retries in \
+             plaintext unless the cluster requires TLS",
+        ));
+    }
+    let theirs = Greeting::read(&greeting)?;
     let purpose = theirs.purpose();
-    let mine = Greeting::new(&roster.me(), purpose.clone().unwrap_or(Purpose::Introduction), nonce(backend));
+    let mine = Greeting::new(&roster.me(), purpose.clone().unwrap_or(Purpose::Introduction), nonce(backend))
+        .with_secured(roster.security().is_some());
     write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
     // No reason is sent: the initiator reaches the same result by itself.
     mine.negotiate(&theirs)?;
+    check_no_downgrade(stream, &mine, &theirs)?;
     let purpose = purpose?;
     let transcript = [theirs.bytes(), mine.bytes()];
     let proof = received.take(stream, PROOF_BYTES).await?;
-    let allowed = match is_proven(roster.secret(), Side::Initiator, transcript, &proof) {
-        true => authorize(roster, &theirs.identity(), purpose),
-        false => Err(wrong_secret()),
-    };
+    let secret = secret_of(roster, stream);
+    let transport = if stream.is_tls() { Ok(()) } else { check_plaintext(roster, local) };
+    let allowed =
+        transport.and_then(|()| match is_proven(secret.as_ref(), Side::Initiator, transcript, &proof) {
+            true => authorize(roster, &theirs.identity(), purpose),
+            false => Err(wrong_secret(stream.is_tls())),
+        });
     let mut verdict = BytesMut::new();
     match &allowed {
         Ok(is_replacement) => {
             verdict.put_u8(if *is_replacement { ACCEPTED_REPLACEMENT } else { ACCEPTED });
-            verdict.put_slice(&prove(roster.secret(), Side::Acceptor, transcript));
+            verdict.put_slice(&prove(secret.as_ref(), Side::Acceptor, transcript));
         }
         Err(error) => {
             let reason = &error.message.as_bytes()[..error.message.len().min(PEER_REASON_BYTES_MAX)];
@@ -321,8 +357,15 @@ fn printable(reason: &[u8]) -> String {
     String::from_utf8_lossy(reason).chars().map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
-fn wrong_secret() -> Error {
-    refused("the other node has another secret, or none; give all nodes of the cluster the same secret file")
+fn wrong_secret(is_tls: bool) -> Error {
+    refused(match is_tls {
+        true => {
+            "the other node has another peer secret; give all nodes the same `peer-secret` in their --security folders"
+        }
+        false => {
+            "the other node has another secret, or none; give all nodes of the cluster the same secret file"
+        }
+    })
 }
 
 fn closed(message: String) -> Error {

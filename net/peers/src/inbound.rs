@@ -6,6 +6,7 @@ use crate::frame::{self, HEADER_BYTES, RECEIVE_BYTES};
 use crate::links::Links;
 use crate::listener::Handoff;
 use bytes::Bytes;
+use flumen_connection::Link;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_io::{IoBackend, Stream};
 use flumen_model::Code;
@@ -75,7 +76,7 @@ impl Drop for Responder {
 /// silence.
 pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts>) {
     let Handoff { parts, caller, unread, .. } = handoff;
-    let connection = match links.backend.adopt(parts) {
+    let connection = match Link::adopt(&links.backend, parts) {
         Ok(stream) => Connection::new(stream),
         Err(error) => return tracing::warn!(%error, "failed to move a peer connection to its core"),
     };
@@ -88,12 +89,14 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
 
     let (owner, socket, responses) = (links.clone(), connection.clone(), queue.clone());
     drop(links.backend.spawn(async move {
-        // A node that was replaced or removed is disconnected, and so is one that lacks a required feature.
+        // A node that was replaced or removed is disconnected, and so is one that lacks a required feature
+        // or TLS.
         let is_authorized = || {
             let roster = &owner.roster;
             !owner.is_closed()
                 && roster.check_member(&caller).is_ok()
                 && roster.supports_required_features(caller.features_known)
+                && (socket.stream.is_tls() || !roster.is_tls_required())
         };
         run_keepalive(&owner.backend, &socket, &responses, is_authorized).await;
         socket.end(closed("the peer is unresponsive or no longer a member"));
@@ -151,7 +154,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
 
 async fn run_keepalive<B: IoBackend>(
     backend: &B,
-    connection: &Connection<B::Stream>,
+    connection: &Connection<Link<B>>,
     queue: &ResponseQueue,
     is_authorized: impl Fn() -> bool,
 ) {

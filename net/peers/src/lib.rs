@@ -13,8 +13,10 @@
 //!
 //! Each shard has its [`Links`] for Raft messages, and each core has separate ones for RPC, so that neither
 //! waits for the other. Each core has a [`Roster`] with this node's identity and the members. One core runs
-//! the [`PeerListener`]. Nothing is encrypted, and only the handshake is authenticated: peers belong on a
-//! private network.
+//! the [`PeerListener`].
+//!
+//! With [`PeerSecurity`], links use mutual TLS. Without it nothing is encrypted and only the handshake is
+//! authenticated, so the nodes belong on a private network.
 #![forbid(unsafe_code)]
 
 mod connection;
@@ -30,6 +32,7 @@ mod listener;
 mod outgoing;
 mod roster;
 mod secret;
+mod security;
 #[cfg(test)]
 mod tests;
 
@@ -39,3 +42,4 @@ pub use links::{LinkHandler, Links};
 pub use listener::{Handoff, PeerListener};
 pub use roster::{Identity, Member, Roster};
 pub use secret::Secret;
+pub use security::PeerSecurity;

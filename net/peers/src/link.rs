@@ -8,6 +8,7 @@ use crate::links::Links;
 use crate::outgoing::Outgoing;
 use crate::roster::Member;
 use bytes::Bytes;
+use flumen_connection::Link as PeerStream;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_io::{IoBackend, Mono, Stream};
 use flumen_model::node::limits::{
@@ -177,6 +178,7 @@ impl Link {
                     |now: Member| now.directory == member.directory && now.addresses.contains(&address);
                 owner.roster.member(link.node).is_some_and(is_same)
                     && owner.roster.supports_required_features(known)
+                    && (socket.stream.is_tls() || !owner.roster.is_tls_required())
             };
             link.run_keepalive(&owner.backend, &socket, is_authorized).await;
         }));
@@ -190,7 +192,11 @@ impl Link {
         written
     }
 
-    async fn write<B: IoBackend>(&self, links: &Links<B>, connection: &Connection<B::Stream>) -> Result<()> {
+    async fn write<B: IoBackend>(
+        &self,
+        links: &Links<B>,
+        connection: &Connection<PeerStream<B>>,
+    ) -> Result<()> {
         let mut last_write = links.backend.now();
         loop {
             if let Some(reason) = connection.ended() {
@@ -239,7 +245,7 @@ impl Link {
     async fn run_keepalive<B: IoBackend>(
         &self,
         backend: &B,
-        connection: &Connection<B::Stream>,
+        connection: &Connection<PeerStream<B>>,
         is_authorized: impl Fn() -> bool,
     ) {
         let mut missed = 0;
@@ -253,8 +259,9 @@ impl Link {
             if missed == PEER_KEEPALIVES_MISSED_MAX {
                 connection.end(closed("the peer is unresponsive: it is hung, or the network is partitioned"));
             } else if !is_authorized() {
-                connection
-                    .end(closed("the peer is no longer a member, has a new address, or needs an upgrade"));
+                connection.end(closed(
+                    "the peer is no longer a member, has a new address, or needs an upgrade or TLS",
+                ));
             }
         }
         self.wake();

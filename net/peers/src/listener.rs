@@ -5,7 +5,7 @@ use crate::greeting::Purpose;
 use crate::handshake;
 use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
-use flumen_connection::{ConnectionLimit, Permit, accept};
+use flumen_connection::{ConnectionLimit, Link, LinkParts, Permit, accept};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Listener, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_UNAUTHENTICATED_MAX};
@@ -25,7 +25,7 @@ const REASONS_KEPT: usize = 16;
 pub struct Handoff<P> {
     /// The target shard.
     pub shard: ShardId,
-    pub(crate) parts: P,
+    pub(crate) parts: LinkParts<P>,
     pub(crate) caller: Identity,
     /// Bytes received after the handshake.
     pub(crate) unread: BytesMut,
@@ -83,7 +83,7 @@ impl<B: IoBackend> PeerListener<B> {
             .set(Box::new(move |identity, question| Box::pin(inquiry_handler(identity, question))));
     }
 
-    async fn serve_inquiry(&self, stream: &B::Stream, identity: Identity, unread: BytesMut) -> Result<()> {
+    async fn serve_inquiry(&self, stream: &Link<B>, identity: Identity, unread: BytesMut) -> Result<()> {
         let question = handshake::read_message(stream, unread).await?;
         let Some(inquiry_handler) = self.inquiry_handler.get() else { return Ok(()) };
         handshake::write_message(stream, &inquiry_handler(identity, question).await).await
@@ -112,19 +112,19 @@ impl<B: IoBackend> PeerListener<B> {
         self.listener.close();
     }
 
-    fn start_handshake(self: &Rc<Self>, stream: B::Stream, permit: Permit) {
+    fn start_handshake(self: &Rc<Self>, socket: B::Stream, permit: Permit) {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
             let late = |_| Err(Error::new(Code::Timeout, "the handshake timed out"));
-            let handshake =
-                timeout(&this.backend, limit, handshake::accept(&this.backend, &this.roster, &stream)).await;
-            match handshake.unwrap_or_else(late) {
-                Ok(handshake::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
+            let peer = socket.peer_addr();
+            let handshake = handshake::accept(&this.backend, &this.roster, socket, this.address());
+            match timeout(&this.backend, limit, handshake).await.unwrap_or_else(late) {
+                Ok((stream, handshake::Caller { identity, purpose: Purpose::Link(shard), unread })) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };
                     (this.send)(handoff);
                 }
-                Ok(handshake::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
+                Ok((stream, handshake::Caller { identity, purpose: Purpose::Inquiry, unread })) => {
                     // The sender retries if it gets no response.
                     let _ = handshake::with_inquiry_timeout(
                         &this.backend,
@@ -133,21 +133,20 @@ impl<B: IoBackend> PeerListener<B> {
                     .await;
                     drop(stream.shutdown(Shutdown::Write));
                 }
-                Ok(handshake::Caller { identity, .. }) => {
+                Ok((stream, handshake::Caller { identity, .. })) => {
                     this.roster.note_claim(identity);
                     drop(stream.shutdown(Shutdown::Write));
                 }
-                Err(error) => this.reject(&stream, error),
+                Err(error) => this.log_rejection(peer, error),
             }
             drop(permit);
         }));
     }
 
-    fn reject(&self, stream: &B::Stream, error: Error) {
-        let _ = stream.shutdown(Shutdown::Both);
+    fn log_rejection(&self, peer: SocketAddr, error: Error) {
         let mut logged = self.logged.borrow_mut();
         if !logged.contains(&error.message) {
-            tracing::warn!(peer = %stream.peer_addr().ip(), %error, "rejected a peer connection");
+            tracing::warn!(peer = %peer.ip(), %error, "rejected a peer connection");
             logged.truncate(REASONS_KEPT - 1);
             logged.push_front(error.message);
         }

@@ -2,6 +2,7 @@
 //! are set only by the roster's owner, never learned from a connection.
 
 use crate::secret::Secret;
+use crate::security::PeerSecurity;
 use flumen_model::{Code, Error, NodeId, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -58,14 +59,30 @@ pub struct Roster {
     /// The features that each member supported when it last connected.
     features: RefCell<BTreeMap<NodeId, u64>>,
     routes: RefCell<BTreeMap<NodeId, Route>>,
+    /// The secret of plaintext connections.
     secret: Option<Secret>,
+    security: Option<PeerSecurity>,
 }
 
 impl Roster {
     /// Starts without members.
     pub fn new(me: Identity, secret: Option<Secret>) -> Roster {
         let (members, claims, features) = (RefCell::default(), RefCell::default(), RefCell::default());
-        Roster { me: Cell::new(me), members, claims, features, routes: RefCell::default(), secret }
+        Roster {
+            me: Cell::new(me),
+            members,
+            claims,
+            features,
+            routes: RefCell::default(),
+            secret,
+            security: None,
+        }
+    }
+
+    /// Uses mutual TLS with every node that is secured too.
+    #[must_use]
+    pub fn with_security(self, security: PeerSecurity) -> Roster {
+        Roster { security: Some(security), ..self }
     }
 
     /// This node's identity.
@@ -166,12 +183,25 @@ impl Roster {
         self.secret.as_ref()
     }
 
-    /// Checks that an address may be bound or connected to. Without a secret, only loopback is allowed.
+    pub(crate) fn security(&self) -> Option<&PeerSecurity> {
+        self.security.as_ref()
+    }
+
+    pub(crate) fn is_tls_required(&self) -> bool {
+        self.security().is_some_and(PeerSecurity::is_required)
+    }
+
+    /// Whether other hosts are kept out of plaintext connections at this address, by a secret or by loopback.
+    pub(crate) fn is_plaintext_protected(&self, address: SocketAddr) -> bool {
+        self.secret.is_some() || address.ip().to_canonical().is_loopback()
+    }
+
+    /// Checks that an address may be bound or connected to. Without a secret or TLS, only loopback is allowed.
     ///
     /// # Errors
     /// The message explains how to set up a secret.
     pub fn check_address(&self, address: SocketAddr) -> Result<()> {
-        if self.secret.is_some() || address.ip().to_canonical().is_loopback() {
+        if self.security.is_some() || self.is_plaintext_protected(address) {
             return Ok(());
         }
         let message = format!(

@@ -45,6 +45,18 @@ impl Secret {
         }
         Ok(Secret(secret.to_vec()))
     }
+
+    /// Derives the secret for one TLS session.
+    pub(crate) fn bound_to(&self, channel_binding: &[u8; 32]) -> Secret {
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("a key may have any length");
+        Secret(
+            mac.chain_update(b"flumen peer tls")
+                .chain_update(channel_binding)
+                .finalize()
+                .into_bytes()
+                .to_vec(),
+        )
+    }
 }
 
 impl fmt::Debug for Secret {

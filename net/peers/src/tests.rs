@@ -9,6 +9,7 @@ mod links;
 mod raft_group;
 mod real;
 mod requests;
+mod tls;
 
 use crate::{Identity, LinkHandler, Links, Member, PeerListener, Responder, Roster, Secret};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -144,13 +145,17 @@ struct Node<B: IoBackend> {
 
 impl<B: IoBackend> Node<B> {
     async fn start(backend: &B, me: Identity, secret: Option<Secret>) -> Node<B> {
-        let (roster, recorder) = (Rc::new(Roster::new(me, secret)), Rc::new(Recorder::default()));
+        Node::start_at(backend, Roster::new(me, secret), LOOPBACK).await
+    }
+
+    async fn start_at(backend: &B, roster: Roster, address: SocketAddr) -> Node<B> {
+        let (me, roster, recorder) = (roster.me(), Rc::new(roster), Rc::new(Recorder::default()));
         let links = Links::new(backend.clone(), roster.clone(), recorder.clone());
         let inside = links.clone();
-        let listener = PeerListener::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| {
+        let listener = PeerListener::open(backend.clone(), roster.clone(), address, move |handoff| {
             inside.serve(handoff)
         });
-        let listener = listener.await.expect("loopback needs no secret");
+        let listener = listener.await.expect("the address is allowed");
         drop(backend.spawn(listener.clone().run()));
         Node { id: me.node.unwrap_or_default(), roster, recorder, links, listener }
     }

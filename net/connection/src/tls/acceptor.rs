@@ -58,16 +58,24 @@ impl<B: IoBackend> TlsAcceptor<B> {
         None
     }
 
-    async fn handshake_in_turn(&self, socket: &B::Stream, first_bytes: BytesMut) -> Result<Box<TlsSession>, Failure> {
+    async fn handshake_in_turn(
+        &self,
+        socket: &B::Stream,
+        first_bytes: BytesMut,
+    ) -> Result<Box<TlsSession>, Failure> {
         let turn = timeout(&self.backend, self.timeout, self.limit.acquire(socket.peer_addr().ip())).await;
         let turn = turn.map_err(|_| {
-            Error::new(Code::Busy, "too many clients are connecting at once; make clients reuse their connections")
+            Error::new(
+                Code::Busy,
+                "too many clients are connecting at once; make clients reuse their connections",
+            )
         })?;
         // Boxed to keep the tasks of waiting connections small.
         match select2(Box::pin(self.handshake(socket, first_bytes)), self.expire(&turn)).await {
             Either::Left(result) => result,
             Either::Right(()) => {
-                let message = "the handshake timed out; check the client's network, or raise limits.handshake_ms_max";
+                let message =
+                    "the handshake timed out; check the client's network, or raise limits.handshake_ms_max";
                 Err(Error::new(Code::Timeout, message).into())
             }
         }
@@ -75,12 +83,14 @@ impl<B: IoBackend> TlsAcceptor<B> {
 
     async fn handshake(&self, socket: &B::Stream, first_bytes: BytesMut) -> Result<Box<TlsSession>, Failure> {
         let handshake = Handshake { backend: &self.backend, socket, steps: Some(&self.steps) };
-        let mut session = handshake.accept(self.tls.server_config(), first_bytes).await.map_err(|mut failure| {
-            if failure.error.code == Code::Closed {
-                failure.error.message += "; check that the client trusts this node's CA and uses a name in its certificate";
-            }
-            failure
-        })?;
+        let mut session =
+            handshake.accept(self.tls.server_config(), first_bytes).await.map_err(|mut failure| {
+                if failure.error.code == Code::Closed {
+                    failure.error.message +=
+                        "; check that the client trusts this node's CA and uses a name in its certificate";
+                }
+                failure
+            })?;
         if let Some(certificate) = session.connection.peer_certificates().and_then(<[_]>::first).cloned() {
             // A certificate without a subject identifies no principal, and its client can still log in with SASL.
             session.subject = handshake.compute(move || subject_of(&certificate).ok()).await;

@@ -55,10 +55,15 @@ pub async fn accept_tls<B: IoBackend>(
 ///
 /// # Errors
 /// See [`accept_tls`]. In TLS 1.3, a client learns from its first read that its own certificate was rejected.
-pub async fn connect_tls<B: IoBackend>(backend: &B, socket: B::Stream, config: Arc<ClientConfig>) -> Result<Link<B>> {
+pub async fn connect_tls<B: IoBackend>(
+    backend: &B,
+    socket: B::Stream,
+    config: Arc<ClientConfig>,
+) -> Result<Link<B>> {
     let name = ServerName::from(socket.peer_addr().ip());
     let connection = backend.compute(move || ClientConnection::new(config, name)).await;
-    let session = TlsSession::new(connection.map_err(|error| explain(&error, Side::Client))?, BytesMut::new());
+    let session =
+        TlsSession::new(connection.map_err(|error| explain(&error, Side::Client))?, BytesMut::new());
     let handshake = Handshake { backend, socket: &socket, steps: None };
     match handshake.run(session).await {
         Ok(session) => Ok(Link::encrypted(backend, socket, session)),

@@ -64,7 +64,8 @@ impl TlsSession {
     /// Passes up to `bytes` bytes of ciphertext to rustls, and returns how many it took: none after a close_notify.
     fn feed(&mut self, bytes: usize) -> Result<usize> {
         let fed = self.connection.read_tls(&mut &self.ciphertext[..bytes]);
-        let fed = fed.map_err(|error| Error::new(Code::Tls, format!("received an invalid TLS message: {error}")))?;
+        let fed =
+            fed.map_err(|error| Error::new(Code::Tls, format!("received an invalid TLS message: {error}")))?;
         self.ciphertext.advance(fed);
         let side = match self.connection {
             rustls::Connection::Client(_) => Side::Client,

@@ -56,7 +56,10 @@ impl<B: IoBackend> TlsStream<B> {
         loop {
             let decrypted = self.session.borrow_mut().decrypt(&mut buf);
             if let Some(read) = decrypted {
-                return (read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message)), buf);
+                return (
+                    read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message)),
+                    buf,
+                );
             }
             if self.read_since_yield.get() >= BYTES_PER_YIELD {
                 self.read_since_yield.set(0);
@@ -97,7 +100,11 @@ impl<B: IoBackend> TlsStream<B> {
     }
 
     /// See [`Stream::write`].
-    pub(crate) async fn write(&self, socket: &B::Stream, mut slices: Vec<Bytes>) -> (io::Result<()>, Vec<Bytes>) {
+    pub(crate) async fn write(
+        &self,
+        socket: &B::Stream,
+        mut slices: Vec<Bytes>,
+    ) -> (io::Result<()>, Vec<Bytes>) {
         let unfinished = ShutdownOnDrop(socket);
         let result = self.write_all(socket, &mut slices).await;
         std::mem::forget(unfinished);

@@ -83,7 +83,11 @@ async fn accept(acceptor: &TlsAcceptor<MemBackend>, socket: MemStream) -> Option
 }
 
 /// The client's and the server's end of a TLS connection.
-async fn connected(backend: &MemBackend, certificates: &Certificates, config: Arc<ClientConfig>) -> (MemLink, MemLink) {
+async fn connected(
+    backend: &MemBackend,
+    certificates: &Certificates,
+    config: Arc<ClientConfig>,
+) -> (MemLink, MemLink) {
     let ((client, server), acceptor) = (sockets(backend, 0).await, certificates.acceptor(backend));
     let (client, server) = join2(connect_tls(backend, client, config), accept(&acceptor, server)).await;
     (client.unwrap(), server.unwrap())

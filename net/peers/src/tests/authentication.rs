@@ -130,7 +130,7 @@ fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
     });
 }
 
-async fn is_closed_by_peer(backend: &MemBackend, stream: &<MemBackend as IoBackend>::Stream) -> bool {
+async fn is_closed_by_peer(backend: &MemBackend, stream: &impl Stream) -> bool {
     let limit = Duration::from_millis(2 * PEER_HELLO_MS_MAX);
     let read = flumen_io::local::timeout(backend, limit, stream.read(BytesMut::with_capacity(200))).await;
     matches!(read, Ok((Ok(Read::End) | Err(_), _)))

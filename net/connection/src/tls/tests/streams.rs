@@ -22,7 +22,8 @@ fn slices_of_any_size_arrive_in_order_through_buffers_of_any_size() {
                 let bytes = backend.entropy() as usize % if slices.len() % 100 == 0 { 150_000 } else { 300 };
                 slices.push(rest.split_to(bytes.min(rest.len())));
             }
-            let ((written, _), (received, _)) = join2(server.write(slices), receive(&client, sent.len(), step)).await;
+            let ((written, _), (received, _)) =
+                join2(server.write(slices), receive(&client, sent.len(), step)).await;
             assert!(written.is_ok() && received == sent, "reads of {step} bytes");
         }
     });
@@ -36,11 +37,13 @@ fn both_ends_write_more_than_the_sockets_hold_at_once_over_tls_1_2_and_1_3() {
         roots.add(rustls::pki_types::pem::PemObject::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
         for version in rustls::ALL_VERSIONS {
             let provider = certificates.client(None).crypto_provider().clone();
-            let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
+            let config =
+                ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
             let config = config.with_root_certificates(roots.clone()).with_no_client_auth();
             let (client, server) = connected(&backend, &certificates, Arc::new(config)).await;
             let sent = pattern(2 << 20);
-            let exchange = async |link| join2(send(link, sent.clone()), receive(link, sent.len(), 65_536)).await.1.0;
+            let exchange =
+                async |link| join2(send(link, sent.clone()), receive(link, sent.len(), 65_536)).await.1.0;
             let (one, other) = join2(exchange(&client), exchange(&server)).await;
             assert!(one == sent && other == sent, "{version:?}");
         }
@@ -62,7 +65,9 @@ fn cancelled_reads_lose_nothing() {
         let impatient = async {
             let (mut received, mut cancelled) = (Vec::new(), 0);
             while received.len() < sent.len() {
-                match timeout(&backend, Duration::from_millis(1), server.read(BytesMut::with_capacity(999))).await {
+                match timeout(&backend, Duration::from_millis(1), server.read(BytesMut::with_capacity(999)))
+                    .await
+                {
                     Ok((read, buf)) => received.extend_from_slice(read.map(|_| &buf).unwrap()),
                     Err(_) => cancelled += 1,
                 }
