@@ -1,5 +1,5 @@
-//! The controller: changes to the cluster metadata (topics, features, producer ids, node liveness) and their
-//! distribution to the shards.
+//! The controller: changes to the cluster metadata (topics, features, producer ids, node liveness, security)
+//! and their distribution to the shards.
 //!
 //! It exists on shard 0 of every node, and is active on the node that leads the metadata Raft group. The
 //! metadata state machine makes the decisions, from committed commands. The controller publishes each new
@@ -7,6 +7,7 @@
 
 mod features;
 mod liveness;
+mod security;
 mod topics;
 
 pub(crate) use features::check_known;

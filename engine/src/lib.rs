@@ -20,7 +20,7 @@ pub mod state_machine;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
-pub use flumen_state::{groups, metadata, offsets, producers, shares};
+pub use flumen_state::{groups, metadata, offsets, producers, security, shares};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
 pub use controller::Controller;

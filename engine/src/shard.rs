@@ -198,6 +198,11 @@ impl<B: IoBackend> Shard<B> {
         self.view.borrow().clone()
     }
 
+    /// Accesses the metadata that this shard has applied, without touching its shared reference count.
+    pub fn with_view<T>(&self, access: impl FnOnce(&MetadataView) -> T) -> T {
+        access(&self.view.borrow())
+    }
+
     /// Looks up a partition on this shard.
     ///
     /// # Errors

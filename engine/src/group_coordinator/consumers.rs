@@ -3,13 +3,14 @@
 
 use super::GroupCoordinator;
 use crate::groups::{
-    AnyGroupResponse, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups,
-    Now,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups, GroupRequest,
+    HeartbeatResponse, Now,
 };
 use crate::offsets::Subscription;
 use crate::shard::shutting_down;
 use flumen_io::IoBackend;
 use flumen_model::Result;
+use std::net::IpAddr;
 
 impl<B: IoBackend> GroupCoordinator<B> {
     /// Responds to a heartbeat once its effect is durable. Most heartbeats change nothing and do not wait.
@@ -17,17 +18,18 @@ impl<B: IoBackend> GroupCoordinator<B> {
         &self,
         now: Now,
         request: ConsumerHeartbeat,
-    ) -> Result<AnyGroupResponse> {
+        client: Option<(&str, IpAddr)>,
+    ) -> Result<HeartbeatResponse> {
         let (call, receiver) = self.register_call();
         let id_bits = self.random_member_id();
         self.offsets.with(|offsets| {
             let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
             let mut coordinator = self.groups.borrow_mut();
             coordinator.set_group_settings(offsets.group_settings().clone());
-            coordinator.consumer_heartbeat(now, call, request, id_bits, stored);
+            coordinator.consumer_heartbeat(now, call, request, client, id_bits, stored);
         });
         self.apply_effects();
-        receiver.receive().await.ok_or_else(shutting_down)?
+        receiver.receive().await.ok_or_else(shutting_down)?.map(ConsumerHeartbeat::from_response)
     }
 
     pub(super) fn list_consumer_groups(&self) -> Vec<(Box<str>, ConsumerStatus)> {

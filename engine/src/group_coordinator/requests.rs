@@ -1,7 +1,7 @@
 //! Request dispatch of the group coordinator.
 
 use super::GroupCoordinator;
-use crate::groups::{AnyGroupRequest, AnyGroupResponse, GroupRequest};
+use crate::groups::{AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat, GroupRequest};
 use crate::offsets::Subscription;
 use crate::shard::shutting_down;
 use flumen_io::IoBackend;
@@ -74,7 +74,13 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 Response::DeleteGroups(responses)
             }
             Request::DeleteOffsets(request) => Response::DeleteOffsets(self.delete_offsets(request).await?),
-            Request::ConsumerHeartbeat(request) => self.handle_consumer_heartbeat(now, request).await?,
+            Request::ConsumerHeartbeat(request) => {
+                Response::ConsumerHeartbeat(self.handle_consumer_heartbeat(now, request, None).await?)
+            }
+            Request::AuthenticatedHeartbeat(AuthenticatedHeartbeat { heartbeat, principal, host }) => {
+                let response = self.handle_consumer_heartbeat(now, heartbeat, Some((&principal, host)));
+                Response::AuthenticatedHeartbeat(response.await?)
+            }
             Request::ListConsumerGroups(_) => Response::ListConsumerGroups(self.list_consumer_groups()),
             Request::DescribeConsumerGroups(request) => {
                 Response::DescribeConsumerGroups(self.describe_consumer_groups(&request))

@@ -135,6 +135,9 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let (group, code) = match request {
             AnyGroupRequest::JoinGroup(request) => (&request.group, Code::InconsistentProtocol),
             AnyGroupRequest::ConsumerHeartbeat(request) => (&request.group, Code::UnknownGroup),
+            AnyGroupRequest::AuthenticatedHeartbeat(request) => {
+                (&request.heartbeat.group, Code::UnknownGroup)
+            }
             AnyGroupRequest::CommitOffsets(request) => (&request.group, Code::UnknownGroup),
             _ => return Ok(()),
         };

@@ -29,12 +29,12 @@ pub use coordinator::{Coordinator, Effect, Now, Settings, StoreReason, check_nam
 pub use events::{GroupEvent, MembershipChanges, Rebalance, RebalanceReason, ShareMembership};
 pub use member::CallId;
 pub use requests::{
-    AlterGroupSettings, AnyGroupRequest, AnyGroupResponse, ClearOffsets, CommitOffsets, CommittedOffset,
-    ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups,
-    DeleteOffsets, DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing,
-    GroupRequest, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember,
-    LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription,
-    SyncGroup, SyncResponse, TopicOffsets,
+    AlterGroupSettings, AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat, ClearOffsets,
+    CommitOffsets, CommittedOffset, ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat,
+    ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
+    GroupDescription, GroupListing, GroupRequest, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup,
+    JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings,
+    ListGroups, MemberDescription, SyncGroup, SyncResponse, TopicOffsets,
 };
 pub use share_group::{
     AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,

@@ -7,4 +7,5 @@ pub mod groups;
 pub mod metadata;
 pub mod offsets;
 pub mod producers;
+pub mod security;
 pub mod shares;

@@ -1,7 +1,7 @@
 //! The state machine of the metadata Raft group (number 0): nodes, topics with their settings and replica
-//! placement, and the id counters. It is pure: the same commands in the same order give the same state,
-//! outcomes and bytes on every node. It never reads a clock, uses an RNG or does I/O; each command carries
-//! its own time and random bits.
+//! placement, the id counters, and the security tables. It is pure: the same commands in the same order give
+//! the same state, outcomes and bytes on every node. It never reads a clock, uses an RNG or does I/O; each
+//! command carries its own time and random bits.
 //!
 //! Other cores follow it through a [`MetadataView`], which costs one pointer to share and tells them which
 //! replicas to create and delete.
@@ -12,7 +12,7 @@ mod command;
 mod factor;
 pub(crate) mod flat;
 mod node;
-mod paged;
+pub(crate) mod paged;
 mod placement;
 mod snapshot;
 mod standalone;
@@ -36,6 +36,7 @@ pub use topic::{
 pub use topology::{Assignment, JoinNode, TopologyChange};
 pub use view::{ClusterIdentity, MetadataView};
 
+use flumen_model::security::Acl;
 use flumen_model::{NodeId, ProducerId, RaftGroupId, Result, ShardId};
 use placement::Loads;
 use std::sync::Arc;
@@ -46,6 +47,9 @@ use view::Tables;
 pub const FEATURE_CLUSTER: u64 = 4;
 /// The finalized feature for adding and removing nodes and reassigning replicas.
 pub const FEATURE_REASSIGNMENTS: u64 = 128;
+/// The finalized feature for the security tables. Initializing them finalizes it, also on a standalone node, so
+/// that a cluster which grows from that node admits no release without them.
+pub const FEATURE_SECURITY: u64 = 2048;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +75,11 @@ pub enum Outcome {
     Node,
     /// The cluster's membership or replica placement changed.
     TopologyChanged,
+    /// The security tables changed.
+    SecurityChanged {
+        /// The ACLs that the change deleted.
+        deleted_acls: Vec<Acl>,
+    },
     /// The command was a duplicate and changed nothing.
     Unchanged,
 }

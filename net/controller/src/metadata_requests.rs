@@ -5,7 +5,8 @@ use flumen_engine::metadata::Command;
 use flumen_io::IoBackend;
 use flumen_model::{ProducerId, Result};
 use flumen_rpc::{
-    AlterTopic, ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic, MetadataVersion, NewProducer,
+    AlterTopic, ChangeMetadata, ChangeSecurity, CreateTopic, DeleteTopic, GrowTopic, MetadataVersion,
+    NewProducer, SecurityChanged,
 };
 use std::rc::Rc;
 
@@ -59,8 +60,14 @@ impl<B: IoBackend> ControllerService<B> {
                 self.change_topology(command).await
             }
             Command::DeleteTopic { topic } => self.controller()?.delete_topic_by_id(*topic).await,
+            Command::Security(change) => self.controller()?.change_security(change.clone()).await.map(|_| ()),
             command => self.controller()?.commit(command).await.map(|_| ()),
         }
+    }
+
+    /// Handles [`ChangeSecurity`].
+    pub async fn change_security(self: Rc<Self>, request: ChangeSecurity) -> Result<SecurityChanged> {
+        Ok(SecurityChanged { deleted_acls: self.controller()?.change_security(request.0).await? })
     }
 
     /// Handles [`MetadataVersion`].

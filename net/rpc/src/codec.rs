@@ -169,6 +169,7 @@ kinds! {
     39 AdminOperation;
     40 Reassign;
     41 ReaderHeartbeat;
+    42 ChangeSecurity;
     Groups {
         64 JoinGroup;
         65 SyncGroup;
@@ -189,6 +190,7 @@ kinds! {
         80 ClearOffsets;
         81 AlterGroupSettings;
         82 ListGroupSettings;
+        83 AuthenticatedHeartbeat;
     }
 }
 

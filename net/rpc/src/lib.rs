@@ -21,6 +21,7 @@ mod queue;
 mod remote;
 mod request;
 mod router;
+mod security;
 mod share;
 
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
@@ -39,6 +40,7 @@ pub use request::{
     TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
+pub use security::{ChangeSecurity, SecurityChanged};
 pub use share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,
 };

@@ -320,6 +320,7 @@ fn is_idempotent(request: &AnyRequest) -> bool {
         | AnyRequest::AdminOperation(_)
         | AnyRequest::ReaderHeartbeat(_)
         | AnyRequest::Reassign(_) => true,
+        AnyRequest::ChangeSecurity(request) => request.0.is_idempotent(),
         AnyRequest::Groups(request) => matches!(
             request,
             AnyGroupRequest::Heartbeat(_)

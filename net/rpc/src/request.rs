@@ -7,6 +7,7 @@ use crate::fetch::FetchId;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
+use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
@@ -320,6 +321,7 @@ requests! {
     NewProducer(NewProducer) -> ProducerId;
     ChangeMetadata(ChangeMetadata) -> ();
     MetadataVersion(MetadataVersion) -> u64;
+    ChangeSecurity(ChangeSecurity) -> SecurityChanged;
     // Handled by the group coordinator.
     Groups(groups::AnyGroupRequest) -> groups::AnyGroupResponse;
 }

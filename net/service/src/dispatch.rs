@@ -78,6 +78,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 NewProducer => new_producer,
                 ChangeMetadata => change_metadata,
                 MetadataVersion => metadata_version,
+                ChangeSecurity => change_security,
             }
         }
     }

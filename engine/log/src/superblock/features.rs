@@ -36,6 +36,8 @@ pub enum Feature {
     CompressionValidation = 512,
     /// Settings of consumer groups. Finalized like queues.
     GroupSettings = 1024,
+    /// Users, ACLs, quotas and the security mode in the metadata. Finalized like queues.
+    Security = 2048,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -57,7 +59,8 @@ pub const FEATURES_BEFORE_JOURNAL_BYPASS: u64 = Feature::Queues as u64
 pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | FEATURES_BEFORE_JOURNAL_BYPASS
     | Feature::CompressionValidation as u64
-    | Feature::GroupSettings as u64;
+    | Feature::GroupSettings as u64
+    | Feature::Security as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -73,6 +76,7 @@ impl Feature {
             Feature::Reassignments,
             Feature::CompressionValidation,
             Feature::GroupSettings,
+            Feature::Security,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -92,6 +96,7 @@ impl Feature {
             Feature::JournalBypass => "journal bypass",
             Feature::CompressionValidation => "the topic setting compression.validation.enable",
             Feature::GroupSettings => "consumer group settings",
+            Feature::Security => "users and ACLs",
         }
     }
 }

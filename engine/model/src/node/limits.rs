@@ -10,6 +10,7 @@ mod groups;
 mod nodes;
 mod peers;
 mod retention;
+mod security;
 
 pub use clients::*;
 pub use formats::*;
@@ -17,6 +18,7 @@ pub use groups::*;
 pub use nodes::*;
 pub use peers::*;
 pub use retention::*;
+pub use security::*;
 
 /// The largest journal of a shard. Positions within a journal file must fit in 32 bits.
 pub const JOURNAL_BYTES_MAX: u64 =

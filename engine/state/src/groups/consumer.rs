@@ -18,6 +18,7 @@ mod partition_set;
 mod patterns;
 mod re2;
 mod reconcile;
+mod subscriber;
 mod subscription;
 mod target;
 
@@ -41,6 +42,7 @@ pub(super) use describe::describe_empty;
 pub(super) use durable::is_consumer_protocol;
 pub use partition_set::Assigned;
 pub(super) use patterns::MatchBudget;
+pub(super) use subscriber::Subscriber;
 
 /// The epochs with which a member leaves permanently or temporarily.
 const LEAVE_EPOCH: i32 = -1;
@@ -185,6 +187,7 @@ impl ConsumerGroup {
         context: &mut Context<'_>,
         call: CallId,
         request: ConsumerHeartbeat,
+        subscriber: Option<Subscriber>,
         random_bits: u128,
     ) -> Result<()> {
         let id: Box<str> = match request.member.as_str() {
@@ -222,7 +225,7 @@ impl ConsumerGroup {
         let is_full = request.rebalance_timeout_ms.is_some()
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
-        if self.update(context, &id, &request) || is_new {
+        if self.update(context, &id, &request, subscriber) || is_new {
             self.require_target(context, &id, is_new);
             epoch = self.epoch;
         }
@@ -293,13 +296,21 @@ impl ConsumerGroup {
     }
 
     /// Applies the changes in a heartbeat. Returns whether they need a new target assignment.
-    fn update(&mut self, context: &Context<'_>, id: &str, request: &ConsumerHeartbeat) -> bool {
+    fn update(
+        &mut self,
+        context: &Context<'_>,
+        id: &str,
+        request: &ConsumerHeartbeat,
+        subscriber: Option<Subscriber>,
+    ) -> bool {
         let member = self.members.get_mut(id).expect("the member was checked");
         member.session_ms = context.session_ms;
         member.rebalance_ms = request.rebalance_timeout_ms.unwrap_or(member.rebalance_ms);
         // A change of the preferred assignor alone triggers no rebalance; it counts in the next one.
         member.assignor = request.assignor.as_deref().map_or(member.assignor, Assignor::of_name);
-        if request.topics.is_none() && request.pattern.is_none() {
+        let has_same_rights =
+            member.subscription.pattern.is_none() || member.subscription.subscriber == subscriber;
+        if request.topics.is_none() && request.pattern.is_none() && has_same_rights {
             return false;
         }
         let names = match &request.topics {
@@ -307,7 +318,7 @@ impl ConsumerGroup {
             None => member.subscription.names.clone(),
         };
         let pattern = request.pattern.as_deref().or(member.subscription.pattern.as_deref());
-        let subscription = TopicSubscription::new(names, pattern);
+        let subscription = TopicSubscription::new(names, pattern, subscriber);
         self.subscribe(context.topics, id, subscription)
     }
 

@@ -6,7 +6,7 @@
 mod admin;
 
 use super::classic_group::{ClassicGroup, Context, unknown_member};
-use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_consumer_protocol};
+use super::consumer::{ConsumerGroup, MatchBudget, Subscriber, check_heartbeat, is_consumer_protocol};
 use super::consumer_settings::ConsumerSettings;
 use super::events::{GroupEvent, RebalanceReason, RebalanceTracker};
 use super::member::CallId;
@@ -22,6 +22,7 @@ use flumen_model::node::limits::{
 };
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// The current time on both clocks.
@@ -303,13 +304,14 @@ impl Coordinator {
         Err(Error::new(Code::LimitReached, message))
     }
 
-    /// Handles a consumer-protocol heartbeat. The response is an effect. `stored` is the group's durable
-    /// generation.
+    /// Handles a consumer-protocol heartbeat. The response is an effect. `client` is the sender's principal
+    /// and address, if security is initialized. `stored` is the group's durable generation.
     pub fn consumer_heartbeat(
         &mut self,
         now: Now,
         call: CallId,
         request: ConsumerHeartbeat,
+        client: Option<(&str, IpAddr)>,
         random_bits: u128,
         stored: Option<&Generation>,
     ) {
@@ -317,7 +319,9 @@ impl Coordinator {
             Ok(name) => name,
             Err(error) => return self.out.push(Effect::HeartbeatResponse(call, Err(error))),
         };
-        if let Err(error) = self.try_heartbeat(now, call, &name, request, random_bits, stored) {
+        let subscriber =
+            client.map(|(principal, host)| Subscriber::new(principal, host, self.topics.security()));
+        if let Err(error) = self.try_heartbeat(now, call, &name, (request, subscriber), random_bits, stored) {
             self.out.push(Effect::HeartbeatResponse(call, Err(in_group(name.as_str(), error))));
         }
     }
@@ -327,7 +331,7 @@ impl Coordinator {
         now: Now,
         call: CallId,
         name: &SubscriptionName,
-        request: ConsumerHeartbeat,
+        (request, subscriber): (ConsumerHeartbeat, Option<Subscriber>),
         random_bits: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
@@ -363,7 +367,9 @@ impl Coordinator {
                 *group = GroupKind::Consumer(upgraded(classic, context, &request)?);
             }
             match group {
-                GroupKind::Consumer(group) => group.consumer_heartbeat(context, call, request, random_bits),
+                GroupKind::Consumer(group) => {
+                    group.consumer_heartbeat(context, call, request, subscriber, random_bits)
+                }
                 GroupKind::Classic(_) => unreachable!("the group was just upgraded"),
             }
         })

@@ -11,6 +11,7 @@ use crate::offsets::{Entry, OffsetAndMetadata, Protocol};
 use bytes::Bytes;
 use flumen_model::{PartitionNumber, Result, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
+use std::net::IpAddr;
 
 /// Joins or rejoins a group. The response comes when all members of the generation have joined, which may
 /// take up to the rebalance timeout. It is dropped if the caller has disconnected.
@@ -349,6 +350,19 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<Assigned>,
 }
 
+/// A [`ConsumerHeartbeat`] with the client's identity, which limits the topics that its pattern matches. It
+/// may be sent once security is initialized. While ACLs are enforced, a pattern without an identity matches
+/// nothing.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct AuthenticatedHeartbeat {
+    /// The heartbeat.
+    pub heartbeat: ConsumerHeartbeat,
+    /// The client's principal.
+    pub principal: String,
+    /// The client's address.
+    pub host: IpAddr,
+}
+
 /// The response to a heartbeat of a consumer group (KIP-848) or share group member.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatResponse {
@@ -494,6 +508,7 @@ requests! {
     DeleteGroups -> Vec<Result<()>>;
     DeleteOffsets -> Vec<Result<()>>;
     ConsumerHeartbeat -> HeartbeatResponse;
+    AuthenticatedHeartbeat -> HeartbeatResponse;
     ListConsumerGroups -> Vec<(Box<str>, ConsumerStatus)>;
     DescribeConsumerGroups -> Vec<Result<ConsumerGroupDescription>>;
     ShareHeartbeat -> HeartbeatResponse;

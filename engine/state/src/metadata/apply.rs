@@ -11,7 +11,8 @@ use super::factor::ReplicationFactor;
 use super::placement::PlacementRequest;
 use super::topic::{InitialReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
-use super::{Metadata, Outcome};
+use super::{FEATURE_SECURITY, Metadata, Outcome};
+use crate::security::SecurityChange;
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Error, NodeId, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
@@ -47,7 +48,18 @@ impl Metadata {
             Command::NodeRebuilt { node, directory } => self.node_rebuilt(*node, *directory),
             Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),
             Command::Topology(change) => self.change_topology(change),
+            Command::Security(change) => self.change_security(change),
         }
+    }
+
+    fn change_security(&mut self, change: &SecurityChange) -> Result<Outcome> {
+        let Some((security, deleted_acls)) = self.tables.security.changed(change)? else {
+            return Ok(Outcome::Unchanged);
+        };
+        let tables = self.tables_mut();
+        tables.security = Arc::new(security);
+        tables.features |= FEATURE_SECURITY;
+        Ok(Outcome::SecurityChanged { deleted_acls })
     }
 
     /// Mutable access to the tables, which increments the metadata version.

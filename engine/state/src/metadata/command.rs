@@ -7,6 +7,7 @@ use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_flag, read_member};
 use super::topology::TopologyChange;
+use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
@@ -96,6 +97,8 @@ pub enum Command {
     },
     /// Changes the cluster's membership or replica placement.
     Topology(TopologyChange),
+    /// Changes the security mode, users, ACLs or quotas.
+    Security(SecurityChange),
 }
 
 /// The initialization of the metadata.
@@ -262,6 +265,7 @@ impl Command {
                 out.put_u8((*offline).into());
             }
             Command::Topology(change) => change.put(&mut out),
+            Command::Security(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -312,6 +316,9 @@ impl Command {
                 raft_group: RaftGroupId(reader.u64()?),
                 replica: ReplicaId(reader.u64()?),
             },
+            (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
+                Command::Security(SecurityChange::read(&mut reader, kind)?)
+            }
             (_, 1) => Command::Topology(TopologyChange::read(&mut reader, kind)?),
             _ => return Err(reader.unsupported(kind, version)),
         };
@@ -351,6 +358,7 @@ impl Command {
             Command::NodeRebuilt { .. } => 13,
             Command::RenewReplica { .. } => 14,
             Command::Topology(change) => change.kind(),
+            Command::Security(change) => change.kind(),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! copies one page.
 
 use std::borrow::Borrow;
+use std::slice;
 use std::sync::Arc;
 
 /// A page is split when it exceeds this many entries. A thousand pages hold 100,000 entries.
@@ -9,9 +10,26 @@ const PAGE_ENTRIES_MAX: usize = 128;
 
 /// Entries in the order of their keys, on pages that are never empty.
 #[derive(Clone, Debug)]
-pub(super) struct Paged<K, V> {
+pub(crate) struct Paged<K, V> {
     pages: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
+}
+
+/// An iterator over the entries from some key on.
+pub(crate) struct Entries<'a, K, V> {
+    page: slice::Iter<'a, (K, V)>,
+    pages: slice::Iter<'a, Arc<Vec<(K, V)>>>,
+}
+
+impl<'a, K, V> Iterator for Entries<'a, K, V> {
+    type Item = (&'a K, &'a V);
+
+    fn next(&mut self) -> Option<(&'a K, &'a V)> {
+        if self.page.len() == 0 {
+            self.page = self.pages.next()?.iter();
+        }
+        self.page.next().map(|(key, value)| (key, value))
+    }
 }
 
 impl<K, V> Default for Paged<K, V> {
@@ -22,12 +40,12 @@ impl<K, V> Default for Paged<K, V> {
 
 impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     /// How many entries there are.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// The value of a key.
-    pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
@@ -36,7 +54,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     }
 
     /// Sets the value of a key and returns the previous value.
-    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let at = self.page_of(&key);
         let Some(page) = self.pages.get_mut(at) else {
             self.pages.push(Arc::new(vec![(key, value)]));
@@ -59,7 +77,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     }
 
     /// Removes a key and returns its value.
-    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
@@ -76,18 +94,38 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     }
 
     /// The last key.
-    pub(super) fn last_key(&self) -> Option<&K> {
+    pub(crate) fn last_key(&self) -> Option<&K> {
         self.pages.last().and_then(|page| page.last()).map(|(key, _)| key)
     }
 
     /// All entries in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> + Clone {
         self.pages.iter().flat_map(|page| page.iter()).map(|(key, value)| (key, value))
+    }
+
+    /// The entries from the first key for which `is_before` is false. It must be true for all smaller keys, and
+    /// false for all larger ones.
+    pub(crate) fn iter_from(&self, is_before: impl Fn(&K) -> bool) -> Entries<'_, K, V> {
+        let (at, place) = self.seek(is_before);
+        let mut pages = self.pages[at..].iter();
+        Entries { page: pages.next().map_or([].iter(), |page| page[place..].iter()), pages }
+    }
+
+    /// The last key for which `is_before` is true; see [`Paged::iter_from`].
+    pub(crate) fn last_key_where(&self, is_before: impl Fn(&K) -> bool) -> Option<&K> {
+        let (at, place) = self.seek(is_before);
+        Some(&self.pages.get(at)?[place.checked_sub(1)?].0)
+    }
+
+    /// The page with the last key for which `is_before` is true, and the index after that key.
+    fn seek(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
+        let at = self.pages.partition_point(|page| is_before(&page[0].0)).saturating_sub(1);
+        (at, self.pages.get(at).map_or(0, |page| page.partition_point(|(key, _)| is_before(key))))
     }
 
     /// The entries of all pages that are not shared with another clone. They include every entry that
     /// differs.
-    pub(super) fn unshared(&self, other: &Paged<K, V>) -> impl Iterator<Item = &(K, V)> {
+    pub(crate) fn unshared(&self, other: &Paged<K, V>) -> impl Iterator<Item = &(K, V)> {
         let is_shared = |page: &Arc<Vec<(K, V)>>| {
             other.pages.get(other.page_of(&page[0].0)).is_some_and(|theirs| Arc::ptr_eq(page, theirs))
         };
@@ -121,6 +159,8 @@ mod tests {
                     prop_assert_eq!(paged.remove(&key), map.remove(&key));
                 }
                 prop_assert_eq!(paged.get(&key), map.get(&key));
+                prop_assert!(paged.iter_from(|one| *one < key).take(3).eq(map.range(key..).take(3)));
+                prop_assert_eq!(paged.last_key_where(|one| *one < key), map.range(..key).next_back().map(|(one, _)| one));
                 if time % 300 == 0 {
                     copies.push((paged.clone(), map.clone()));
                 }

@@ -4,9 +4,10 @@
 mod restore;
 mod rows;
 
-use super::Metadata;
 use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
+use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Metadata};
+use crate::security::SecurityTables;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, NodeId, Result};
 use restore::Restorer;
@@ -14,9 +15,9 @@ use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version that a cluster with reassignments writes. A cluster without them writes 2, and a standalone
-/// node 1.
-const VERSION: u16 = 3;
+/// The version that is written once security is initialized: one of the earlier versions, which the features
+/// select, followed by the security tables.
+const VERSION: u16 = 4;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
 
@@ -40,12 +41,22 @@ struct Head {
     created: I64,
 }
 
+/// The version whose layout everything but the security tables has: 1 on a standalone node, 2 in a cluster, and
+/// 3 in a cluster with reassignments.
+fn layout(features: u64) -> u16 {
+    match (features & FEATURE_CLUSTER, features & FEATURE_REASSIGNMENTS) {
+        (0, _) => 1,
+        (_, 0) => 2,
+        _ => 3,
+    }
+}
+
 impl Metadata {
     /// Encodes the whole state. The same commands give the same bytes on every replica.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let (tables, version) = (&self.tables, self.format());
-        out.put_u16_le(version);
+        let (tables, version) = (&self.tables, layout(self.tables.features));
+        out.put_u16_le(self.format());
         put_fixed(&mut out, &self.head());
         if version > 1 {
             put_count(&mut out, tables.nodes.len());
@@ -60,6 +71,7 @@ impl Metadata {
         tables.topics.iter().for_each(|(_, topic)| put_topic(&mut out, topic, version));
         put_count(&mut out, tables.tombstones.len());
         tables.tombstones.iter().for_each(|(_, tombstone)| put_tombstone(&mut out, tombstone, version));
+        tables.security.put(&mut out);
         out.freeze()
     }
 
@@ -69,13 +81,14 @@ impl Metadata {
     /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for invalid bytes.
     pub fn restore(bytes: &[u8]) -> Result<Metadata> {
         let mut reader = Reader::new(bytes, READING);
-        let version = reader.u16()?;
-        if !(1..=VERSION).contains(&version) {
+        let format = reader.u16()?;
+        if !(1..=VERSION).contains(&format) {
             let message =
-                format!("the metadata snapshot has version {version}, this release reads up to {VERSION}");
+                format!("the metadata snapshot has version {format}, this release reads up to {VERSION}");
             return Err(Error::new(Code::Unsupported, message));
         }
         let head: &Head = reader.fixed()?;
+        let version = if format == VERSION { layout(head.features.get()) } else { format };
         let nodes = match version {
             1 => restore::standalone_nodes(head),
             _ => {
@@ -96,15 +109,19 @@ impl Metadata {
             let tombstone = read_tombstone(&mut reader, version)?;
             restoring.tombstone(tombstone).map_err(|why| reader.malformed(why))?;
         }
+        if format == VERSION {
+            let security = SecurityTables::read(&mut reader)?;
+            restoring.security(security).map_err(|why| reader.malformed(why))?;
+        }
         let state = restoring.finish().map_err(|why| reader.malformed(why))?;
-        if (state.format(), state.head().as_bytes()) != (version, head.as_bytes()) {
+        if (state.format(), state.head().as_bytes()) != (format, head.as_bytes()) {
             return Err(reader.malformed("its header does not match its content"));
         }
         reader.end().map(|()| state)
     }
 
     fn format(&self) -> u16 {
-        1 + u16::from(self.tables.is_cluster()) + u16::from(self.tables.has_reassignments())
+        self.tables.security.mode().map_or(layout(self.tables.features), |_| VERSION)
     }
 
     fn head(&self) -> Head {

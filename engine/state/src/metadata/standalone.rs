@@ -1,9 +1,9 @@
-//! The metadata of a backup: the same topics and Raft groups, all placed on one standalone node.
+//! The metadata of a backup: the same topics, Raft groups and security tables, all placed on one standalone node.
 
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
-use super::{Metadata, ReplicationFactor};
+use super::{FEATURE_SECURITY, Metadata, ReplicationFactor};
 use flumen_model::{NodeId, ShardId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ impl Metadata {
                 shards,
                 batch_bytes_max: 0,
             })]),
+            features: self.tables.security.mode().map_or(0, |_| FEATURE_SECURITY),
+            security: self.tables.security.clone(),
             ..Tables::default()
         };
         let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {

@@ -6,6 +6,7 @@ use super::node::Node;
 use super::paged::Paged;
 use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
 use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS};
+use crate::security::SecurityTables;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub(super) struct Tables {
     pub(super) topics: Paged<TopicId, Arc<Topic>>,
     pub(super) raft_groups: Paged<RaftGroupId, PartitionRef>,
     pub(super) tombstones: Paged<TopicId, Arc<Tombstone>>,
+    pub(super) security: Arc<SecurityTables>,
 }
 
 impl Tables {
@@ -113,6 +115,11 @@ impl MetadataView {
     /// The finalized features, one bit each.
     pub fn features(&self) -> u64 {
         self.tables.features
+    }
+
+    /// The security mode, users, ACLs and quotas.
+    pub fn security(&self) -> &Arc<SecurityTables> {
+        &self.tables.security
     }
 
     /// Whether the cluster may have other nodes. A standalone node writes only what every release can read,

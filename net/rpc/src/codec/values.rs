@@ -13,12 +13,13 @@ use crate::request::{
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
     Producers, TransferLeadership,
 };
+use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    AlterGroupSettings, AlterShareGroup, ClearOffsets, CommitOffsets, CommittedOffset,
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups,
-    DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
+    AlterGroupSettings, AlterShareGroup, AuthenticatedHeartbeat, ClearOffsets, CommitOffsets,
+    CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
+    DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
     GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
     ListConsumerGroups, ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
     SyncGroup, SyncResponse,
@@ -82,10 +83,10 @@ archived! {
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
-    DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
+    DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
     // Responses.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
-    Vec<ReplicaReport>, NodeLeaderships, OutOfSyncReport, ReassignmentProgress,
+    Vec<ReplicaReport>, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
     Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<PartitionDescription>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
@@ -290,5 +291,19 @@ impl Codec for ChangeMetadata {
 
     fn decode(from: &RpcFrame) -> Result<ChangeMetadata> {
         Command::decode(&from.description).map(|command| ChangeMetadata(Box::new(command)))
+    }
+}
+
+impl Codec for ChangeSecurity {
+    fn encode(self, mut buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        buffer.extend_from_slice(&Command::Security(self.0).encode());
+        buffer
+    }
+
+    fn decode(from: &RpcFrame) -> Result<ChangeSecurity> {
+        match Command::decode(&from.description)? {
+            Command::Security(change) => Ok(ChangeSecurity(change)),
+            _ => Err(malformed()),
+        }
     }
 }

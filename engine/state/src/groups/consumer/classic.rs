@@ -69,7 +69,9 @@ impl ConsumerGroup {
         (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
         (member.has_left_temporarily, member.assignor, member.classic) =
             (false, None, Some(owned(request.protocols)));
-        if self.subscribe(context.topics, &id, TopicSubscription::new(subscription.topics, None)) || is_new {
+        if self.subscribe(context.topics, &id, TopicSubscription::new(subscription.topics, None, None))
+            || is_new
+        {
             self.require_target(context, &id, is_new);
         }
         let owned = Some(with_topic_ids(&subscription.owned, context.topics));

@@ -11,6 +11,7 @@ use super::embedded::{EmbeddedAssignment, EmbeddedSubscription, NamedPartitions}
 use super::member::{Member, OwnedPartitions, embedded_subscription};
 use super::partition_set::{PartitionSet, TopicPartition, by_topic};
 use super::patterns::MatchBudget;
+use super::subscriber::Subscriber;
 use super::subscription::TopicSubscription;
 use super::target::PendingTarget;
 use crate::groups::classic_group::Context;
@@ -23,6 +24,8 @@ use std::rc::Rc;
 
 /// The protocol type of all members.
 pub(super) const CONSUMER: &str = "consumer";
+/// Set in the stored assignor if the member's identity precedes its pattern.
+const HAS_SUBSCRIBER: u8 = 0x80;
 
 /// Whether a generation is a target assignment of the consumer protocol, rather than a classic leader's
 /// assignment.
@@ -86,8 +89,8 @@ impl ConsumerGroup {
                 return None;
             }
             let is_own = is_consumer_protocol(generation) && &*stored.protocols[0].name == CONSUMER;
-            let (assignor, pattern) =
-                if is_own { preferences(&subscription.user_data) } else { (None, None) };
+            let Preferences { assignor, subscriber, pattern } =
+                Preferences::read(&subscription.user_data).filter(|_| is_own).unwrap_or_default();
             let target = with_topic_ids(&assignment.partitions, topics);
             let beyond = if is_consumer_protocol(generation) {
                 EmbeddedAssignment::read(&assignment.user_data)?.partitions
@@ -120,7 +123,7 @@ impl ConsumerGroup {
             group.subscribe(
                 topics,
                 &stored.id,
-                TopicSubscription::new(subscription.topics, pattern.as_deref()),
+                TopicSubscription::new(subscription.topics, pattern.as_deref(), subscriber),
             );
         }
         group.metadata_version = topics.version();
@@ -141,6 +144,10 @@ impl ConsumerGroup {
 /// common.
 fn protocols(member: &Member, common: &[Box<str>]) -> Vec<Protocol> {
     let mut preferences = vec![member.assignor.map_or(0, |assignor| 1 + assignor as u8)];
+    if let Some(subscriber) = &member.subscription.subscriber {
+        preferences[0] |= HAS_SUBSCRIBER;
+        subscriber.put(&mut preferences);
+    }
     preferences.extend(member.subscription.pattern.as_deref().unwrap_or_default().bytes());
     let own = Protocol {
         name: CONSUMER.into(),
@@ -152,15 +159,28 @@ fn protocols(member: &Member, common: &[Box<str>]) -> Vec<Protocol> {
     std::iter::once(own).chain(others).collect()
 }
 
-/// Decodes a member's preferred assignor and its pattern.
-fn preferences(bytes: &[u8]) -> (Option<Assignor>, Option<String>) {
-    let Some((assignor, pattern)) = bytes.split_first() else { return (None, None) };
-    let assignor = match assignor {
-        1 => Some(Assignor::Uniform),
-        2 => Some(Assignor::Range),
-        _ => None,
-    };
-    (assignor, String::from_utf8(pattern.to_vec()).ok())
+/// The user data of a consumer-protocol member's own protocol.
+#[derive(Default)]
+struct Preferences {
+    assignor: Option<Assignor>,
+    subscriber: Option<Subscriber>,
+    pattern: Option<String>,
+}
+
+impl Preferences {
+    fn read(bytes: &[u8]) -> Option<Preferences> {
+        let (first, rest) = bytes.split_first()?;
+        let assignor = match first & !HAS_SUBSCRIBER {
+            1 => Some(Assignor::Uniform),
+            2 => Some(Assignor::Range),
+            _ => None,
+        };
+        let (subscriber, pattern) = match first & HAS_SUBSCRIBER {
+            0 => (None, rest),
+            _ => Subscriber::read(rest).map(|(subscriber, rest)| (Some(subscriber), rest))?,
+        };
+        Some(Preferences { assignor, subscriber, pattern: String::from_utf8(pattern.to_vec()).ok() })
+    }
 }
 
 /// Groups partitions by topic name, omitting deleted topics.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 pub(super) const SESSION_MS: u64 = 10_000;
@@ -39,6 +40,8 @@ pub(super) struct Node {
     pub(super) syncs: BTreeMap<CallId, Result<SyncResponse>>,
     pub(super) response: BTreeMap<CallId, Result<HeartbeatResponse>>,
     topics: MetadataView,
+    /// The principal and address that consumer-protocol heartbeats are sent with.
+    pub(super) client: Option<(&'static str, IpAddr)>,
     /// Whether writes wait in `writes` until the test completes them.
     pub(super) is_slow: bool,
     pub(super) writes: Vec<Write>,
@@ -100,6 +103,7 @@ impl Node {
             syncs: BTreeMap::new(),
             response: BTreeMap::new(),
             topics: MetadataView::default(),
+            client: None,
             is_slow: false,
             writes: Vec::new(),
         }
@@ -146,7 +150,7 @@ impl Node {
     pub(super) fn consumer_heartbeat(&mut self, request: ConsumerHeartbeat) -> CallId {
         let call = self.call();
         let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
-        self.coordinator.consumer_heartbeat(self.now, call, request, u128::from(call.0), stored);
+        self.coordinator.consumer_heartbeat(self.now, call, request, self.client, u128::from(call.0), stored);
         self.work();
         call
     }

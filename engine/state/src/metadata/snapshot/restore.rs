@@ -5,7 +5,8 @@ use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
-use crate::metadata::{FEATURE_REASSIGNMENTS, Metadata};
+use crate::metadata::{FEATURE_REASSIGNMENTS, FEATURE_SECURITY, Metadata};
+use crate::security::SecurityTables;
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -147,6 +148,14 @@ impl Restorer {
             return Err("a tombstone is empty, out of order, or belongs to a live topic");
         }
         self.tables.tombstones.insert(tombstone.topic, Arc::new(tombstone));
+        Ok(())
+    }
+
+    pub(super) fn security(&mut self, security: SecurityTables) -> Checked<()> {
+        if self.tables.features & FEATURE_SECURITY == 0 || security.version() >= self.tables.version {
+            return Err("its security tables lack their feature, or are newer than the metadata");
+        }
+        self.tables.security = Arc::new(security);
         Ok(())
     }
 

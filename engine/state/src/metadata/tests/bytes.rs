@@ -204,8 +204,8 @@ fn a_snapshot_round_trips() {
 #[test]
 fn a_snapshot_of_another_version_is_refused_cleanly() {
     let mut bytes = state().snapshot().to_vec();
-    bytes[0] = 4;
-    assert_eq!(Metadata::restore(&bytes).expect_err("version 4").code, Code::Unsupported);
+    bytes[0] = 5;
+    assert_eq!(Metadata::restore(&bytes).expect_err("version 5").code, Code::Unsupported);
 }
 
 #[test]
