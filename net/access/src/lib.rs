@@ -1,3 +1,29 @@
-//! Access control for client connections: sessions, logins, authorization, quotas and the audit log.
+//! Access control for the client connections of both protocols: logins, ACL checks, quotas and the audit log.
+//!
+//! A node that runs with `--security` has one [`NodeSecurity`]. Each connection has a [`Session`], which migrates
+//! with it, and uses it through an [`Access`]. Every decision is made on the connection's core from that core's
+//! copy of the metadata, so it needs no quorum and takes no lock. Nodes trust each other, so a request is checked
+//! only where the client is connected.
 
 #![forbid(unsafe_code)]
+
+mod access;
+mod admin;
+mod audit;
+mod authorize;
+mod counters;
+mod login;
+mod node;
+mod observed;
+mod quota;
+mod resource;
+mod session;
+
+pub use access::Access;
+pub use audit::LogLimiter;
+pub use counters::{Counter, Counters};
+pub use login::*;
+pub use node::NodeSecurity;
+pub use observed::{ObservedClient, Refusal};
+pub use resource::Resource;
+pub use session::Session;

@@ -1,0 +1,85 @@
+//! The audit log: denials and administrative changes, as `info` events of this module. Each class has its own rate
+//! limit, so that a flood of denials cannot hide a change. Client-supplied text goes into fields, which the log
+//! formatter escapes.
+
+use crate::resource::Resource;
+use crate::session::Session;
+use flumen_io::Mono;
+use flumen_model::security::Operation;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+const WINDOW: Duration = Duration::from_secs(10);
+const DENIALS_PER_WINDOW: u64 = 100;
+const CHANGES_PER_WINDOW: u64 = 10_000;
+/// One connection logs at most one denial in this time, which leaves most of the limit to other clients.
+const DENIAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A limit on the log lines of one class in ten seconds, for all cores together.
+#[derive(Debug, Default)]
+pub struct LogLimiter {
+    window: AtomicU64,
+    lines: AtomicU64,
+    suppressed: AtomicU64,
+}
+
+impl LogLimiter {
+    /// If another line may be written, the number of lines that were suppressed since the last one.
+    pub fn admit(&self, lines_max: u64, now: Mono) -> Option<u64> {
+        let window = now.0 / WINDOW.as_nanos() as u64;
+        if self.window.fetch_max(window, Relaxed) < window {
+            self.lines.store(0, Relaxed);
+        }
+        if self.lines.fetch_add(1, Relaxed) < lines_max {
+            return Some(self.suppressed.swap(0, Relaxed));
+        }
+        self.suppressed.fetch_add(1, Relaxed);
+        None
+    }
+}
+
+/// The rate limits of a node's audit log.
+#[derive(Default)]
+pub(crate) struct AuditLog {
+    denials: LogLimiter,
+    changes: LogLimiter,
+}
+
+impl Session {
+    pub(crate) fn audit_denial(&mut self, operation: Operation, resource: Resource<'_>, now: Mono) {
+        self.node.counters.denials.add(1);
+        let limiter = &self.node.audit.denials;
+        if self.denial_logged.is_some_and(|logged| now.since(logged) < DENIAL_INTERVAL) {
+            limiter.suppressed.fetch_add(1, Relaxed);
+            return;
+        }
+        let Some(suppressed) = limiter.admit(DENIALS_PER_WINDOW, now) else { return };
+        self.denial_logged = Some(now);
+        tracing::info!(
+            principal = self.principal(), %operation, resource_type = %resource.resource_type(),
+            resource = resource.short_name(), client_id = self.client_id, peer = %self.peer,
+            suppressed = (suppressed > 0).then_some(suppressed), "denied access"
+        );
+    }
+
+    pub(crate) fn audit_change(&self, action: &str, object: &str, now: Mono) {
+        let Some(suppressed) = self.node.audit.changes.admit(CHANGES_PER_WINDOW, now) else { return };
+        tracing::info!(
+            principal = self.principal(), action, object = &object[..object.floor_char_boundary(4096)],
+            client_id = self.client_id, peer = %self.peer, suppressed = (suppressed > 0).then_some(suppressed),
+            "administrative change"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_of_a_window_reports_the_suppressed_ones() {
+        let (limiter, now) = (LogLimiter::default(), Mono(0));
+        assert_eq!([(); 5].map(|()| limiter.admit(2, now)), [Some(0), Some(0), None, None, None]);
+        assert_eq!([(); 3].map(|()| limiter.admit(2, now.plus(WINDOW))), [Some(3), Some(0), None]);
+    }
+}

@@ -1,0 +1,158 @@
+//! Byte rate quotas. The connections of one client may be on any core, so each quota has one atomic value per node:
+//! the time until which the bytes so far use up its rate. A client is throttled while that time is in the future.
+
+use crate::access::Access;
+use crate::session::Session;
+use flumen_engine::security::SecurityTables;
+use flumen_io::{IoBackend, Mono};
+use flumen_model::security::{QuotaKind, name_of};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+/// An idle client may send this much time's worth of bytes at once.
+const BURST_NANOS: u64 = 1_000_000_000;
+/// The number of quotas that can be in use on a node at one time. Beyond it, clients may share a bucket.
+const BUCKETS: usize = 16 * 1024;
+/// How many buckets are searched for a quota's own, or for a free one.
+const PROBES: usize = 32;
+
+/// The quota that applies to a connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Quota {
+    /// Equal for all connections that share the rate.
+    key: u64,
+    bytes_per_second: u64,
+}
+
+#[derive(Default)]
+struct Bucket {
+    key: AtomicU64,
+    /// In nanoseconds of the monotonic clock, plus the burst.
+    used_until: AtomicU64,
+}
+
+/// A fixed hash table of buckets. A bucket that has refilled holds no information, so any quota may take it over.
+pub(crate) struct QuotaBuckets(Box<[Bucket]>);
+
+impl Default for QuotaBuckets {
+    fn default() -> QuotaBuckets {
+        QuotaBuckets((0..BUCKETS).map(|_| Bucket::default()).collect())
+    }
+}
+
+impl QuotaBuckets {
+    fn bucket(&self, key: u64, now: Mono) -> &Bucket {
+        let candidates = || (0..PROBES).map(|probe| &self.0[(key as usize).wrapping_add(probe) % BUCKETS]);
+        let take_over = |bucket: &&Bucket| {
+            let owner = bucket.key.load(Relaxed);
+            bucket.used_until.load(Relaxed) <= now.0
+                && bucket
+                    .key
+                    .compare_exchange(owner, key, Relaxed, Relaxed)
+                    .map_or_else(|new| new == key, |_| true)
+        };
+        let own = candidates().find(|bucket| bucket.key.load(Relaxed) == key);
+        own.or_else(|| candidates().find(take_over)).unwrap_or(&self.0[key as usize % BUCKETS])
+    }
+
+    /// Adds bytes to a quota's bucket, and returns how long its clients must pause.
+    fn charge(&self, quota: Quota, bytes: usize, now: Mono) -> Duration {
+        let cost = bytes as u128 * 1_000_000_000 / u128::from(quota.bytes_per_second.max(1));
+        let cost = u64::try_from(cost).unwrap_or(u64::MAX);
+        let add = |used_until: u64| used_until.max(now.0).saturating_add(cost);
+        let used_until = &self.bucket(quota.key, now).used_until;
+        let before = match cost {
+            0 => used_until.load(Relaxed),
+            _ => used_until.update(Relaxed, Relaxed, add),
+        };
+        Mono(add(before)).since(Mono(now.0 + BURST_NANOS))
+    }
+}
+
+impl Session {
+    fn quota(&mut self, tables: &SecurityTables, kind: QuotaKind) -> Option<Quota> {
+        self.refresh(tables);
+        let quotas = self.cache.quotas.unwrap_or_else(|| {
+            [QuotaKind::Produce, QuotaKind::Fetch].map(|kind| self.find_quota(tables, kind))
+        });
+        self.cache.quotas = Some(quotas);
+        quotas[usize::from(kind.number())]
+    }
+
+    fn find_quota(&self, tables: &SecurityTables, kind: QuotaKind) -> Option<Quota> {
+        let user = name_of(self.principal());
+        let (entity, bytes_per_second) =
+            tables.quota(kind, user, &self.client_id).filter(|_| !self.has_local_token())?;
+        let sharers =
+            (entity.user.as_ref().map(|_| user), entity.client_id.as_ref().map(|_| &self.client_id));
+        // The secret keeps a client from choosing an id that collides with another's. With the rate in the key, a
+        // changed quota applies at once.
+        let mut hasher = DefaultHasher::new();
+        (tables.secret(), kind, sharers, bytes_per_second).hash(&mut hasher);
+        Some(Quota { key: hasher.finish(), bytes_per_second })
+    }
+}
+
+impl<B: IoBackend> Access<B> {
+    /// Counts bytes against the client's quota, and returns its throttle time.
+    #[inline]
+    pub fn charge(&self, kind: QuotaKind, bytes: usize) -> Duration {
+        let charge = |session: &mut Session, tables: &SecurityTables| {
+            let quota = session.quota(tables, kind)?;
+            let throttle_time = session.node.buckets.charge(quota, bytes, self.now());
+            if bytes > 0 && !throttle_time.is_zero() {
+                session.node.counters.throttled_requests.add(1);
+                session.node.counters.throttle_ms.add(throttle_time.as_millis() as u64);
+            }
+            Some(throttle_time)
+        };
+        self.with_session(charge).flatten().unwrap_or_default()
+    }
+
+    /// How long the client must still pause. It is zero as soon as the quota is changed or deleted.
+    #[inline]
+    pub fn throttle_time(&self, kind: QuotaKind) -> Duration {
+        self.charge(kind, 0)
+    }
+
+    /// The rate that applies to the client, in bytes per second.
+    #[inline]
+    pub fn quota_rate(&self, kind: QuotaKind) -> Option<u64> {
+        self.with_session(|session, tables| session.quota(tables, kind))
+            .flatten()
+            .map(|quota| quota.bytes_per_second)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn quota(key: u64) -> Quota {
+        Quota { key, bytes_per_second: 1000 }
+    }
+
+    #[test]
+    fn an_idle_client_gets_one_second_of_burst_and_no_more() {
+        let (buckets, now) = (QuotaBuckets::default(), Mono(0).plus(SECOND * 100));
+        assert_eq!(buckets.charge(quota(7), 1000, now), Duration::ZERO);
+        assert_eq!(buckets.charge(quota(7), 3000, now), SECOND * 3);
+        assert_eq!(buckets.charge(quota(7), 0, now.plus(SECOND)), SECOND * 2);
+        assert_eq!(buckets.charge(quota(7), 2000, now.plus(SECOND * 60)), SECOND);
+    }
+
+    #[test]
+    fn colliding_quotas_keep_separate_buckets_and_reuse_refilled_ones() {
+        let buckets = QuotaBuckets::default();
+        for round in 0..3 {
+            let now = Mono(0).plus(SECOND * 10 * round);
+            for client in 1..=PROBES as u64 {
+                let key = 5 + (u64::from(round) * PROBES as u64 + client) * BUCKETS as u64;
+                assert_eq!(buckets.charge(quota(key), 2000, now), SECOND, "client {client} of round {round}");
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The security state of one connection, and the rules for whether the connection may be used at all. No I/O.
+
+use crate::authorize::Verdicts;
+use crate::node::NodeSecurity;
+use crate::observed::{Observation, Refusal};
+use crate::quota::Quota;
+use flumen_engine::security::SecurityTables;
+use flumen_io::Mono;
+use flumen_model::security::{ANONYMOUS, SecurityMode, name_of, principal_of};
+use flumen_model::{Code, Error, Result};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+/// How a client has proven its identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(dead_code, reason = "logins construct the variants")]
+pub(crate) enum Proof {
+    /// A TLS client certificate.
+    Certificate,
+    /// The password of the user with this id. A later user of the same name has another id.
+    Password { user_id: u64 },
+    /// An OAuth bearer token.
+    BearerToken,
+    /// The token in the node's data directory.
+    LocalToken,
+    /// The token with which the nodes of a cluster read each other's status. It allows only Describe on the cluster.
+    ProbeToken,
+}
+
+/// An authenticated client.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(crate) principal: String,
+    pub(crate) proof: Proof,
+    /// The client must re-authenticate before this time.
+    pub(crate) expires: Option<Mono>,
+}
+
+/// The security state of one connection. It migrates with the connection.
+pub struct Session {
+    pub(crate) node: Arc<NodeSecurity>,
+    pub(crate) peer: SocketAddr,
+    pub(crate) is_tls: bool,
+    pub(crate) opened: Mono,
+    /// The connection has made a request other than a login.
+    pub(crate) is_in_use: bool,
+    pub(crate) client_id: String,
+    identity: Option<Identity>,
+    pub(crate) cache: Cache,
+    /// When this connection last wrote a denial to the audit log.
+    pub(crate) denial_logged: Option<Mono>,
+    /// The reasons for which enforcing would refuse this connection. Holding them marks the client as connected.
+    pub(crate) observations: Vec<Observation>,
+}
+
+/// Decisions that hold until the security tables, the mode or the client's identity change.
+#[derive(Default)]
+pub(crate) struct Cache {
+    version: Option<(u64, SecurityMode)>,
+    is_admitted: bool,
+    pub(crate) verdicts: Verdicts,
+    /// By [`QuotaKind`](flumen_model::security::QuotaKind); `None` until they are looked up.
+    pub(crate) quotas: Option<[Option<Quota>; 2]>,
+}
+
+impl Session {
+    /// The session of a new connection. `certificate_subject` is that of a verified client certificate.
+    pub fn open(
+        node: &Arc<NodeSecurity>,
+        peer: SocketAddr,
+        is_tls: bool,
+        certificate_subject: Option<&str>,
+        now: Mono,
+    ) -> Box<Session> {
+        let identity = certificate_subject.map(|subject| Identity {
+            principal: principal_of(subject),
+            proof: Proof::Certificate,
+            expires: None,
+        });
+        Box::new(Session {
+            node: node.clone(),
+            peer,
+            is_tls: is_tls || node.tls().is_none(),
+            opened: now,
+            is_in_use: false,
+            client_id: String::new(),
+            identity,
+            cache: Cache::default(),
+            denial_logged: None,
+            observations: Vec::new(),
+        })
+    }
+
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
+    #[allow(dead_code, reason = "logins call it")]
+    pub(crate) fn set_identity(&mut self, identity: Identity) {
+        self.identity = Some(identity);
+        self.cache = Cache::default();
+        self.observations.clear();
+    }
+
+    pub(crate) fn principal(&self) -> &str {
+        self.identity.as_ref().map_or(ANONYMOUS, |identity| &identity.principal)
+    }
+
+    /// The client's address as ACLs name it.
+    pub(crate) fn host(&self) -> IpAddr {
+        self.peer.ip().to_canonical()
+    }
+
+    pub(crate) fn has_local_token(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.proof == Proof::LocalToken)
+    }
+
+    pub(crate) fn has_probe_token(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.proof == Proof::ProbeToken)
+    }
+
+    /// Drops outdated decisions, and returns the mode.
+    pub(crate) fn refresh(&mut self, tables: &SecurityTables) -> SecurityMode {
+        let mode = self.node.mode(tables);
+        let version = Some((tables.version(), mode));
+        if self.cache.version != version {
+            self.cache = Cache { version, ..Cache::default() };
+        }
+        mode
+    }
+
+    /// Whether the user that logged in has been deleted since.
+    pub(crate) fn is_revoked(&self, tables: &SecurityTables) -> bool {
+        self.identity.as_ref().is_some_and(|identity| match identity.proof {
+            // After a migration, this core's tables may be older than those that the login used.
+            Proof::Password { user_id } => {
+                tables.version() >= user_id
+                    && tables.user(name_of(&identity.principal)).is_none_or(|user| user.id != user_id)
+            }
+            Proof::Certificate | Proof::BearerToken | Proof::LocalToken | Proof::ProbeToken => false,
+        })
+    }
+
+    /// What this connection lacks to be served by an enforcing node.
+    pub(crate) fn missing_requirement(&self) -> Option<Refusal> {
+        if !self.is_tls && !self.has_local_token() {
+            Some(Refusal::Plaintext)
+        } else if self.identity.is_none() {
+            Some(Refusal::NotLoggedIn)
+        } else {
+            None
+        }
+    }
+
+    /// Checks that the connection may make requests. `now` is called only if a decision needs the time.
+    pub(crate) fn admit(&mut self, tables: &SecurityTables, now: impl Fn() -> Mono) -> Result<()> {
+        let mode = self.refresh(tables);
+        if self
+            .identity
+            .as_ref()
+            .and_then(|identity| identity.expires)
+            .is_some_and(|expires| now() >= expires)
+        {
+            return Err(session_expired());
+        }
+        if self.cache.is_admitted {
+            return Ok(());
+        }
+        if self.is_revoked(tables) {
+            return Err(user_deleted());
+        }
+        match (self.missing_requirement(), mode) {
+            (Some(refusal), SecurityMode::Enforce) => return Err(not_admitted(&refusal)),
+            (Some(refusal), SecurityMode::Observe) => self.observe(refusal, now()),
+            _ => {}
+        }
+        (self.cache.is_admitted, self.is_in_use) = (true, true);
+        Ok(())
+    }
+}
+
+pub(crate) fn session_expired() -> Error {
+    Error::new(Code::AuthenticationFailed, "the session has expired; re-authenticate in time, or reconnect")
+}
+
+pub(crate) fn user_deleted() -> Error {
+    Error::new(Code::AuthenticationFailed, "the user has been deleted; log in as another user")
+}
+
+pub(crate) fn not_admitted(refusal: &Refusal) -> Error {
+    let message = match refusal {
+        Refusal::Plaintext => {
+            "this node requires TLS and a login; use the client settings that `flumen security init` or `flumen \
+             user add` wrote"
+        }
+        _ => "this node requires a login; configure SASL or a client certificate",
+    };
+    Error::new(Code::AuthenticationFailed, message)
+}
