@@ -3,10 +3,11 @@
 
 use crate::close::{close, stop_and_linger};
 use crate::protocol::{AfterError, Frame, Protocol};
+use crate::tls::{UNEXPECTED_TLS, starts_tls};
 use crate::transport::Migration;
 use bytes::BytesMut;
 use flumen_io::{IoBackend, Read, Stream};
-use flumen_model::Result;
+use flumen_model::{Error, Result};
 use std::rc::Rc;
 
 /// The receive buffer size of a busy connection. A larger request gets more once part of it has arrived.
@@ -57,7 +58,7 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
     let transport = connection.transport();
     let mut state = connection.start_reading();
     while !transport.is_closed() {
-        match connection.next_frame(&state, received)? {
+        match connection.next_frame(&state, received).map_err(|error| explain(error, received))? {
             Frame::Complete { header, bytes } => {
                 connection.handle(&mut state, header, received.split_to(bytes)).await?;
                 if let Some(core) = connection.preferred_core() {
@@ -82,6 +83,12 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
     }
     connection.on_requests_dispatched();
     Ok(())
+}
+
+/// Names the usual cause of an invalid frame.
+#[cold]
+fn explain(error: Error, received: &[u8]) -> Error {
+    if starts_tls(received) { Error::new(error.code, UNEXPECTED_TLS) } else { error }
 }
 
 /// Waits until all responses are written, then hands the connection to the writer task for migration. A connection that is

@@ -10,6 +10,6 @@ mod stream;
 mod tests;
 
 pub use acceptor::TlsAcceptor;
-pub use handshake::{accept_tls, connect_tls, read_first_bytes, starts_tls};
+pub use handshake::{UNEXPECTED_TLS, accept_tls, connect_tls, read_first_bytes, starts_tls};
 pub(crate) use session::TlsSession;
 pub(crate) use stream::TlsStream;

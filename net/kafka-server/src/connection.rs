@@ -11,6 +11,7 @@ use crate::server::Server;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::Bytes;
+use flumen_access::{Access, Session};
 use flumen_connection::Transport;
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
@@ -25,6 +26,8 @@ use std::sync::Arc;
 /// The state that a Kafka connection carries from core to core.
 pub struct ClientState {
     setup: Arc<Setup>,
+    /// `None` only on a node without security.
+    security_session: Option<Box<Session>>,
     software: String,
     client_id: String,
     migrations: u32,
@@ -34,9 +37,10 @@ pub struct ClientState {
 
 impl ClientState {
     /// The state of a new connection.
-    pub(crate) fn new(setup: Arc<Setup>) -> ClientState {
+    pub(crate) fn new(setup: Arc<Setup>, security_session: Option<Box<Session>>) -> ClientState {
         ClientState {
             setup,
+            security_session,
             software: String::new(),
             client_id: String::new(),
             migrations: 0,
@@ -51,6 +55,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) transport: Transport<Self>,
     pub(crate) server: Rc<Server<B>>,
     pub(crate) setup: Arc<Setup>,
+    pub(crate) access: Access<B>,
     /// The client's software name and version, from ApiVersions.
     pub(crate) software: RefCell<String>,
     /// The client id of the last request.
@@ -77,7 +82,8 @@ pub(crate) struct Connection<B: IoBackend> {
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) fn new(server: Rc<Server<B>>, transport: Transport<Self>, state: ClientState) -> Self {
-        let ClientState { setup, software, client_id, migrations, session, share_sessions } = state;
+        let ClientState { setup, security_session, software, client_id, migrations, session, share_sessions } =
+            state;
         let session = session.and_then(|session| server.reserve_session(session));
         let mut share_session_memory = server.session_reservation();
         // If this core has no memory for the share sessions, their next requests end them.
@@ -85,6 +91,7 @@ impl<B: IoBackend> Connection<B> {
         Connection {
             transport,
             setup,
+            access: Access::new(server.shard().clone(), security_session),
             software: RefCell::new(software),
             client_id: RefCell::new(client_id),
             affinity: RefCell::new(CoreAffinity::after_migrations(migrations)),
@@ -106,6 +113,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn take_client_state(&self) -> ClientState {
         ClientState {
             setup: self.setup.clone(),
+            security_session: self.access.take_session(),
             software: self.software.take(),
             client_id: self.client_id.take(),
             migrations: self.affinity.borrow().migrations() + 1,

@@ -1,14 +1,20 @@
-//! The native listener and handshake. It accepts connections on one core, reads each client's Hello, and hands the socket
-//! to the core of the requested shard. Until then a client gets little memory and little time.
+//! The native listener and handshake. It accepts connections on one core, runs the TLS handshake if the node is secured and
+//! the client starts one, reads the Hello, and hands the link to the core of the requested shard. Until then a client gets
+//! little memory and little time. An enforcing node refuses plaintext only later, since the local token may log in over it.
 
 use bytes::{Buf, BytesMut};
-use flumen_connection::{ConnectionLimit, Link, Permit, accept, reject};
+use flumen_access::{NodeSecurity, Session};
+use flumen_connection::{
+    ConnectionLimit, Link, LogLimit, Permit, TlsAcceptor, UNEXPECTED_TLS, accept, read_first_bytes, reject,
+    starts_tls,
+};
 use flumen_engine::Shard;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::{FrameKind, HelloRequest, Opening, encode_error, read_opening};
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -26,6 +32,8 @@ pub type Handoff<Socket> = flumen_connection::Handoff<Socket, Handshake>;
 pub struct Handshake {
     pub(crate) correlation: u32,
     pub(crate) hello: HelloRequest,
+    /// `None` only on a node without security.
+    pub(crate) session: Option<Box<Session>>,
 }
 
 /// Accepts the native connections of a node.
@@ -33,6 +41,9 @@ pub struct Acceptor<B: IoBackend> {
     /// Any shard of this core, for its limits and metrics.
     shard: Rc<Shard<B>>,
     shards: u16,
+    security: Option<Arc<NodeSecurity>>,
+    tls: Option<TlsAcceptor<B>>,
+    unexpected_tls_log: LogLimit,
     open: Arc<AtomicUsize>,
     /// The clients that are being sent a connection limit error. They do not count towards that limit.
     rejections: Cell<usize>,
@@ -47,12 +58,19 @@ impl<B: IoBackend> Acceptor<B> {
     pub fn new(
         shard: Rc<Shard<B>>,
         shards: u16,
+        security: Option<Arc<NodeSecurity>>,
         open: Arc<AtomicUsize>,
         send: impl Fn(ShardId, Handoff<B::Parts>) + 'static,
     ) -> Rc<Acceptor<B>> {
+        let limit = Duration::from_millis(shard.limits().handshake_ms_max);
+        let tls = security.as_ref().and_then(|security| security.tls());
+        let tls = tls.map(|tls| TlsAcceptor::new(shard.backend().clone(), tls.clone(), limit));
         Rc::new(Acceptor {
             shard,
             shards,
+            security,
+            tls,
+            unexpected_tls_log: LogLimit::default(),
             open,
             rejections: Cell::new(0),
             is_waiting: Cell::new(false),
@@ -63,9 +81,9 @@ impl<B: IoBackend> Acceptor<B> {
     /// Accepts connections until `is_closing`.
     pub async fn run(self: Rc<Self>, listener: Rc<B::Listener>, is_closing: impl Fn() -> bool) {
         let limit = ConnectionLimit::new(self.open.clone(), self.shard.limits().connections_max);
-        let on_accept = |stream, permit| match permit {
-            Some(permit) => self.spawn_handshake(Link::plain(stream), permit),
-            None => self.spawn_rejection(Link::plain(stream)),
+        let on_accept = |socket, permit| match permit {
+            Some(permit) => self.spawn_handshake(socket, permit),
+            None => self.spawn_rejection(socket),
         };
         let on_error = |error: &_| tracing::warn!(%error, "failed to accept a connection; retrying");
         accept(self.shard.backend(), &listener, limit, is_closing, on_accept, on_error).await;
@@ -83,14 +101,16 @@ impl<B: IoBackend> Acceptor<B> {
         Duration::from_millis(self.shard.limits().handshake_ms_max)
     }
 
-    fn spawn_handshake(self: &Rc<Self>, stream: Link<B>, permit: Permit) {
+    fn spawn_handshake(self: &Rc<Self>, socket: B::Stream, permit: Permit) {
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
-            let result = timeout(this.shard.backend(), this.handshake_timeout(), this.read_hello(&stream))
-                .await
-                .unwrap_or_else(|_| {
-                    Err(Error::new(Code::Timeout, "timed out waiting for the client's hello"))
-                });
+            let Some((stream, received)) = this.establish(socket).await else { return };
+            let result =
+                timeout(this.shard.backend(), this.handshake_timeout(), this.read_hello(&stream, received))
+                    .await
+                    .unwrap_or_else(|_| {
+                        Err(Error::new(Code::Timeout, "timed out waiting for the client's hello"))
+                    });
             match result {
                 Ok((handshake, unread)) => {
                     let requested = handshake.hello.shard_wanted.filter(|shard| shard.0 < this.shards);
@@ -105,22 +125,44 @@ impl<B: IoBackend> Acceptor<B> {
     }
 
     /// Rejects a client because the connection limit is reached.
-    fn spawn_rejection(self: &Rc<Self>, stream: Link<B>) {
+    fn spawn_rejection(self: &Rc<Self>, socket: B::Stream) {
         if self.rejections.get() >= REJECTIONS_MAX {
             return self.shard.metrics().native.connection_refused();
         }
         self.rejections.set(self.rejections.get() + 1);
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
-            this.reject(&stream, &limit_reached(this.shard.limits().connections_max)).await;
+            if let Some((stream, _)) = this.establish(socket).await {
+                this.reject(&stream, &limit_reached(this.shard.limits().connections_max)).await;
+            }
             this.rejections.set(this.rejections.get() - 1);
         }));
     }
 
-    /// Reads and validates the Hello. Also returns the bytes that arrived after it.
-    async fn read_hello(&self, stream: &Link<B>) -> Result<(Handshake, BytesMut)> {
-        let mut received = BytesMut::with_capacity(HANDSHAKE_BYTES);
+    /// On a secured node, finds out whether a client uses TLS and runs the handshake if so. Also returns the plaintext that
+    /// was read. A silent client gets no error frame, since it may be about to start TLS.
+    async fn establish(&self, socket: B::Stream) -> Option<(Link<B>, BytesMut)> {
+        let Some((security, tls)) = self.security.as_ref().zip(self.tls.as_ref()) else {
+            return Some((Link::plain(socket), BytesMut::with_capacity(HANDSHAKE_BYTES)));
+        };
+        let first_bytes = timeout(self.shard.backend(), self.handshake_timeout(), read_first_bytes(&socket));
+        let first_bytes = first_bytes.await.ok()??;
+        if !starts_tls(&first_bytes) {
+            return Some((Link::plain(socket), first_bytes));
+        }
+        let count_failure = || security.counters.handshake_failures.add(1);
+        // Boxed to keep its state out of the tasks of plain connections.
+        let link = Box::pin(tls.accept(socket, first_bytes, count_failure)).await?;
+        security.counters.handshakes.add(1);
+        Some((link, BytesMut::with_capacity(HANDSHAKE_BYTES)))
+    }
+
+    /// Reads and validates the Hello, which may start in `received`. Also returns the bytes that arrived after it.
+    async fn read_hello(&self, stream: &Link<B>, mut received: BytesMut) -> Result<(Handshake, BytesMut)> {
         loop {
+            if starts_tls(&received) {
+                self.log_unexpected_tls(stream.peer_addr());
+            }
             match read_opening(&received)? {
                 Opening::Hello { correlation, hello, bytes } => {
                     hello.negotiate()?;
@@ -130,7 +172,10 @@ impl<B: IoBackend> Acceptor<B> {
                         return Err(Error::new(Code::NotReady, message));
                     }
                     received.advance(bytes);
-                    return Ok((Handshake { correlation, hello }, received));
+                    return Ok((
+                        Handshake { correlation, hello, session: self.open_session(stream) },
+                        received,
+                    ));
                 }
                 Opening::NeedMore(missing) => received.reserve(missing.min(HANDSHAKE_BYTES)),
             }
@@ -139,6 +184,18 @@ impl<B: IoBackend> Acceptor<B> {
             if !matches!(read, Ok(Read::Bytes(_))) {
                 return Err(Error::new(Code::Closed, "the client disconnected before its hello"));
             }
+        }
+    }
+
+    fn open_session(&self, link: &Link<B>) -> Option<Box<Session>> {
+        let (security, now) = (self.security.as_ref()?, self.shard.backend().now());
+        Some(Session::open(security, link.peer_addr(), link.is_tls(), link.certificate_subject(), now))
+    }
+
+    fn log_unexpected_tls(&self, peer: SocketAddr) {
+        if let Some(suppressed) = self.unexpected_tls_log.admit(self.shard.backend().now(), peer.ip(), "") {
+            let suppressed = (suppressed > 0).then_some(suppressed);
+            tracing::warn!(%peer, error = UNEXPECTED_TLS, suppressed, "rejected a native client");
         }
     }
 

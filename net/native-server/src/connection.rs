@@ -5,6 +5,7 @@ use crate::framing::{PendingRequest, Response};
 use crate::push::Subscriptions;
 use crate::routes::FollowedTopic;
 use bytes::Bytes;
+use flumen_access::Access;
 use flumen_connection::{SendBuffer, Transport};
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::IoBackend;
@@ -24,6 +25,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) transport: Transport<Self>,
     pub(crate) shard: Rc<Shard<B>>,
     pub(crate) router: Rc<Router<B>>,
+    pub(crate) access: Access<B>,
     /// A random id, which identifies the connection as a holder of queue records or as a reader.
     pub(crate) id: u64,
     /// The negotiated protocol version.
@@ -60,6 +62,7 @@ impl<B: IoBackend> Connection<B> {
         transport: Transport<Self>,
         shard: Rc<Shard<B>>,
         router: Rc<Router<B>>,
+        access: Access<B>,
         (version, features): (u16, u64),
         client_id: String,
     ) -> Connection<B> {
@@ -68,6 +71,7 @@ impl<B: IoBackend> Connection<B> {
             id: shard.backend().entropy(),
             shard,
             router,
+            access,
             version,
             features,
             client_id,

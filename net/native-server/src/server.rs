@@ -3,6 +3,7 @@
 use crate::acceptor::{Handoff, Handshake};
 use crate::connection::Connection;
 use bytes::BytesMut;
+use flumen_access::Access;
 use flumen_connection::{Connections, Transport};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
@@ -63,11 +64,14 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
     }
 
     fn open(self: &Rc<Self>, transport: Transport<Connection<B>>, handshake: Handshake) -> Connection<B> {
-        let Handshake { correlation, hello } = handshake;
+        let Handshake { correlation, hello, session } = handshake;
         let (version, _) = hello.negotiate().expect("the acceptor has validated the Hello");
         let features = hello.features & flumen_wire::node::FEATURES;
         let (shard, router) = (self.shard.clone(), self.router.clone());
-        let connection = Connection::new(transport, shard, router, (version, features), hello.client_id);
+        let access = Access::new(shard.clone(), session);
+        access.set_client_id(&hello.client_id);
+        let connection =
+            Connection::new(transport, shard, router, access, (version, features), hello.client_id);
         let reply = HelloReply {
             version,
             features,

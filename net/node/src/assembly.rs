@@ -148,7 +148,7 @@ async fn serve<B: IoBackend>(
     let (routes, to) = (router.clone(), channels.clone());
     let send = move |shard, handoff| to.send(routes.core_of(shard), CoreMessage::Serve(shard, handoff));
     let acceptor =
-        Acceptor::new(first_shard.clone(), superblock.shards, context.open_connections.clone(), send);
+        Acceptor::new(first_shard.clone(), superblock.shards, None, context.open_connections.clone(), send);
     let handle = context.handle.clone();
     drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
     if started.is_none() {

@@ -128,6 +128,7 @@ impl<B: IoBackend> KafkaListeners<B> {
                 shard,
                 listener,
                 setup,
+                None,
                 context.open_connections.clone(),
                 send,
                 closing.clone(),

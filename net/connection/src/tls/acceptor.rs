@@ -52,6 +52,7 @@ impl<B: IoBackend> TlsAcceptor<B> {
         on_failure();
         let (peer, error) = (socket.peer_addr(), &failure.error);
         if let Some(suppressed) = self.log.admit(self.backend.now(), peer.ip(), &error.message) {
+            let suppressed = (suppressed > 0).then_some(suppressed);
             tracing::warn!(%peer, %error, suppressed, "failed to complete a TLS handshake with a client");
         }
         failure.send_alert(&self.backend, &socket).await;
