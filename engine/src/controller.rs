@@ -196,7 +196,10 @@ impl<B: IoBackend> Controller<B> {
     }
 
     /// Waits until every shard of this node has applied the metadata that the controller has now.
-    pub(crate) async fn wait_until_applied(&self) -> Result<()> {
+    ///
+    /// # Errors
+    /// A shard rejects the metadata, or the node is shutting down.
+    pub async fn wait_until_applied(&self) -> Result<()> {
         let version = self.view().version();
         while self.applied_versions.borrow().iter().any(|&applied| applied < version) {
             if self.shard().closing.get() {

@@ -110,6 +110,7 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
             default_partitions: config.limits.default_partitions,
         }),
         cluster: cluster_of(config)?,
+        security: None,
         shards,
         limits: config.limits.clone(),
         topic_defaults: config.topic.clone(),

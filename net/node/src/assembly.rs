@@ -4,13 +4,15 @@
 
 use crate::core_message::{Channels, CoreMessage};
 use crate::core_shards::CoreShards;
-use crate::directory::{claim_directory, open_claimed};
+use crate::directory::{DataDirectory, claim_directory, open_claimed};
 use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, forward_proposals};
 use crate::peers::PeerLinks;
 use crate::queues::run_queue_trimmer;
 use crate::report::report_if_requested;
 use crate::retention::RetentionTask;
+use crate::security::marker::Marker;
+use crate::security::{self, ModeFollower};
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_engine::Shard;
 use flumen_engine::controller::MetadataUpdate;
@@ -26,7 +28,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 /// How often a core sends its heartbeat and checks for a stop request.
@@ -46,6 +48,8 @@ pub(crate) struct NodeContext {
     pub(crate) open_connections: Arc<AtomicUsize>,
     /// The number of shards that have been recovered.
     pub(crate) recovered: Arc<AtomicUsize>,
+    /// Plaintext peers are refused.
+    pub(crate) is_peer_tls_required: Arc<AtomicBool>,
 }
 
 /// The main function of one core.
@@ -81,6 +85,7 @@ pub fn mains<M: Machine>(
         handle,
         open_connections: Arc::default(),
         recovered: Arc::default(),
+        is_peer_tls_required: Arc::default(),
     };
     let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {
         let context = context.clone();
@@ -122,12 +127,10 @@ async fn serve<B: IoBackend>(
     channels: &Channels<B>,
 ) -> Result<()> {
     let observer = &context.observer;
-    let lock = claim_directory(backend, &context.config).await?;
-    ports::try_all(backend, &context.config, context.cores).await?;
-    let directory =
-        open_claimed(backend, &context.config, lock, |done, total| observer.formatting(done, total)).await?;
+    let (directory, marker) = open_data_directory(backend, context).await?;
     let membership = Membership::establish(backend, context, directory.superblock, channels).await?;
     let superblock = membership.superblock().clone();
+    security::require_tls_if_founding(context, marker, &superblock);
     observer.recovering(0, superblock.shards.into());
     channels.broadcast(|| CoreMessage::Open(Box::new(superblock.clone())));
     let core_shards =
@@ -138,17 +141,28 @@ async fn serve<B: IoBackend>(
     drop(backend.spawn(forward_proposals(backend.clone(), router.clone(), proposals)));
     first_shard.require_controller()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
     drop(backend.spawn(receive_messages(core_shards.clone(), channels.clone())));
-    let mut startup = pin!(membership.start(backend, context, &first_shard, router, channels));
+    let mode = ModeFollower::new(context, (&first_shard, router), &superblock, marker);
+    let mut startup = pin!(async {
+        membership.start(backend, context, &first_shard, router, channels).await?;
+        mode.start().await
+    });
     let started = match context.config.cluster {
         Some(_) => timeout(backend, CONTROLLER_TIMEOUT, &mut startup).await.ok().transpose()?,
         None => Some((&mut startup).await?),
     };
+    mode.refuse_if_unsecured().await?;
 
     let listener = Rc::new(ports::listen(backend, context.config.native).await?);
+    observer.native_opened(listener.local_addr());
     let (routes, to) = (router.clone(), channels.clone());
     let send = move |shard, handoff| to.send(routes.core_of(shard), CoreMessage::Serve(shard, handoff));
-    let acceptor =
-        Acceptor::new(first_shard.clone(), superblock.shards, None, context.open_connections.clone(), send);
+    let acceptor = Acceptor::new(
+        first_shard.clone(),
+        superblock.shards,
+        context.config.node_security(),
+        context.open_connections.clone(),
+        send,
+    );
     let handle = context.handle.clone();
     drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
     if started.is_none() {
@@ -172,6 +186,7 @@ async fn serve<B: IoBackend>(
     context.observer.ready(listening);
     while !context.handle.is_stopped() {
         context.handle.beat(router.core());
+        mode.refuse_if_unsecured().await?;
         report_if_requested(backend, router, &context.handle, &context.open_connections, || {
             core_shards.shards()
         })
@@ -179,13 +194,9 @@ async fn serve<B: IoBackend>(
         backend.sleep(HEARTBEAT_INTERVAL).await;
     }
     if context.config.cluster.is_some() {
-        // Transfer leadership on all shards concurrently, while their clients are still served.
-        let transfers = (0..superblock.shards)
-            .map(|shard| backend.spawn(router.call(ShardId(shard), TransferLeadership)));
-        for transfer in transfers.collect::<Vec<_>>() {
-            let _ = transfer.await;
-        }
+        transfer_leadership(backend, router, superblock.shards).await;
     }
+    mode.follow().await;
     membership.close();
     listener.close();
     listeners.iter().for_each(KafkaListeners::close);
@@ -194,6 +205,29 @@ async fn serve<B: IoBackend>(
     channels.wait_for_others_to_close().await;
     drop(directory.lock);
     Ok(())
+}
+
+/// Locks and opens the data directory. Everything that can prevent the start is checked before it is formatted.
+async fn open_data_directory<B: IoBackend>(
+    backend: &B,
+    context: &NodeContext,
+) -> Result<(DataDirectory, Option<Marker>)> {
+    let (lock, names) = claim_directory(backend, &context.config).await?;
+    if context.config.security.is_none() {
+        security::refuse_without_security(&context.config.data, &names)?;
+    }
+    ports::try_all(backend, &context.config, context.cores).await?;
+    let marker = security::prepare_directory(backend, context, &names).await?;
+    let progress = |done, total| context.observer.formatting(done, total);
+    Ok((open_claimed(backend, &context.config, lock, progress).await?, marker))
+}
+
+/// Transfers leadership on all shards concurrently, while their clients are still served.
+async fn transfer_leadership<B: IoBackend>(backend: &B, router: &Rc<Router<B>>, shards: u16) {
+    let transfers = (0..shards).map(|shard| backend.spawn(router.call(ShardId(shard), TransferLeadership)));
+    for transfer in transfers.collect::<Vec<_>>() {
+        let _ = transfer.await;
+    }
 }
 
 /// Handles the messages for the first core.
@@ -266,7 +300,7 @@ async fn other_core<B: IoBackend>(
             (CoreMessage::Stop, _) => break,
             (CoreMessage::Open(superblock), _) => {
                 let cluster = context.config.cluster.as_ref();
-                let peers = cluster.map(|cluster| Rc::new(PeerLinks::new(cluster, &superblock)));
+                let peers = cluster.map(|cluster| Rc::new(PeerLinks::new(context, cluster, &superblock)));
                 match CoreShards::open(backend, context, &superblock, router, channels, peers).await {
                     Ok(opened) => {
                         *shards.borrow_mut() = opened.shards();

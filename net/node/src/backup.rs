@@ -10,6 +10,7 @@ pub use label::Label;
 
 use crate::NodeConfig;
 use crate::directory::{claim_directory, format, journal_specs, shard_spec};
+use crate::security::marker::{self, Marker};
 use flumen_engine::Feature;
 use flumen_engine::backup::{BackupShard, BackupSource};
 use flumen_engine::metadata::{Metadata, MetadataView};
@@ -18,6 +19,7 @@ use flumen_io::IoBackend;
 use flumen_log::RaftGroupState;
 use flumen_log::journal::{JournalSpec, sparse};
 use flumen_log::superblock::Superblock;
+use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, Kind, RaftGroupId, Result, ShardId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -67,7 +69,7 @@ pub async fn back_up<B: IoBackend>(
     config: &NodeConfig,
     source: &mut impl BackupSource,
 ) -> Result<BackupOutcome> {
-    let _lock = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
+    let (_lock, names) = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
     let offsets = snapshot(source, RaftGroupId::OFFSETS).await?;
     let committed = Offsets::restore(&offsets.machine)?;
@@ -79,6 +81,11 @@ pub async fn back_up<B: IoBackend>(
     let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
     let mut outcome =
         BackupOutcome { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
+    // The marker is set before the metadata that needs it, and removed after that is replaced.
+    let is_enforcing = view.security().mode() == Some(SecurityMode::Enforce);
+    if is_enforcing {
+        marker::store(backend, &config.data, Some(Marker::Enforced)).await?;
+    }
     let shards = open_shards(backend, config, &superblock).await?;
     let (mut snapshots, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
     for partition in view.partitions() {
@@ -128,6 +135,9 @@ pub async fn back_up<B: IoBackend>(
         first.store_state_machine(RaftGroupId::OFFSETS, &RaftGroupState { machine, ..offsets }).await
     };
     first.write(Box::pin(all)).await?;
+    if !is_enforcing && Marker::among(&names).is_some() {
+        marker::store(backend, &config.data, None).await?;
+    }
     for journal in journal_specs(config, &superblock) {
         sparse::shrink(backend, &journal).await?;
     }
@@ -142,6 +152,7 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
         .into_iter()
         .chain(names_validation.then_some(Feature::CompressionValidation))
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
+        .chain(view.security().mode().map(|_| Feature::Security))
 }
 
 async fn open_shards<B: IoBackend>(

@@ -3,6 +3,7 @@
 
 use crate::NodeConfig;
 use crate::backup::label;
+use crate::security::marker;
 use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal::{self, JournalSpec};
@@ -15,7 +16,8 @@ use std::sync::mpsc::channel;
 use uuid::Uuid;
 
 /// The files that an interrupted formatting may have left.
-const OWN_FILE_PREFIXES: [&str; 5] = ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED];
+const OWN_FILE_PREFIXES: [&str; 6] =
+    ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED, marker::PREFIX];
 
 /// A locked and formatted data directory.
 pub struct DataDirectory {
@@ -85,29 +87,37 @@ pub async fn open_directory<B: IoBackend>(
     config: &NodeConfig,
     progress: impl FnMut(u64, u64),
 ) -> Result<DataDirectory> {
-    let lock = claim_directory(backend, config).await?;
+    let (lock, _) = claim_directory(backend, config).await?;
     open_claimed(backend, config, lock, progress).await
 }
 
-/// Locks the directory for this node. An unsuitable directory is rejected and left unchanged.
+/// Locks the directory for this node, and returns the names that were in it. An unsuitable directory is rejected
+/// and left unchanged.
 ///
 /// # Errors
 /// The directory is in use, holds foreign files, or holds no node although `require_existing` is set.
-pub(crate) async fn claim_directory<B: IoBackend>(backend: &B, config: &NodeConfig) -> Result<Lock> {
+pub(crate) async fn claim_directory<B: IoBackend>(
+    backend: &B,
+    config: &NodeConfig,
+) -> Result<(Lock, Vec<String>)> {
     let data = &config.data;
     let names = match backend.list_dir(data).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => names_of(listed.map_err(|error| failed("failed to list", data, &error))?),
     };
-    // Only these exact names count: a foreign `super.txt` is no superblock.
-    if !names.iter().any(|name| ["super.A", "super.B"].contains(&name.as_str())) {
+    if !has_superblock(&names) {
         if config.require_existing {
             return Err(no_node(data, names.iter().any(|name| name.starts_with("shard-"))));
         }
         refuse_foreign(data, &names)?;
         backend.create_dir_all(data).await.map_err(|error| failed("failed to create", data, &error))?;
     }
-    lock(backend, data).await
+    Ok((lock(backend, data).await?, names))
+}
+
+/// Only these exact names count: a foreign `super.txt` is no superblock.
+pub(crate) fn has_superblock(names: &[String]) -> bool {
+    names.iter().any(|name| ["super.A", "super.B"].contains(&name.as_str()))
 }
 
 /// Reads the superblock of a locked directory, or formats the directory.

@@ -128,7 +128,7 @@ impl<B: IoBackend> KafkaListeners<B> {
                 shard,
                 listener,
                 setup,
-                None,
+                context.config.node_security(),
                 context.open_connections.clone(),
                 send,
                 closing.clone(),

@@ -21,6 +21,7 @@ pub mod repair;
 mod replace;
 mod report;
 mod retention;
+mod security;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 
@@ -34,13 +35,18 @@ pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
 pub use flumen_peers::Secret;
 pub use ports::code_of_port;
 pub use report::{CoreReport, GroupReport, PartitionEnd, ShardReport};
+pub use security::{SecurityConfig, refuse_without_security};
 
+use arc_swap::ArcSwapOption;
 use crossbeam_queue::ArrayQueue;
+use flumen_access::NodeSecurity;
+use flumen_engine::security::SecurityTables;
 use flumen_model::Error;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The configuration of a node.
@@ -56,6 +62,8 @@ pub struct NodeConfig {
     pub kafka: Option<KafkaConfig>,
     /// The cluster settings; `None` for a standalone node.
     pub cluster: Option<ClusterConfig>,
+    /// The security settings; `None` serves every client in plaintext.
+    pub security: Option<SecurityConfig>,
     /// The number of shards of a new directory. An existing directory keeps its own.
     pub shards: u16,
     /// The node's limits.
@@ -64,6 +72,13 @@ pub struct NodeConfig {
     pub topic_defaults: TopicSettings,
     /// The release version, for display.
     pub version: &'static str,
+}
+
+impl NodeConfig {
+    /// The security state that the node's connections share.
+    pub(crate) fn node_security(&self) -> Option<Arc<NodeSecurity>> {
+        self.security.as_ref().map(|security| security.node.clone())
+    }
 }
 
 /// The addresses on which a node listens.
@@ -83,6 +98,8 @@ pub trait Observer: Send + Sync + 'static {
     fn recovering(&self, _done: usize, _total: usize) {}
     /// Startup is blocked until other nodes of the cluster respond.
     fn waiting_for_peers(&self) {}
+    /// The native port is open. Until the node is ready, it serves only `flumen cluster recover`.
+    fn native_opened(&self, _address: SocketAddr) {}
     /// The node is ready for clients.
     fn ready(&self, listening: Listening);
     /// The node has failed: it acks nothing more, and the process must exit.
@@ -95,6 +112,7 @@ pub struct Handle {
     stop: AtomicBool,
     heartbeats: Vec<AtomicU64>,
     reports: Vec<ReportSlot>,
+    security_tables: ArcSwapOption<SecurityTables>,
 }
 
 /// Holds a core's latest report until it is collected.
@@ -112,6 +130,7 @@ impl Handle {
             stop: AtomicBool::new(false),
             heartbeats: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             reports: (0..cores).map(|_| slot()).collect(),
+            security_tables: ArcSwapOption::empty(),
         }
     }
 
@@ -132,6 +151,15 @@ impl Handle {
 
     pub(crate) fn beat(&self, core: usize) {
         self.heartbeats[core].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The users, ACLs and mode, at most a heartbeat old. `None` without security, and until the node has them.
+    pub fn security_tables(&self) -> Option<Arc<SecurityTables>> {
+        self.security_tables.load_full()
+    }
+
+    pub(crate) fn publish_security_tables(&self, tables: Arc<SecurityTables>) {
+        self.security_tables.store(Some(tables));
     }
 
     /// Requests a report from every core without waking it: each publishes one with its next heartbeat.

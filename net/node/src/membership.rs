@@ -68,7 +68,7 @@ impl<B: IoBackend> Membership<B> {
             }
             return Ok(Membership { superblock, cluster: None });
         };
-        let peers = Rc::new(PeerLinks::new(cluster, &superblock));
+        let peers = Rc::new(PeerLinks::new(context, cluster, &superblock));
         // Peers that already know this node connect immediately.
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         let listener = open_peer_listener(backend, context, cluster, peers.roster(), channels).await?;

@@ -12,7 +12,9 @@ use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_peers::{Handoff, Identity, LinkHandler, Links, Member, PeerListener, Responder, Roster};
+use flumen_peers::{
+    Handoff, Identity, LinkHandler, Links, Member, PeerListener, PeerSecurity, Responder, Roster,
+};
 use flumen_replication::{Message, ReplicaId};
 use flumen_rpc::{FetchSnapshot, MissingRecords, Request, Router};
 use std::cell::RefCell;
@@ -37,10 +39,20 @@ pub(crate) struct PeerLinks<B: IoBackend> {
 
 impl<B: IoBackend> PeerLinks<B> {
     /// Starts with this node's identity and no members.
-    pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerLinks<B> {
-        let roster = Rc::new(Roster::new(identity(cluster.node, superblock), cluster.secret.clone()));
+    pub(crate) fn new(
+        context: &NodeContext,
+        cluster: &ClusterConfig,
+        superblock: &Superblock,
+    ) -> PeerLinks<B> {
+        let mut roster = Roster::new(identity(cluster.node, superblock), cluster.secret.clone());
+        if let Some(security) = &context.config.security
+            && let Some(tls) = security.node.tls()
+        {
+            let (secret, is_required) = (security.peer_secret.clone(), context.is_peer_tls_required.clone());
+            roster = roster.with_security(PeerSecurity { tls: tls.clone(), secret, is_required });
+        }
         let (links, own, latest_member_list, discovered) = Default::default();
-        PeerLinks { roster, links, own, latest_member_list, discovered }
+        PeerLinks { roster: Rc::new(roster), links, own, latest_member_list, discovered }
     }
 
     pub(crate) fn roster(&self) -> &Rc<Roster> {

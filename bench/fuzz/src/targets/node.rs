@@ -87,6 +87,7 @@ fn config() -> NodeConfig {
         native: SocketAddr::from(([127, 0, 0, 1], 9644)),
         kafka: Some(kafka),
         cluster: None,
+        security: None,
         shards: 1,
         limits: Limits::simulation(),
         topic_defaults: TopicSettings::default(),

@@ -141,6 +141,7 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
         native: native(number),
         kafka: Some(kafka),
         cluster: Some(cluster),
+        security: None,
         shards: cores as u16,
         limits: limits(),
         topic_defaults: TopicSettings::default(),

@@ -105,6 +105,7 @@ fn config(plan: &Plan) -> NodeConfig {
         native: NATIVE.parse().expect("a constant address"),
         kafka: Some(kafka),
         cluster: None,
+        security: None,
         shards: plan.shards,
         limits: plan.limits(),
         topic_defaults: TopicSettings::default(),

@@ -146,6 +146,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         native: ([127, 0, 0, 1], 0).into(),
         kafka: None,
         cluster: None,
+        security: None,
         shards: remote.hello.shards,
         limits: Limits { journal_bytes, disk_reserve_bytes: 0, open_segments_max: 8, ..Limits::production() },
         topic_defaults: Default::default(),

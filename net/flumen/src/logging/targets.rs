@@ -9,6 +9,7 @@ use tracing::Metadata;
 /// The crates of the binary, without their `flumen` prefix.
 const CRATES: &[&str] = &[
     "",
+    "_access",
     "_bench",
     "_client",
     "_connection",
@@ -24,8 +25,10 @@ const CRATES: &[&str] = &[
     "_peers",
     "_replication",
     "_rpc",
+    "_sasl",
     "_service",
     "_state",
+    "_tls",
     "_tuning",
     "_wire",
 ];

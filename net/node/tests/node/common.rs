@@ -13,7 +13,7 @@ use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::{FRAME_BYTES_MAX, Limits};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Error, Offset, RaftGroupId, Result, ShardId, UnixMillis};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, Listening, Main, NodeConfig, Observer};
 use flumen_wire::*;
@@ -36,6 +36,7 @@ pub fn config(shards: u16) -> NodeConfig {
         native: NATIVE.parse().unwrap(),
         kafka: None,
         cluster: None,
+        security: None,
         shards,
         limits: Limits::simulation(),
         topic_defaults: TopicSettings::default(),
@@ -147,7 +148,16 @@ impl<B: IoBackend> NativeClient<B> {
     }
 
     async fn handshake(backend: &B, native: SocketAddr, hello: HelloRequest) -> Rc<NativeClient<B>> {
-        let stream = backend.connect(native).await.unwrap();
+        NativeClient::try_connect(backend, native, hello).await.expect("the node accepts the hello")
+    }
+
+    /// `None` if the node is down, or refuses the hello.
+    pub async fn try_connect(
+        backend: &B,
+        native: SocketAddr,
+        hello: HelloRequest,
+    ) -> Option<Rc<NativeClient<B>>> {
+        let stream = backend.connect(native).await.ok()?;
         let connection = Rc::new(NativeClient {
             stream,
             received: RefCell::default(),
@@ -158,9 +168,10 @@ impl<B: IoBackend> NativeClient<B> {
         let mut out = BytesMut::new();
         encode_opening(0, &hello, &mut out).unwrap();
         connection.send(out.freeze()).await;
-        let (_, body) = connection.reply().await.expect("the hello gets a response");
-        assert_eq!(Some(decode_reply::<HelloRequest>(&body).unwrap().shard), hello.shard_wanted);
-        connection
+        let (_, body) = connection.reply().await?;
+        let shard = decode_reply::<HelloRequest>(&body).ok()?.shard;
+        assert_eq!(shard, hello.shard_wanted.unwrap_or(ShardId(0)));
+        Some(connection)
     }
 
     pub async fn send(&self, bytes: Bytes) {
@@ -173,7 +184,7 @@ impl<B: IoBackend> NativeClient<B> {
             let (correlation, role, kind, body) = self.frame().await?;
             match (role, kind) {
                 (Role::Reply, _) => return Some((correlation, body)),
-                (_, FrameKind::Push) => self.pushes.borrow_mut().push((correlation, body)),
+                (_, node::FrameKind::Push) => self.pushes.borrow_mut().push((correlation, body)),
                 _ => self.ended.borrow_mut().push((correlation, decode_push_end(&body).unwrap())),
             }
         }
@@ -183,20 +194,20 @@ impl<B: IoBackend> NativeClient<B> {
     pub async fn take_pushes(&self) -> Vec<(u32, Bytes)> {
         if self.pushes.borrow().is_empty() {
             let Some((correlation, role, kind, body)) = self.frame().await else { return Vec::new() };
-            assert_eq!((role, kind), (Role::Push, FrameKind::Push), "no request is pending");
+            assert_eq!((role, kind), (Role::Push, node::FrameKind::Push), "no request is pending");
             self.pushes.borrow_mut().push((correlation, body));
         }
         self.pushes.take()
     }
 
-    async fn frame(&self) -> Option<(u32, Role, FrameKind, Bytes)> {
+    async fn frame(&self) -> Option<(u32, Role, node::FrameKind, Bytes)> {
         loop {
             let mut received = self.received.take();
             if let Next::Frame { header, frame_bytes } = frame::next(&received, FRAME_BYTES_MAX).unwrap() {
                 let mut frame = received.split_to(frame_bytes);
                 self.received.replace(received);
                 frame.advance(FRAME_HEADER_BYTES);
-                let (kind, role) = FrameKind::of_number(header.kind()).unwrap();
+                let (kind, role) = node::FrameKind::of_number(header.kind()).unwrap();
                 return Some((header.correlation(), role, kind, frame.freeze()));
             }
             received.reserve(64 * 1024);
@@ -209,14 +220,32 @@ impl<B: IoBackend> NativeClient<B> {
     }
 
     pub async fn call<R: Request>(&self, request: &R) -> Result<R::Reply> {
-        let correlation = *self.next.borrow();
-        *self.next.borrow_mut() += 1;
+        self.try_call(request).await.expect("the connection is open")
+    }
+
+    /// `None` if the connection is closed.
+    pub async fn try_call<R: Request>(&self, request: &R) -> Option<Result<R::Reply>> {
+        let body = self.exchange(|correlation, out| encode_request(correlation, request, out)).await?;
+        Some(decode_reply::<R>(&body))
+    }
+
+    /// Sends a request of a kind that only this release knows. A closed connection is an error.
+    pub async fn call_node<R: node::Request>(&self, request: &R) -> Result<R::Reply> {
+        let body = self.exchange(|correlation, out| node::encode_request(correlation, request, out)).await;
+        node::decode_reply::<R>(
+            &body.ok_or_else(|| Error::new(Code::Closed, "the node closed the connection"))?,
+        )
+    }
+
+    async fn exchange(&self, encode: impl FnOnce(u32, &mut BytesMut) -> Result<()>) -> Option<Bytes> {
+        let correlation = self.next.replace_with(|next| *next + 1);
         let mut out = BytesMut::new();
-        encode_request(correlation, request, &mut out).unwrap();
+        encode(correlation, &mut out).unwrap();
         self.send(out.freeze()).await;
-        let (received, body) = self.reply().await.expect("the connection is open");
-        assert_eq!(received, correlation, "replies come in the order of requests");
-        decode_reply::<R>(&body)
+        let (received, body) = self.reply().await?;
+        // Correlation 0 is the error with which the node closes a connection.
+        assert!([correlation, 0].contains(&received), "replies come in the order of requests");
+        Some(body)
     }
 
     pub async fn produce(&self, raft_group: RaftGroupId, values: &[&str]) -> Result<Offset> {

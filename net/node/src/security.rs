@@ -1,0 +1,297 @@
+//! The security mode of a node, from before its metadata is readable until it stops.
+//!
+//! The mode is stored in the metadata. Until a node can read that, a marker file in its directory stands in. A
+//! new cluster enforces from its first moment, an existing one starts by observing, and a node that joins
+//! enforces until it has learned the mode of its cluster.
+
+pub(crate) mod marker;
+
+pub use marker::refuse_without_security;
+
+use crate::assembly::NodeContext;
+use crate::directory::has_superblock;
+use flumen_access::NodeSecurity;
+use flumen_engine::Shard;
+use flumen_engine::security::SecurityChange;
+use flumen_io::IoBackend;
+use flumen_io::local::timeout;
+use flumen_log::superblock::Superblock;
+use flumen_model::security::{ADMIN, ScramCredential, SecurityMode};
+use flumen_model::{Code, Error, Result};
+use flumen_peers::Secret;
+use flumen_rpc::{ChangeSecurity, MetadataVersion, Router};
+use marker::Marker;
+use std::cell::Cell;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often the mode is compared with the metadata.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
+/// How often startup checks a condition that it waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The delay before a failed request to the controller is retried.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest wait for a controller in a step that the node can do without.
+const OPTIONAL_STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The security settings of a node.
+#[derive(Clone)]
+pub struct SecurityConfig {
+    /// The certificates, login settings and counters that all cores share.
+    pub node: Arc<NodeSecurity>,
+    /// Authenticates peers inside TLS, so that a client certificate of the same CA cannot pass as a node.
+    pub peer_secret: Secret,
+    /// The credentials of [`ADMIN`]. They are used only if the cluster has never had security.
+    pub admin_credentials: Vec<ScramCredential>,
+    /// Random bytes, which become the secret in the metadata under the same condition.
+    pub initial_secret: [u8; 32],
+}
+
+impl fmt::Debug for SecurityConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SecurityConfig").finish_non_exhaustive()
+    }
+}
+
+/// Returns the marker of a locked directory with these file names. A directory that is about to be formatted is
+/// marked first, so that no crash leaves a new directory that passes for an existing one.
+///
+/// # Errors
+/// The disk fails.
+pub(crate) async fn prepare_directory<B: IoBackend>(
+    backend: &B,
+    context: &NodeContext,
+    names: &[String],
+) -> Result<Option<Marker>> {
+    let data = &context.config.data;
+    if context.config.security.is_none() {
+        return Ok(None);
+    }
+    if !has_superblock(names) {
+        return marker::store(backend, data, Some(Marker::New)).await.map(|()| Some(Marker::New));
+    }
+    let marker = Marker::among(names);
+    context.is_peer_tls_required.store(marker == Some(Marker::Enforced), Ordering::Release);
+    Ok(marker)
+}
+
+/// Whether the directory entered a cluster that existed before it.
+fn has_joined(superblock: &Superblock) -> bool {
+    superblock.member.as_ref().is_some_and(|member| member.joined_later())
+}
+
+/// Requires TLS from peers as soon as a new directory turns out to start a cluster. Before that, it may still
+/// have to reach the plaintext nodes of a cluster that it joins.
+pub(crate) fn require_tls_if_founding(
+    context: &NodeContext,
+    marker: Option<Marker>,
+    superblock: &Superblock,
+) {
+    if marker.is_some() && !has_joined(superblock) {
+        context.is_peer_tls_required.store(true, Ordering::Release);
+    }
+}
+
+/// Keeps the peer links, the marker and other threads in step with the mode in the metadata. First core only.
+pub(crate) struct ModeFollower<B: IoBackend> {
+    context: NodeContext,
+    shard: Rc<Shard<B>>,
+    router: Rc<Router<B>>,
+    has_joined: bool,
+    /// The marker that is on disk.
+    marker: Cell<Option<Marker>>,
+    logged_mode: Cell<Option<SecurityMode>>,
+    is_marker_failing: Cell<bool>,
+}
+
+impl<B: IoBackend> ModeFollower<B> {
+    pub(crate) fn new(
+        context: &NodeContext,
+        (shard, router): (&Rc<Shard<B>>, &Rc<Router<B>>),
+        superblock: &Superblock,
+        marker: Option<Marker>,
+    ) -> Rc<ModeFollower<B>> {
+        let follower = ModeFollower {
+            context: context.clone(),
+            shard: shard.clone(),
+            router: router.clone(),
+            has_joined: has_joined(superblock),
+            marker: Cell::new(marker),
+            logged_mode: Cell::new(None),
+            is_marker_failing: Cell::new(false),
+        };
+        if let Some(security) = &context.config.security {
+            let enforces = marker.is_some() || follower.is_enforcing();
+            security.node.set_initial_mode(if enforces {
+                SecurityMode::Enforce
+            } else {
+                SecurityMode::Observe
+            });
+        }
+        Rc::new(follower)
+    }
+
+    /// The mode in this node's replica of the metadata, which may be stale.
+    fn stored_mode(&self) -> Option<SecurityMode> {
+        self.shard.controller().and_then(|controller| controller.view().security().mode())
+    }
+
+    fn is_enforcing(&self) -> bool {
+        self.stored_mode() == Some(SecurityMode::Enforce)
+    }
+
+    /// Establishes the mode, once the metadata is readable and before any client is served.
+    ///
+    /// # Errors
+    /// As [`ModeFollower::refuse_if_unsecured`], or the node is stopped meanwhile.
+    pub(crate) async fn start(self: &Rc<Self>) -> Result<()> {
+        let Some(security) = &self.context.config.security else { return self.refuse_if_unsecured().await };
+        let backend = self.shard.backend();
+        let is_marked = self.marker.get().is_some();
+        if self.has_joined && self.marker.get() == Some(Marker::New) {
+            // It replays the cluster's history, which may pass through any mode.
+            self.catch_up().await?;
+        } else {
+            self.try_to_catch_up().await;
+        }
+        if self.stored_mode().is_none() {
+            if is_marked && !self.has_joined {
+                self.initialize(SecurityMode::Enforce, &Cell::new(false)).await?;
+            } else {
+                security.node.set_initial_mode(SecurityMode::Observe);
+                self.initialize_in_background().await?;
+            }
+        }
+        self.shard.require_controller()?.wait_until_applied().await?;
+        self.follow().await;
+        let this = self.clone();
+        drop(backend.spawn(async move {
+            while !this.context.handle.is_stopped() {
+                this.follow().await;
+                this.shard.backend().sleep(FOLLOW_INTERVAL).await;
+            }
+        }));
+        Ok(())
+    }
+
+    /// Fails if the node runs without security and its cluster enforces it.
+    ///
+    /// # Errors
+    /// [`Code::InvalidSetting`], with the remedy.
+    pub(crate) async fn refuse_if_unsecured(&self) -> Result<()> {
+        if self.context.config.security.is_some() || !self.is_enforcing() {
+            return Ok(());
+        }
+        // A node that is catching up may only be passing through this mode.
+        self.try_to_catch_up().await;
+        if !self.is_enforcing() {
+            return Ok(());
+        }
+        self.store_marker(Some(Marker::Enforced)).await;
+        Err(Marker::Enforced.refusal(&self.context.config.data))
+    }
+
+    /// Applies the current mode. Does nothing on a node without security.
+    pub(crate) async fn follow(&self) {
+        let Some(security) = &self.context.config.security else { return };
+        let tables = self.shard.with_view(|view| view.security().clone());
+        let mode = security.node.mode(&tables);
+        self.context.handle.publish_security_tables(tables);
+        let is_enforcing = mode == SecurityMode::Enforce;
+        self.context.is_peer_tls_required.store(is_enforcing, Ordering::Release);
+        if self.logged_mode.replace(Some(mode)) != Some(mode) {
+            log_mode(mode);
+        }
+        self.store_marker(is_enforcing.then_some(Marker::Enforced)).await;
+    }
+
+    async fn store_marker(&self, marker: Option<Marker>) {
+        if self.marker.get() == marker {
+            return;
+        }
+        let stored = marker::store(self.shard.backend(), &self.context.config.data, marker).await;
+        match &stored {
+            Ok(()) => self.marker.set(marker),
+            Err(_) if self.is_marker_failing.get() => {}
+            Err(error) => tracing::warn!(%error, "failed to record the security mode in the data directory"),
+        }
+        self.is_marker_failing.set(stored.is_err());
+    }
+
+    async fn try_to_catch_up(&self) {
+        let _ = timeout(self.shard.backend(), OPTIONAL_STEP_TIMEOUT, self.catch_up()).await;
+    }
+
+    /// Waits until this node has all metadata changes so far.
+    async fn catch_up(&self) -> Result<()> {
+        while !self.router.is_alone() {
+            if let Ok(version) = self.router.call_controller(MetadataVersion).await {
+                return self.wait_until(|| self.shard.with_view(|view| view.version() >= version)).await;
+            }
+            self.sleep(RETRY_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts to observe. That needs every node to support security, which a rolling upgrade must not wait for.
+    async fn initialize_in_background(self: &Rc<Self>) -> Result<()> {
+        let (backend, has_failed) = (self.shard.backend(), Rc::new(Cell::new(false)));
+        let (this, failure) = (self.clone(), has_failed.clone());
+        drop(backend.spawn(async move { this.initialize(SecurityMode::Observe, &failure).await }));
+        let first_attempt = self.wait_until(|| has_failed.get() || self.stored_mode().is_some());
+        timeout(backend, OPTIONAL_STEP_TIMEOUT, first_attempt).await.unwrap_or(Ok(()))
+    }
+
+    /// Proposes the first mode and the admin, until this node has applied the proposal of any node.
+    async fn initialize(&self, mode: SecurityMode, has_failed: &Cell<bool>) -> Result<()> {
+        let Some(security) = &self.context.config.security else { return Ok(()) };
+        let mut last_logged = String::new();
+        while self.stored_mode().is_none() {
+            let init = SecurityChange::Init {
+                mode,
+                secret: security.initial_secret,
+                admin: ADMIN.to_owned(),
+                credentials: security.admin_credentials.clone(),
+            };
+            let Err(error) = self.router.call_controller(ChangeSecurity(init)).await else { break };
+            has_failed.set(true);
+            if last_logged != error.message {
+                tracing::info!(%error, "failed to create the user admin; retrying");
+                last_logged = error.message;
+            }
+            self.sleep(RETRY_INTERVAL).await?;
+        }
+        self.wait_until(|| self.stored_mode().is_some()).await
+    }
+
+    async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<()> {
+        while !holds() {
+            self.sleep(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    async fn sleep(&self, duration: Duration) -> Result<()> {
+        self.shard.backend().sleep(duration).await;
+        match self.context.handle.is_stopped() {
+            true => Err(Error::new(Code::Closed, "the node is shutting down")),
+            false => Ok(()),
+        }
+    }
+}
+
+fn log_mode(mode: SecurityMode) {
+    match mode {
+        SecurityMode::Enforce => tracing::info!("security is enforced: clients need TLS and a login"),
+        SecurityMode::Observe => tracing::warn!(
+            "security is only observed, so any client can read and delete all data; see `flumen security \
+             status`, then run `flumen security enforce`"
+        ),
+        SecurityMode::Off => tracing::warn!(
+            "security is off, so any client can read and delete all data; run `flumen security observe`"
+        ),
+    }
+}
