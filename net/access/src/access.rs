@@ -92,7 +92,7 @@ impl<B: IoBackend> Access<B> {
     /// expired session is not closed here: Kafka clients re-authenticate only when they send their next request.
     ///
     /// # Errors
-    /// `AuthenticationFailed`, after which the connection must be closed.
+    /// `AuthenticationFailed` or `Busy`, after which the connection must be closed.
     pub fn check_session(&self) -> Result<()> {
         let check = |session: &mut Session, tables: &SecurityTables| {
             let (now, mode) = (self.now(), session.refresh(tables));
@@ -111,7 +111,7 @@ impl<B: IoBackend> Access<B> {
             }
             Ok(())
         };
-        self.with_session(check).unwrap_or(Ok(()))
+        self.with_session(check).map_or(Ok(()), |result| result.and_then(|()| self.check_pending()))
     }
 
     /// Calls `decide` with the session and this core's security tables; `None` if there is no session.

@@ -1,16 +1,21 @@
-//! The audit log: denials and administrative changes, as `info` events of this module. Each class has its own rate
+//! The audit log: logins, denials and administrative changes, as `info` events of this module. Each class has its own rate
 //! limit, so that a flood of denials cannot hide a change. Client-supplied text goes into fields, which the log
 //! formatter escapes.
 
+use crate::node::NodeSecurity;
 use crate::resource::Resource;
 use crate::session::Session;
 use flumen_io::Mono;
+use flumen_model::Error;
 use flumen_model::security::Operation;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const WINDOW: Duration = Duration::from_secs(10);
 const DENIALS_PER_WINDOW: u64 = 100;
+/// For each of successful logins, failed logins and closed connections.
+const LOGINS_PER_WINDOW: u64 = 100;
 const CHANGES_PER_WINDOW: u64 = 10_000;
 /// One connection logs at most one denial in this time, which leaves most of the limit to other clients.
 const DENIAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,9 +48,47 @@ impl LogLimiter {
 pub(crate) struct AuditLog {
     denials: LogLimiter,
     changes: LogLimiter,
+    logins: LogLimiter,
+    failed_logins: LogLimiter,
+    closings: LogLimiter,
+}
+
+impl NodeSecurity {
+    pub(crate) fn audit_failed_login(
+        &self,
+        (peer, client_id): (SocketAddr, Option<&str>),
+        mechanism: &str,
+        user: Option<&str>,
+        error: &Error,
+        now: Mono,
+    ) {
+        self.counters.login_failures.add(1);
+        let Some(suppressed) = self.audit.failed_logins.admit(LOGINS_PER_WINDOW, now) else { return };
+        tracing::info!(
+            user, mechanism, client_id, %peer, %error, suppressed = (suppressed > 0).then_some(suppressed),
+            "refused login"
+        );
+    }
 }
 
 impl Session {
+    pub(crate) fn audit_login(&self, mechanism: &str, now: Mono) {
+        self.node.counters.logins.add(1);
+        let Some(suppressed) = self.node.audit.logins.admit(LOGINS_PER_WINDOW, now) else { return };
+        tracing::info!(
+            principal = self.principal(), mechanism, client_id = self.client_id, peer = %self.peer,
+            suppressed = (suppressed > 0).then_some(suppressed), "accepted login"
+        );
+    }
+
+    pub(crate) fn audit_closing(&self, error: &Error, now: Mono) {
+        let Some(suppressed) = self.node.audit.closings.admit(LOGINS_PER_WINDOW, now) else { return };
+        tracing::info!(
+            principal = self.principal(), client_id = self.client_id, peer = %self.peer, %error,
+            suppressed = (suppressed > 0).then_some(suppressed), "closed connection"
+        );
+    }
+
     pub(crate) fn audit_denial(&mut self, operation: Operation, resource: Resource<'_>, now: Mono) {
         self.node.counters.denials.add(1);
         let limiter = &self.node.audit.denials;

@@ -22,7 +22,7 @@ mod session;
 pub use access::Access;
 pub use audit::LogLimiter;
 pub use counters::{Counter, Counters};
-pub use login::*;
+pub use login::{LoginConfig, LoginStep};
 pub use node::NodeSecurity;
 pub use observed::{ObservedClient, Refusal};
 pub use resource::Resource;

@@ -2,7 +2,7 @@
 
 use crate::audit::AuditLog;
 use crate::counters::Counters;
-use crate::login::LoginConfig;
+use crate::login::{LoginConfig, Logins};
 use crate::observed::{Observations, ObservedClient};
 use crate::quota::QuotaBuckets;
 use flumen_engine::security::SecurityTables;
@@ -22,6 +22,7 @@ pub struct NodeSecurity {
     pub counters: Counters,
     initial_mode: AtomicU8,
     pub(crate) audit: AuditLog,
+    pub(crate) logins: Logins,
     pub(crate) observations: Observations,
     pub(crate) buckets: QuotaBuckets,
 }
@@ -36,6 +37,7 @@ impl NodeSecurity {
             counters: Counters::default(),
             initial_mode: AtomicU8::new(SecurityMode::Enforce.number()),
             audit: AuditLog::default(),
+            logins: Logins::default(),
             observations: Observations::default(),
             buckets: QuotaBuckets::default(),
         }

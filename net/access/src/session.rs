@@ -1,6 +1,7 @@
 //! The security state of one connection, and the rules for whether the connection may be used at all. No I/O.
 
 use crate::authorize::Verdicts;
+use crate::login::LoginState;
 use crate::node::NodeSecurity;
 use crate::observed::{Observation, Refusal};
 use crate::quota::Quota;
@@ -13,7 +14,6 @@ use std::sync::Arc;
 
 /// How a client has proven its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(dead_code, reason = "logins construct the variants")]
 pub(crate) enum Proof {
     /// A TLS client certificate.
     Certificate,
@@ -46,6 +46,7 @@ pub struct Session {
     pub(crate) is_in_use: bool,
     pub(crate) client_id: String,
     identity: Option<Identity>,
+    pub(crate) login: LoginState,
     pub(crate) cache: Cache,
     /// When this connection last wrote a denial to the audit log.
     pub(crate) denial_logged: Option<Mono>,
@@ -85,6 +86,7 @@ impl Session {
             is_in_use: false,
             client_id: String::new(),
             identity,
+            login: LoginState::default(),
             cache: Cache::default(),
             denial_logged: None,
             observations: Vec::new(),
@@ -95,7 +97,6 @@ impl Session {
         self.identity.as_ref()
     }
 
-    #[allow(dead_code, reason = "logins call it")]
     pub(crate) fn set_identity(&mut self, identity: Identity) {
         self.identity = Some(identity);
         self.cache = Cache::default();
@@ -152,17 +153,18 @@ impl Session {
         }
     }
 
+    /// `now` is called only if the session has a lifetime.
+    pub(crate) fn check_expiry(&self, now: impl Fn() -> Mono) -> Result<()> {
+        match self.identity.as_ref().and_then(|identity| identity.expires) {
+            Some(expires) if now() >= expires => Err(session_expired()),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that the connection may make requests. `now` is called only if a decision needs the time.
     pub(crate) fn admit(&mut self, tables: &SecurityTables, now: impl Fn() -> Mono) -> Result<()> {
         let mode = self.refresh(tables);
-        if self
-            .identity
-            .as_ref()
-            .and_then(|identity| identity.expires)
-            .is_some_and(|expires| now() >= expires)
-        {
-            return Err(session_expired());
-        }
+        self.check_expiry(&now)?;
         if self.cache.is_admitted {
             return Ok(());
         }
@@ -179,7 +181,7 @@ impl Session {
     }
 }
 
-pub(crate) fn session_expired() -> Error {
+fn session_expired() -> Error {
     Error::new(Code::AuthenticationFailed, "the session has expired; re-authenticate in time, or reconnect")
 }
 

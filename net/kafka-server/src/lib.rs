@@ -12,6 +12,7 @@ mod fetch_session;
 mod framing;
 mod handlers;
 mod isolation;
+mod login;
 mod protocol;
 mod server;
 mod setup;

@@ -1,11 +1,14 @@
-//! The Kafka protocol's side of the connection layer: request headers, dispatch, and the memory budget for large requests,
-//! which is reserved before their buffers are allocated.
+//! The Kafka protocol's side of the connection layer: request headers, admission, dispatch, and the memory budget for large
+//! requests, which is reserved before their buffers are allocated.
 
 use crate::budget::Reservation;
 use crate::connection::{ClientState, Connection};
 use crate::framing::KafkaFraming;
+use crate::login::next_bare_frame;
 use bytes::{Buf, BytesMut};
-use flumen_connection::{AfterError, Protocol, RECEIVE_BYTES, RECEIVE_BYTES_MIN, ReadPlan, Transport};
+use flumen_connection::{
+    AfterError, Frame, Framing, Protocol, RECEIVE_BYTES, RECEIVE_BYTES_MIN, ReadPlan, Transport,
+};
 use flumen_engine::metrics::Stage;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::request::{LENGTH_BYTES, ParsedHeader, parse_header};
@@ -30,6 +33,8 @@ pub(crate) struct ReadState {
     /// The size of the next receive buffer. It starts small: most connections send little, and a large buffer would cost more
     /// than the data in it.
     buffer_bytes: usize,
+    /// The next frame is a SASL message without a request header.
+    expects_bare_message: bool,
 }
 
 impl<B: IoBackend> Protocol for Connection<B> {
@@ -55,7 +60,21 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn start_reading(&self) -> ReadState {
-        ReadState { reservation: None, buffer_bytes: RECEIVE_BYTES_MIN }
+        self.access.await_login();
+        ReadState { reservation: None, buffer_bytes: RECEIVE_BYTES_MIN, expects_bare_message: false }
+    }
+
+    /// A frame that is allowed before the login is too small to reserve memory from the core's budgets.
+    fn next_frame(&self, state: &ReadState, received: &[u8]) -> Result<Frame<()>> {
+        let frame = match state.expects_bare_message {
+            true => next_bare_frame(received)?,
+            false => KafkaFraming::next_frame(received)?,
+        };
+        match frame {
+            Frame::Partial { missing } => self.access.check_frame(received.len() + missing, false)?,
+            Frame::Complete { bytes, .. } => self.access.check_frame(bytes, true)?,
+        }
+        Ok(frame)
     }
 
     async fn handle(self: &Rc<Self>, state: &mut ReadState, (): (), mut frame: BytesMut) -> Result<()> {
@@ -63,7 +82,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
         self.wait_for_capacity().await;
         self.receiving_since.set(None);
         self.is_handling.set(true);
-        let result = self.handle_request(frame, state.reservation.take()).await;
+        let result = self.handle_request(frame, state).await;
         self.is_handling.set(false);
         self.transport.mark_active(self.backend().now());
         result
@@ -95,6 +114,10 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
+        if self.access.audit_closing(error) {
+            self.count_closed(error.code);
+            return AfterError::Linger;
+        }
         // Kafka has no response for this and also closes the connection. Only the log tells the operator why.
         if error.code != Code::Closed {
             let (peer, software) = (self.transport.peer_addr(), self.software.borrow());
@@ -141,6 +164,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     /// A large request must arrive within the write stall limit, and must not pause while others wait for its memory.
     fn sweep(&self, now: Mono, is_on_time: bool) -> bool {
+        self.close_unless_admitted();
         let is_too_slow = |since| now.since(since).as_millis() as u64 > self.limits().write_stall_ms_max;
         let pending_read = self.pending_read.borrow();
         let blocks_others = pending_read
@@ -166,15 +190,18 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
 impl<B: IoBackend> Connection<B> {
     /// Handles one request. Produce is only submitted here, and accounts for its own memory until its response.
-    async fn handle_request(
-        self: &Rc<Self>,
-        mut frame: BytesMut,
-        reservation: Option<Reservation>,
-    ) -> Result<()> {
+    async fn handle_request(self: &Rc<Self>, mut frame: BytesMut, state: &mut ReadState) -> Result<()> {
+        let reservation = state.reservation.take();
+        // Logins are boxed to keep their state out of every connection's task.
+        if state.expects_bare_message {
+            state.expects_bare_message = Box::pin(self.bare_sasl_message(&frame)).await?;
+            return Ok(());
+        }
         let (header, body_at) = match parse_header(&frame)? {
             ParsedHeader::Request { header, client, body_at } => {
                 if *self.client_id.borrow() != client {
                     client.clone_into(&mut self.client_id.borrow_mut());
+                    self.access.set_client_id(client);
                 }
                 (header, body_at)
             }
@@ -186,6 +213,17 @@ impl<B: IoBackend> Connection<B> {
             }
         };
         frame.advance(body_at);
+        match header.api {
+            Api::SaslHandshake if self.access.is_enabled() => {
+                state.expects_bare_message = header.version == 0;
+                return Box::pin(self.sasl_handshake(header, frame.freeze())).await;
+            }
+            Api::SaslAuthenticate if self.access.is_enabled() => {
+                return Box::pin(self.sasl_authenticate(header, frame.freeze())).await;
+            }
+            Api::ApiVersions => {}
+            _ => self.access.admit()?,
+        }
         if header.api == Api::Produce {
             return self.produce(header, frame, reservation).await;
         }
@@ -197,6 +235,17 @@ impl<B: IoBackend> Connection<B> {
         self.respond(slot, response);
         self.close_if_isolated(header.api);
         Ok(())
+    }
+
+    /// Closes a connection that has lost its right to stay open, even in the middle of a request.
+    fn close_unless_admitted(&self) {
+        if !self.transport.is_closed()
+            && let Err(error) = self.access.check_session()
+        {
+            self.access.audit_closing(&error);
+            self.count_closed(error.code);
+            self.close();
+        }
     }
 
     /// Counts a connection that the node closes because of its client.

@@ -11,6 +11,7 @@ mod framing;
 mod groups;
 mod handlers;
 mod health;
+mod login;
 mod produce;
 mod protocol;
 mod push;

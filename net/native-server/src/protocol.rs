@@ -5,7 +5,7 @@ use crate::acceptor::Handshake;
 use crate::connection::Connection;
 use crate::framing::NativeFraming;
 use bytes::{Buf, BytesMut};
-use flumen_connection::{AfterError, Protocol, RECEIVE_BYTES, ReadPlan, Transport};
+use flumen_connection::{AfterError, Frame, Framing, Protocol, RECEIVE_BYTES, ReadPlan, Transport};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
@@ -51,7 +51,18 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn start_reading(&self) -> ReadState {
         self.shard.detect_pause();
+        self.access.await_login();
         ReadState { last_frame_bytes: 0, slice_started: self.backend().now() }
+    }
+
+    #[inline]
+    fn next_frame(&self, _: &ReadState, received: &[u8]) -> Result<Frame<FrameHeader>> {
+        let frame = NativeFraming::next_frame(received)?;
+        match frame {
+            Frame::Partial { missing } => self.access.check_frame(received.len() + missing, false)?,
+            Frame::Complete { bytes, .. } => self.access.check_frame(bytes, true)?,
+        }
+        Ok(frame)
     }
 
     async fn handle(
@@ -62,6 +73,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
     ) -> Result<()> {
         state.last_frame_bytes = frame.len();
         frame.advance(FRAME_HEADER_BYTES);
+        if header.kind() == FrameKind::Authenticate.number() {
+            // Boxed to keep its state out of every connection's task.
+            return Box::pin(self.authenticate(header.correlation(), frame.freeze())).await;
+        }
+        self.access.admit()?;
         if header.kind() == FrameKind::Produce.number() {
             self.handle_produce(header.correlation(), &mut frame).await;
             return Ok(());
@@ -93,10 +109,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
         let peer = self.transport.peer_addr();
         tracing::debug!(target: "flumen_net::reader", %peer, %error, "closed connection after a protocol error");
-        self.shard.metrics().native.closed(SOFTWARE, error.code);
         self.end_subscriptions();
-        // The error belongs to no request, so it is sent as a failed Hello.
-        self.send(|out| out.pack(|pack| encode_refusal(FrameKind::Hello, u32::MAX, error, None, pack)));
+        self.send_closing_error(error);
         AfterError::Linger
     }
 
@@ -121,6 +135,12 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn sweep(&self, now: Mono, _: bool) -> bool {
+        if !self.is_closed()
+            && let Err(error) = self.access.check_session().and_then(|()| self.access.check_expiry())
+        {
+            self.send_closing_error(&error);
+            flumen_connection::close(self);
+        }
         self.transport.shrink_if_idle(now);
         false
     }
@@ -129,6 +149,15 @@ impl<B: IoBackend> Protocol for Connection<B> {
         let peer = self.transport.peer_addr();
         tracing::info!(target: "flumen_net::server", %peer, "closed idle or stalled connection");
         self.shard.metrics().native.closed(SOFTWARE, Code::Timeout);
+    }
+}
+
+impl<B: IoBackend> Connection<B> {
+    /// Reports why the node closes the connection. The error belongs to no request, so it is sent as a failed Hello.
+    fn send_closing_error(&self, error: &Error) {
+        self.access.audit_closing(error);
+        self.shard.metrics().native.closed(SOFTWARE, error.code);
+        self.send(|out| out.pack(|pack| encode_refusal(FrameKind::Hello, u32::MAX, error, None, pack)));
     }
 }
 

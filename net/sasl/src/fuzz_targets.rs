@@ -74,7 +74,7 @@ pub fn jwt(data: &[u8]) {
         assert!(VERIFIER.verify(token, UnixMillis(0)).is_err(), "a forged token is never accepted");
     }
     if let Ok(token) = VERIFIER.check_claims(data, UnixMillis(0)) {
-        assert!(!token.user.is_empty() && token.valid_until > UnixMillis(0));
+        assert!(!token.user.is_empty() && !token.lifetime.is_zero());
     }
 }
 

@@ -19,6 +19,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The maximum size of a token.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
@@ -39,8 +40,8 @@ pub struct OAuthVerifier {
 pub struct VerifiedToken {
     /// The value of the principal claim.
     pub user: String,
-    /// The end of the token's validity, including the allowed clock skew.
-    pub valid_until: UnixMillis,
+    /// The time until the token expires. After that, the rest of the allowed clock skew.
+    pub lifetime: Duration,
 }
 
 /// The reason why a token was not accepted.
@@ -54,9 +55,11 @@ pub enum TokenError {
     Invalid(String),
 }
 
-impl From<TokenError> for Error {
-    fn from(error: TokenError) -> Error {
-        match error {
+impl TokenError {
+    /// The error for the client. A `From` implementation would break type inference for `?` in programs that link the
+    /// client crate.
+    pub fn into_error(self) -> Error {
+        match self {
             TokenError::NoKeys => Error::new(
                 Code::NotReady,
                 "failed to verify the token: this node has no keys of the identity provider yet; retry, and see \

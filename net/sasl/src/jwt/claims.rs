@@ -3,9 +3,12 @@
 use super::{OAuthVerifier, TokenError, VerifiedToken, invalid, not_a_jwt};
 use flumen_model::UnixMillis;
 use serde_json::{Map, Value};
+use std::time::Duration;
 
 /// The allowed difference between the clocks of the provider and the node; Kafka's default.
 const SKEW_MS: i64 = 30_000;
+/// Keeps a far expiry from overflowing a clock that counts nanoseconds.
+const LIFETIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const USER_BYTES_MAX: usize = 255;
 
 impl OAuthVerifier {
@@ -28,8 +31,8 @@ impl OAuthVerifier {
             )));
         }
         let expiry = time_ms(&claims, "exp")?.ok_or_else(|| invalid("the token has no expiry (`exp`)"))?;
-        let valid_until = UnixMillis(expiry.saturating_add(SKEW_MS));
-        if valid_until <= now {
+        let remaining_ms = expiry.saturating_sub(now.0);
+        if remaining_ms <= -SKEW_MS {
             return Err(invalid("the token has expired; request a new one, and check the clocks"));
         }
         let start = time_ms(&claims, "nbf")?.max(time_ms(&claims, "iat")?);
@@ -38,8 +41,10 @@ impl OAuthVerifier {
                 "the token is not valid yet; check the clocks of the node and the identity provider",
             ));
         }
+        let lifetime_ms = if remaining_ms > 0 { remaining_ms } else { remaining_ms + SKEW_MS };
+        let lifetime = Duration::from_millis(lifetime_ms.unsigned_abs()).min(LIFETIME_MAX);
         match claims.get(&self.principal_claim).and_then(Value::as_str) {
-            Some(user) if is_user_name(user) => Ok(VerifiedToken { user: user.to_owned(), valid_until }),
+            Some(user) if is_user_name(user) => Ok(VerifiedToken { user: user.to_owned(), lifetime }),
             _ => Err(TokenError::Invalid(format!(
                 "the token's claim `{}` is missing or is not a valid user name; see security.oauth.principal_claim",
                 self.principal_claim

@@ -26,7 +26,10 @@ fn with_claim(name: &str, value: Value) -> Result<VerifiedToken, Error> {
     claims[name] = value;
     claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
     let issuer = TestIssuer::new(1);
-    Ok(issuer.verifier().verify(&issuer.sign(r#"{"alg":"EdDSA"}"#, &claims.to_string()), NOW)?)
+    issuer
+        .verifier()
+        .verify(&issuer.sign(r#"{"alg":"EdDSA"}"#, &claims.to_string()), NOW)
+        .map_err(TokenError::into_error)
 }
 
 #[test]
@@ -36,7 +39,7 @@ fn every_algorithm_accepts_its_token_and_refuses_changed_claims() {
     let other = TestIssuer::new(1).token("admin", UnixMillis(2_000_000));
     for (algorithm, token) in vectors["tokens"].as_object().unwrap() {
         let token = token.as_str().unwrap();
-        let expected = VerifiedToken { user: "app".into(), valid_until: UnixMillis(2_030_000) };
+        let expected = VerifiedToken { user: "app".into(), lifetime: Duration::from_secs(1000) };
         assert_eq!(verifier.verify(token, NOW), Ok(expected), "{algorithm}");
         let changed = token.replace(token.split('.').nth(1).unwrap(), other.split('.').nth(1).unwrap());
         assert_eq!(verifier.verify(&changed, NOW), Err(TokenError::UnknownKey), "{algorithm}");

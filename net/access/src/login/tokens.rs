@@ -1,0 +1,80 @@
+//! Logins by token: OAUTHBEARER, HTTP Bearer, and LOCAL-TOKEN.
+
+use super::{Progress, failed};
+use crate::access::Access;
+use crate::node::NodeSecurity;
+use crate::session::{Identity, Proof};
+use flumen_io::IoBackend;
+use flumen_model::security::principal_of;
+use flumen_model::{Result, UnixMillis};
+use flumen_sasl::bearer::BearerMessage;
+use flumen_sasl::{OAuthVerifier, TokenError, is_same_token};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// These principals are not of the type `User`, so no user, token or certificate can have them.
+const LOCAL_PRINCIPAL: &str = "Node:local-admin";
+const PROBE_PRINCIPAL: &str = "Node:probe";
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl NodeSecurity {
+    /// Verifies a bearer token and returns the principal. This may block for a millisecond.
+    ///
+    /// # Errors
+    /// `AuthenticationFailed`, or `NotReady` before the identity provider's keys are loaded.
+    pub fn verify_token(&self, token: &str, now: UnixMillis) -> Result<String> {
+        Ok(principal_of(&self.verifier()?.verify(token, now).map_err(TokenError::into_error)?.user))
+    }
+
+    fn verifier(&self) -> Result<&Arc<OAuthVerifier>> {
+        let disabled = || failed("bearer tokens are not enabled; use a password, or set security.oauth.jwks");
+        self.login.oauth.as_ref().ok_or_else(disabled)
+    }
+}
+
+impl<B: IoBackend> Access<B> {
+    pub(super) async fn check_bearer_token(&self, message: &[u8]) -> Result<Progress> {
+        let (message, node) = (BearerMessage::parse(message)?, self.login_node()?);
+        let verifier = node.verifier()?;
+        let verify = || {
+            let (verifier, token) = (verifier.clone(), message.token.to_owned());
+            let now = UnixMillis(self.shard.backend().wall_ms());
+            self.compute(move || verifier.verify(&token, now))
+        };
+        let (refreshes, started) = (verifier.refreshes(), self.now());
+        let mut result = verify().await?;
+        if matches!(result, Err(TokenError::NoKeys | TokenError::UnknownKey)) {
+            // Clients treat a refusal as final, so the first token of a new key waits for the refresh.
+            while verifier.refreshes() == refreshes && self.now().since(started) < self.login_wait_max() {
+                self.shard.backend().sleep(POLL_INTERVAL).await;
+            }
+            if verifier.refreshes() != refreshes {
+                result = verify().await?;
+            }
+        }
+        let token = result.map_err(TokenError::into_error)?;
+        self.with_login(|session, _| session.login.user = Some(token.user.clone()))?;
+        message.check_user(&token.user)?;
+        let expires = Some(self.now().plus(token.lifetime));
+        let identity = Identity { principal: principal_of(&token.user), proof: Proof::BearerToken, expires };
+        Ok(Progress::Complete(Vec::new(), identity))
+    }
+
+    pub(super) fn check_local_token(&self, message: &[u8]) -> Result<Progress> {
+        let (principal, proof) = self.with_login(|session, _| {
+            let (config, host) = (&session.node.login, session.host());
+            let is_local = host.is_loopback() || config.local_addresses.iter().any(|own| own.to_canonical() == host);
+            let matches = |token: &Option<String>| {
+                token.as_ref().is_some_and(|token| !token.is_empty() && is_same_token(token.as_bytes(), message))
+            };
+            if is_local && matches(&config.local_token) {
+                Ok((LOCAL_PRINCIPAL, Proof::LocalToken))
+            } else if session.is_tls && matches(&config.probe_token) {
+                Ok((PROBE_PRINCIPAL, Proof::ProbeToken))
+            } else {
+                Err(failed("the local token is not valid here; use `local-admin` of this node's data directory, on its machine"))
+            }
+        })??;
+        Ok(Progress::Complete(Vec::new(), Identity { principal: principal.to_owned(), proof, expires: None }))
+    }
+}
