@@ -8,7 +8,9 @@ mod node;
 mod recovery;
 
 pub(crate) use log::on_core;
-pub(crate) use machines::{TOPIC_BITS, bootstrapped, cluster, members, single_node};
+pub(crate) use machines::{
+    TOPIC_BITS, bootstrapped, cluster, credential, members, secured, security_init, single_node,
+};
 pub use recovery::{EDIT_BYTES, files as recovery_files};
 
 use crate::checksums;

@@ -5,6 +5,7 @@ mod sample;
 
 use crate::request::{AnyRequest, AnyResponse};
 use bytes::Bytes;
+use flumen_engine::groups::{AnyGroupRequest, AnyGroupResponse};
 use flumen_io::Mono;
 use flumen_io::rng::Rng;
 use sample::Sample;
@@ -20,13 +21,20 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
             vec![$((AnyRequest::$name(Sample::draw(&mut rng)), AnyResponse::$name(Sample::draw(&mut rng)))),*]
         };
     }
-    pairs! {
+    let mut samples = pairs! {
         Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers TransferLeadership DescribePartitions
         FetchSnapshot MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
         AcquireShared AcknowledgeShared CountShared ResetShared ReplicaReport ElectPreferred ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults AdminOperation Reassign ReaderHeartbeat
-        OutOfSync
-    }
+        OutOfSync ChangeSecurity
+    };
+    // Drawn separately, so that the samples of the other kinds stay as they are in the fuzz corpus.
+    let (request, response) = Sample::draw(&mut rng);
+    samples.push((
+        AnyRequest::Groups(AnyGroupRequest::AuthenticatedHeartbeat(request)),
+        AnyResponse::Groups(AnyGroupResponse::AuthenticatedHeartbeat(response)),
+    ));
+    samples
 }
 
 /// A request from another node.

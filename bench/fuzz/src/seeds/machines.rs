@@ -1,7 +1,9 @@
 //! Seeds for the replicated state machines: commands, snapshots and checkpoint state.
 
 use super::{Seed, seed};
-use crate::targets::{TOPIC_BITS, bootstrapped, cluster, members, single_node};
+use crate::targets::{
+    TOPIC_BITS, bootstrapped, cluster, credential, members, secured, security_init, single_node,
+};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
@@ -11,15 +13,19 @@ use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
 };
 use flumen_engine::producers::{BatchSequence, Producers};
+use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{self, Acknowledge, DeadLetterReason, RecordState, Shares};
 use flumen_log::{CorruptRange, RaftGroupState};
 use flumen_model::node::topic::{TopicName, TopicSettings};
+use flumen_model::security::{
+    Acl, AclFilter, Operation, QuotaEntity, QuotaKind, QuotaName, ResourceType, SecurityMode,
+};
 use flumen_model::{NodeId, Offset, PartitionNumber, ProducerId, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, Index, ReplicaId, SnapshotPoint, Term};
 use uuid::Uuid;
 
 pub(super) fn seeds() -> Vec<Seed> {
-    [metadata(), reassignments(), committed_offsets(), checkpoints(), queues()].concat()
+    [metadata(), reassignments(), security(), committed_offsets(), checkpoints(), queues()].concat()
 }
 
 fn topic() -> TopicId {
@@ -119,6 +125,37 @@ fn reassignments() -> Vec<Seed> {
         seeds.push(seed("metadata_command", name, bytes));
     }
     seeds.push(seed("metadata_snapshot", "moves", state.snapshot()));
+    seeds
+}
+
+/// Each security command, and a snapshot with rows in all security tables.
+fn security() -> Vec<Seed> {
+    let acl = Acl { host: "::1".into(), ..Acl::allow("User:*", Operation::All, ResourceType::Group, "*") };
+    let entity =
+        QuotaEntity { user: Some(QuotaName::Default), client_id: Some(QuotaName::Named("c".into())) };
+    let (name, upsert) = ("new".into(), vec![credential()]);
+    let changes = [
+        ("init", security_init()),
+        ("mode", SecurityChange::SetMode(SecurityMode::Observe)),
+        ("user", SecurityChange::AlterUser { name, upsert, delete: Vec::new(), must_be_new: false }),
+        ("super-user", SecurityChange::SetSuperUser { principal: "User:app".into(), is_super_user: true }),
+        ("acls", SecurityChange::CreateAcls(vec![acl])),
+        ("quota", SecurityChange::AlterQuota { entity, rates: vec![(QuotaKind::Fetch, Some(1000))] }),
+        ("delete-user", SecurityChange::DeleteUser { name: "app".into() }),
+        (
+            "delete-acls",
+            SecurityChange::DeleteAcls(AclFilter { host: Some("*".into()), ..AclFilter::default() }),
+        ),
+    ];
+    let (mut state, mut seeds) = (secured(), Vec::new());
+    for (name, change) in changes {
+        if name == "delete-user" {
+            seeds.push(seed("metadata_snapshot", "security", state.snapshot()));
+        }
+        let bytes = Command::Security(change).encode();
+        state.apply(state.applied() + 1, &bytes).expect("the command is valid in this state");
+        seeds.push(seed("metadata_command", format!("security-{name}"), bytes));
+    }
     seeds
 }
 

@@ -5,9 +5,11 @@ use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{self, Init, Member, Metadata};
 use flumen_engine::offsets::{self, Offsets};
 use flumen_engine::producers::Producers;
+use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{self, Command, Shares};
 use flumen_log::RaftGroupState;
 use flumen_model::node::topic::{TopicName, TopicSettings};
+use flumen_model::security::{Acl, Operation, ResourceType, ScramCredential, ScramMechanism, SecurityMode};
 use flumen_model::{NodeId, Offset, RaftGroupId, UnixMillis};
 use flumen_replication::Conf;
 use uuid::Uuid;
@@ -55,14 +57,44 @@ pub(crate) fn bootstrapped(init: Init) -> Metadata {
     state
 }
 
+/// The initialization of security.
+pub(crate) fn security_init() -> SecurityChange {
+    let (admin, credentials) = ("admin".into(), vec![credential()]);
+    SecurityChange::Init { mode: SecurityMode::Enforce, secret: [1; 32], admin, credentials }
+}
+
+pub(crate) fn credential() -> ScramCredential {
+    let (salt, stored_key, server_key) = (vec![2; 16], vec![3; 32], vec![4; 32]);
+    ScramCredential { mechanism: ScramMechanism::Sha256, iterations: 4096, salt, stored_key, server_key }
+}
+
+/// A cluster with security, a second user and one ACL.
+pub(crate) fn secured() -> Metadata {
+    let mut state = bootstrapped(cluster());
+    let (name, upsert) = ("app".into(), vec![credential()]);
+    for change in [
+        security_init(),
+        SecurityChange::AlterUser { name, upsert, delete: Vec::new(), must_be_new: true },
+        SecurityChange::CreateAcls(vec![Acl::allow(
+            "User:app",
+            Operation::Read,
+            ResourceType::Topic,
+            "orders",
+        )]),
+    ] {
+        let command = metadata::Command::Security(change).encode();
+        state.apply(state.applied() + 1, &command).expect("the change is valid in this state");
+    }
+    state
+}
+
 pub(super) fn metadata_command(data: &[u8]) {
     if let Ok(command) = metadata::Command::decode(data) {
         assert_eq!(command.encode(), data, "the encoding is canonical");
     }
-    for init in [single_node(), cluster()] {
-        let mut state = bootstrapped(init);
+    for mut state in [bootstrapped(single_node()), bootstrapped(cluster()), secured()] {
         let before = state.snapshot();
-        if state.apply(3, data).is_err() {
+        if state.apply(state.applied() + 1, data).is_err() {
             assert_eq!(
                 before[APPLIED_END..],
                 state.snapshot()[APPLIED_END..],

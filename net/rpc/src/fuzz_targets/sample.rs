@@ -13,21 +13,23 @@ use crate::request::{
     GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime,
     PartitionDescription, Producers, TransferLeadership,
 };
+use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    AlterGroupSettings, AlterShareGroup, AnyGroupRequest, AnyGroupResponse, ClearOffsets, CommitOffsets,
-    CommittedOffset, ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings,
-    ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups,
-    FetchOffsets, GroupDescription, GroupListing, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup,
-    JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings,
-    ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    SyncGroup, SyncResponse, TopicOffsets,
+    AlterGroupSettings, AlterShareGroup, AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat,
+    ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription, ConsumerGroupDescription,
+    ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups,
+    DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus,
+    Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember,
+    ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat, SyncGroup, SyncResponse, TopicOffsets,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
 use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
+use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
@@ -35,10 +37,12 @@ use flumen_io::rng::Rng;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
+use flumen_model::security::{Acl, Operation, ResourceType};
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
     UnixMillis,
 };
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// A number below `end`. It uses a remainder, unlike [`Rng::below`], because the fuzz corpus was generated so.
@@ -108,7 +112,7 @@ tuples! { (A B) (A B C) }
 wrappers! {
     RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
-    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings
+    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity
 }
 structs! {
     DefaultsRequest { announcement digest }
@@ -188,6 +192,8 @@ structs! {
     ClearOffsets { commit cleared }
     AlterGroupSettings { group updates }
     ListGroupSettings { group }
+    AuthenticatedHeartbeat { heartbeat principal host }
+    SecurityChanged { deleted_acls }
     Error { code message }
 }
 one_of! {
@@ -217,6 +223,10 @@ one_of! {
         Command::DeleteTopic { topic: Sample::draw(rng) },
         Command::AllocateProducers { count: Sample::draw(rng) },
         Command::FinalizeFeatures { features: Sample::draw(rng) },;
+    SecurityChange: rng =>
+        SecurityChange::CreateAcls(Sample::draw(rng)), SecurityChange::DeleteUser { name: Sample::draw(rng) },;
+    Acl: rng => Acl::allow(&String::draw(rng), Operation::Read, ResourceType::Topic, &String::draw(rng)),;
+    IpAddr: rng => u32::draw(rng).to_le_bytes().into(), [u16::draw(rng); 8].into(),;
     AnyGroupRequest: rng =>
         AnyGroupRequest::JoinGroup(Sample::draw(rng)), AnyGroupRequest::SyncGroup(Sample::draw(rng)),
         AnyGroupRequest::Heartbeat(Sample::draw(rng)), AnyGroupRequest::LeaveGroup(Sample::draw(rng)),

@@ -8,4 +8,5 @@ mod groups;
 mod migration;
 mod patterns;
 mod randomized;
+mod rights;
 mod static_members;

@@ -3,6 +3,7 @@
 use crate::groups::tests::node::*;
 use crate::groups::*;
 use crate::metadata::{Command, CreateTopic, Init, Metadata, ReplicationFactor};
+use crate::security::SecurityChange;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, PartitionNumber, TopicId, UnixMillis};
 use uuid::Uuid;
@@ -49,6 +50,11 @@ impl Topics {
     pub(super) fn delete(&mut self, node: &mut Node, name: &str) {
         let topic = self.id(name);
         self.run(&Command::DeleteTopic { topic });
+        node.set_metadata(self.metadata.view());
+    }
+
+    pub(super) fn change_security(&mut self, node: &mut Node, change: SecurityChange) {
+        self.run(&Command::Security(change));
         node.set_metadata(self.metadata.view());
     }
 
