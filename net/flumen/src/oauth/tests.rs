@@ -1,0 +1,146 @@
+//! Tests of the JWKS sources and their refresh, against servers that the tests start on loopback.
+
+use super::source::DOCUMENT_BYTES_MAX;
+use super::*;
+use flumen_model::UnixMillis;
+use flumen_sasl::{TestIssuer, TokenError};
+use flumen_tls::issue::Authority;
+use flumen_tls::rustls::{ServerConnection, StreamOwned};
+use flumen_tls::{NodeTls, Pem};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::time::SystemTime;
+
+fn settings(jwks: &str) -> OAuthSettings {
+    OAuthSettings {
+        jwks: jwks.to_owned(),
+        issuer: TestIssuer::ISSUER.to_owned(),
+        audience: TestIssuer::AUDIENCE.to_owned(),
+        ca: None,
+        principal_claim: "sub".to_owned(),
+    }
+}
+
+fn verify(verifier: &OAuthVerifier, key: u8) -> std::result::Result<(), TokenError> {
+    verifier.verify(&TestIssuer::new(key).token("app", UnixMillis(1000)), UnixMillis(0)).map(drop)
+}
+
+fn ok(body: &str) -> String {
+    format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len())
+}
+
+fn status(status: &str) -> String {
+    format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n")
+}
+
+/// Sends one response per connection, and returns the URL.
+fn serve(responses: Vec<String>, tls: Option<NodeTls>) -> String {
+    fn respond(mut stream: impl Read + Write, response: &str) {
+        BufReader::new(&mut stream).lines().map_while(std::io::Result::ok).find(String::is_empty);
+        let _ = stream.write_all(response.as_bytes());
+        let _ = stream.read(&mut [0]);
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let url = format!("{scheme}://{}/keys?key=hunter2", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for response in responses {
+            let (stream, _) = listener.accept().unwrap();
+            match &tls {
+                Some(tls) => respond(
+                    StreamOwned::new(ServerConnection::new(tls.server_config()).unwrap(), stream),
+                    &response,
+                ),
+                None => respond(stream, &response),
+            }
+        }
+    });
+    url
+}
+
+#[test]
+fn keys_are_refreshed_hourly_and_on_request_at_a_limited_rate_and_survive_an_outage() {
+    let (down, keys) = (|| status("503 Service Unavailable"), |key| ok(&TestIssuer::new(key).jwks()));
+    let url = serve(vec![down(), keys(1), down(), keys(2), keys(3)], None);
+    let verifier = OAuthVerifier::new(TestIssuer::ISSUER, TestIssuer::AUDIENCE, "sub");
+    let (mut refresher, started) =
+        (Refresher::new(Source::new(&url, None).unwrap(), Weak::new()), Instant::now());
+    let mut refreshes_at = |seconds| {
+        refresher.refresh_if_due(&verifier, || started + Duration::from_secs(seconds));
+        verifier.refreshes()
+    };
+    assert_eq!([0, 9, 10].map(&mut refreshes_at), [1, 1, 2], "a failure is retried");
+    assert_eq!(verify(&verifier, 2), Err(TokenError::UnknownKey));
+    assert_eq!([14, 15].map(&mut refreshes_at), [2, 3]);
+    assert_eq!((verify(&verifier, 1), verify(&verifier, 2)), (Ok(()), Err(TokenError::UnknownKey)));
+    assert_eq!([19, 20].map(&mut refreshes_at), [3, 4], "a failed attempt also counts for the rate");
+    assert_eq!(verify(&verifier, 2), Ok(()));
+    assert_eq!([3619, 3620].map(&mut refreshes_at), [4, 5]);
+    assert_eq!((verify(&verifier, 3), verify(&verifier, 2)), (Ok(()), Err(TokenError::UnknownKey)));
+}
+
+#[test]
+fn a_bad_response_is_reported_without_the_query_of_the_url() {
+    for (response, cause) in [
+        (status("302 Found"), "redirects"),
+        (status("404 Not Found"), "404"),
+        (ok("<html>"), "jwks_uri"),
+        (ok(&" ".repeat(DOCUMENT_BYTES_MAX + 1)), "larger than"),
+        (String::new(), "timed out"),
+    ] {
+        let is_silent = response.is_empty();
+        let mut source = Source::new(&serve(vec![response], None), None).unwrap();
+        if let (Source::Url(endpoint), true) = (&mut source, is_silent) {
+            endpoint.timeout = Duration::from_millis(50);
+        }
+        let error = source.load().unwrap_err();
+        assert!(error.message.contains(cause) && !error.message.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn an_https_server_is_verified_against_the_configured_ca() {
+    let now = UnixMillis(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
+    let pem = |text: &str| Pem { name: "test".to_owned(), bytes: text.into() };
+    let [own, other] = [(); 2].map(|()| Authority::generate(now).unwrap());
+    let issued = own.node(&["127.0.0.1"], now).unwrap();
+    let tls = NodeTls::new(&pem(&own.certificate_pem()), &pem(&issued.certificate), &pem(&issued.key), now);
+    let url = serve(vec![ok(&TestIssuer::new(1).jwks()); 2], Some(tls.unwrap()));
+    let load_with = |authority: &Authority| {
+        let ca = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(ca.path(), authority.certificate_pem()).unwrap();
+        Source::new(&url, Some(ca.path())).unwrap().load()
+    };
+    assert_eq!(load_with(&own), Ok(TestIssuer::new(1).keys()));
+    assert!(load_with(&other).unwrap_err().message.contains("security.oauth.ca"));
+}
+
+#[test]
+fn a_start_needs_valid_settings_and_a_readable_file_but_no_provider() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    assert!(start(&settings(path)).unwrap_err().message.contains(path));
+    std::fs::write(path, TestIssuer::new(1).jwks()).unwrap();
+    assert_eq!(verify(&start(&settings(&format!("file://{path}"))).unwrap(), 1), Ok(()));
+    let error = start(&OAuthSettings { audience: String::new(), ..settings(path) }).unwrap_err();
+    assert!(error.message.contains("security.oauth.audience"), "{error}");
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let verifier = start(&settings(&format!("http://{}/", silent.local_addr().unwrap()))).unwrap();
+    assert_eq!(verify(&verifier, 1), Err(TokenError::NoKeys));
+    silent.accept().expect("the thread connects");
+}
+
+#[test]
+fn unsafe_and_malformed_urls_are_refused() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    for (url, cause) in [
+        (format!("http://0.0.0.0:{port}/keys"), "beyond loopback"),
+        (format!("https://user:hunter2@127.0.0.1:{port}/keys"), "user name"),
+        (format!("https://127.0.0.1:{port}00000/keys"), "security.oauth.jwks"),
+        (format!("ftp://127.0.0.1:{port}/keys"), "scheme"),
+    ] {
+        let error = Source::new(&url, None).err().unwrap();
+        assert!(error.message.contains(cause) && !error.message.contains("hunter2"), "{error}");
+    }
+}
