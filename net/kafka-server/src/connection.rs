@@ -10,6 +10,7 @@ use crate::framing::Response;
 use crate::server::Server;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
+use crate::throttle::Throttle;
 use bytes::Bytes;
 use flumen_access::{Access, Session};
 use flumen_connection::Transport;
@@ -67,6 +68,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) share_session_memory: RefCell<Reservation>,
     /// The last fetch returned only errors.
     pub(crate) last_fetch_failed: Cell<bool>,
+    pub(crate) throttle: Throttle,
     /// The memory of the queued responses and of the write in progress.
     unsent: RefCell<Reservation>,
     pub(crate) writing_bytes: Cell<usize>,
@@ -99,6 +101,7 @@ impl<B: IoBackend> Connection<B> {
             share_sessions: RefCell::new(share_sessions),
             share_session_memory: RefCell::new(share_session_memory),
             last_fetch_failed: Cell::new(false),
+            throttle: Throttle::default(),
             unsent: RefCell::new(server.budgets().unsent.empty_reservation()),
             writing_bytes: Cell::new(0),
             is_handling: Cell::new(false),

@@ -2,6 +2,8 @@
 //! metadata comes from the core's own copy. Partition state is requested from the shard that owns the
 //! partition.
 
+mod acls;
+mod authorization;
 mod bounded;
 mod cluster;
 mod configs;
@@ -16,11 +18,13 @@ mod offset_fetch;
 mod placement;
 mod produce;
 mod quorum;
+mod quotas;
 mod reassignments;
 mod records;
 mod share_fetch;
 mod share_groups;
 mod topics;
+mod users;
 
 use crate::connection::Connection;
 use crate::{KafkaResult, kafka_code};
@@ -99,13 +103,13 @@ impl<B: IoBackend> Connection<B> {
             Api::DescribeCluster => cold!(describe_cluster),
             Api::DescribeProducers => cold!(describe_producers, in pieces),
             Api::DescribeTopicPartitions => cold!(describe_topic_partitions, await),
-            Api::DescribeAcls => cold!(describe_acls),
-            Api::CreateAcls => cold!(create_acls),
-            Api::DeleteAcls => cold!(delete_acls),
-            Api::DescribeClientQuotas => cold!(describe_quotas),
-            Api::AlterClientQuotas => cold!(alter_quotas),
-            Api::DescribeUserScramCredentials => cold!(describe_users),
-            Api::AlterUserScramCredentials => cold!(alter_users),
+            Api::DescribeAcls => cold!(describe_acls, in pieces),
+            Api::CreateAcls => cold!(create_acls, in pieces),
+            Api::DeleteAcls => cold!(delete_acls, in pieces),
+            Api::DescribeClientQuotas => cold!(describe_quotas, in pieces),
+            Api::AlterClientQuotas => cold!(alter_quotas, in pieces),
+            Api::DescribeUserScramCredentials => cold!(describe_users, in pieces),
+            Api::AlterUserScramCredentials => cold!(alter_users, in pieces),
             Api::SaslHandshake => cold!(refuse_handshake),
             Api::SaslAuthenticate => cold!(refuse_authenticate),
             Api::DescribeQuorum => cold!(describe_quorum, await),
@@ -160,7 +164,14 @@ impl<B: IoBackend> Connection<B> {
 
     /// Logs a committed change to a topic, with this connection's client.
     fn log_topic_change(&self, topic: &str, change: TopicChange<'_>) {
-        log_topic_change(topic, change, None, &self.client_id.borrow(), self.transport.peer_addr());
+        let principal = self.access.is_enabled().then(|| self.access.principal());
+        log_topic_change(
+            topic,
+            change,
+            principal.as_deref(),
+            &self.client_id.borrow(),
+            self.transport.peer_addr(),
+        );
     }
 
     /// Waits until this core knows the topic, at least `partitions` of its partitions, and their leaders,

@@ -29,6 +29,8 @@ impl<B: IoBackend> Connection<B> {
 fn required_raft_group(api: Api) -> Option<RaftGroupId> {
     match api {
         Api::ApiVersions
+        | Api::SaslHandshake
+        | Api::SaslAuthenticate
         | Api::Produce
         | Api::Fetch
         | Api::ListOffsets

@@ -83,6 +83,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
         self.receiving_since.set(None);
         self.is_handling.set(true);
         let result = self.handle_request(frame, state).await;
+        if result.is_ok() {
+            self.pause_if_throttled().await;
+        }
         self.is_handling.set(false);
         self.transport.mark_active(self.backend().now());
         result

@@ -86,6 +86,12 @@ impl ShareSessions {
         Ok(session)
     }
 
+    /// Removes and returns a request's session, whatever its epoch is.
+    pub(crate) fn remove(&mut self, request: &ShareRequest) -> Option<ShareSession> {
+        let key = (request.group.clone(), request.member.clone());
+        self.all.remove(&key).inspect(|session| self.bytes -= session.bytes())
+    }
+
     /// Returns a session after its request has been handled.
     pub(crate) fn check_in(&mut self, request: ShareRequest, session: ShareSession) {
         self.bytes += session.bytes();

@@ -10,9 +10,9 @@ const TRANSIENT: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, Log
 /// APIs that a partition leader serves: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
 /// DescribeProducers, ShareFetch and ShareAcknowledge.
 const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61, SHARE_FETCH, SHARE_ACKNOWLEDGE];
-/// APIs that the controller serves: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions and
-/// IncrementalAlterConfigs.
-const CONTROLLER: &[i16] = &[19, 20, 33, 37, 44];
+/// APIs that the controller serves: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions,
+/// IncrementalAlterConfigs, and those that change ACLs, quotas and users.
+const CONTROLLER: &[i16] = &[19, 20, 33, 37, 44, 30, 31, 49, 51];
 /// APIs that the group coordinator serves for existing members: Heartbeat, LeaveGroup, SyncGroup and the
 /// newer heartbeats.
 const MEMBER: &[i16] = &[12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT];

@@ -1,11 +1,11 @@
 //! Handlers for cluster-level APIs: ApiVersions, DescribeCluster, DescribeLogDirs, FindCoordinator and
 //! InitProducerId.
 
-use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_OMITTED};
 use crate::connection::Connection;
 use crate::handlers::{outcome, partition, text};
 use crate::setup::Broker;
 use bytes::Bytes;
+use flumen_access::Resource;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use flumen_kafka::messages::describe_cluster_response::DescribeClusterBroker;
@@ -39,6 +39,7 @@ const FEATURES: [&str; 2] = ["group.version", "share.version"];
 /// The maximum length of a client's software name and version in logs.
 const SOFTWARE_CHARS_MAX: usize = 100;
 const NO_COORDINATOR: &str = "no group coordinator is available; retry";
+const NOT_AUTHORIZED: &str = "the ACLs do not allow this client to describe the group";
 const NO_TRANSACTIONS: &str = "transactions are not supported; use a producer without transactional.id";
 
 impl<B: IoBackend> Connection<B> {
@@ -107,11 +108,7 @@ impl<B: IoBackend> Connection<B> {
             .with_cluster_id(text(self.setup.cluster.as_str()))
             .with_controller_id(known.controller())
             .with_brokers(brokers.collect())
-            .with_cluster_authorized_operations(if requested {
-                CLUSTER_OPERATIONS
-            } else {
-                OPERATIONS_OMITTED
-            })
+            .with_cluster_authorized_operations(self.operations_on(Resource::Cluster, requested))
     }
 
     /// DescribeLogDirs. With one broker per core, only the owning broker lists a partition and only the first
@@ -121,6 +118,11 @@ impl<B: IoBackend> Connection<B> {
         request: DescribeLogDirsRequest,
         version: i16,
     ) -> DescribeLogDirsResponse {
+        if let Err(error) = self.authorize_cluster(Api::DescribeLogDirs) {
+            // Before version 3 there is no error code, and clients take an empty list for this error.
+            let code = if version >= 3 { error.code.kafka() } else { codes::NONE };
+            return DescribeLogDirsResponse::default().with_error_code(code);
+        }
         let mut response = self.describe_log_dirs(request, version).await;
         let brokers = &self.setup.brokers;
         if brokers.len() == 1 {
@@ -149,7 +151,10 @@ impl<B: IoBackend> Connection<B> {
         header: Header,
     ) -> Result<Vec<Bytes>> {
         let known = self.brokers();
-        let (Broker { id, host, port }, error, message) = match request.key_type {
+        let find = |key: &str| match request.key_type {
+            GROUP if self.authorize_group(Api::FindCoordinator, key).is_err() => {
+                (&NO_BROKER, codes::GROUP_AUTHORIZATION_FAILED, Some(NOT_AUTHORIZED))
+            }
             GROUP => match known.coordinator() {
                 Some(coordinator) => (coordinator, codes::NONE, None),
                 None => (&NO_BROKER, codes::COORDINATOR_NOT_AVAILABLE, Some(NO_COORDINATOR)),
@@ -157,8 +162,9 @@ impl<B: IoBackend> Connection<B> {
             TRANSACTION => (&NO_BROKER, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(NO_TRANSACTIONS)),
             _ => (&NO_BROKER, codes::INVALID_REQUEST, Some("only group coordinators are supported")),
         };
-        let message = message.map(StrBytes::from_static_str);
         if header.version < 4 {
+            let (Broker { id, host, port }, error, message) = find(&request.key);
+            let message = message.map(StrBytes::from_static_str);
             let response = FindCoordinatorResponse::default()
                 .with_error_code(error)
                 .with_node_id(BrokerId(*id))
@@ -167,15 +173,16 @@ impl<B: IoBackend> Connection<B> {
             let response = if header.version >= 1 { response.with_error_message(message) } else { response };
             return Ok(vec![encode_reply(header, &response)?]);
         }
-        let coordinator = Coordinator::default()
-            .with_node_id(BrokerId(*id))
-            .with_host(text(host.as_str()))
-            .with_port(i32::from(*port))
-            .with_error_code(error)
-            .with_error_message(message);
         let mut coordinators = EncodedList::new(header);
         for key in request.coordinator_keys {
-            self.push(&mut coordinators, coordinator.clone().with_key(key)).await;
+            let (Broker { id, host, port }, error, message) = find(&key);
+            let coordinator = Coordinator::default()
+                .with_node_id(BrokerId(*id))
+                .with_host(text(host.as_str()))
+                .with_port(i32::from(*port))
+                .with_error_code(error)
+                .with_error_message(message.map(StrBytes::from_static_str));
+            self.push(&mut coordinators, coordinator.with_key(key)).await;
         }
         coordinators.finish(|coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators))
     }
@@ -190,6 +197,9 @@ impl<B: IoBackend> Connection<B> {
             InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
         if request.transactional_id.is_some() {
             return refused.with_error_code(TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+        }
+        if let Err(error) = self.authorize_producer_id() {
+            return refused.with_error_code(error.code.kafka());
         }
         match self.router().call_controller(NewProducer).await {
             Ok(id) => {

@@ -4,6 +4,7 @@
 mod broker;
 mod group;
 mod resources;
+mod security;
 mod throttles;
 
 use super::bounded::Repeats;
@@ -23,7 +24,7 @@ use flumen_kafka::messages::{
     incremental_alter_configs_response,
 };
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef};
-use flumen_model::node::topic::{Change, Effective, SettingType, Source};
+use flumen_model::node::topic::{Change, Effective, SettingType, Source, TopicSettings};
 use flumen_model::{Code, Error, Result};
 use flumen_rpc::AlterTopic;
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,6 +170,7 @@ impl<B: IoBackend> Connection<B> {
 
     async fn requested_settings(&self, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>> {
         let name = resource.resource_name.as_str();
+        self.authorize_resource(Api::DescribeConfigs, resource.resource_type, name)?;
         match resource.resource_type {
             TOPIC => {
                 let topic = self.topic(&TopicRef::Name(name.to_owned())).map_err(|_| unknown_topic(name))?;
@@ -184,10 +186,22 @@ impl<B: IoBackend> Connection<B> {
                         .into_iter()
                         .flat_map(throttles::settings),
                 );
+                if !name.is_empty() {
+                    settings.extend(self.security_settings());
+                }
                 Ok(settings)
             }
             GROUP => self.group_settings(name).await,
             other => Err(unsupported(other)),
+        }
+    }
+
+    /// Brokers, and resources of unsupported types, belong to the cluster.
+    fn authorize_resource(&self, api: Api, kind: i8, name: &str) -> Result<()> {
+        match kind {
+            TOPIC => self.authorize_topic(api, name),
+            GROUP => self.authorize_group(api, name),
+            _ => self.authorize_cluster(api),
         }
     }
 
@@ -216,7 +230,7 @@ impl<B: IoBackend> Connection<B> {
                 replace: true,
                 validate_only: request.validate_only,
             };
-            let (code, message) = outcome(Api::AlterConfigs, &self.alter(requested).await);
+            let (code, message) = outcome(Api::AlterConfigs, &self.alter(header.api, requested).await);
             let result = alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
                 .with_error_message(message)
@@ -252,7 +266,7 @@ impl<B: IoBackend> Connection<B> {
                         replace: false,
                         validate_only: request.validate_only,
                     };
-                    self.alter(requested).await
+                    self.alter(header.api, requested).await
                 }
             };
             let (code, message) = outcome(Api::IncrementalAlterConfigs, &altered);
@@ -267,13 +281,18 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Changes the settings of one resource. A topic's settings change atomically.
-    async fn alter(&self, requested: ConfigChange) -> Result<()> {
+    async fn alter(&self, api: Api, requested: ConfigChange) -> Result<()> {
+        self.authorize_resource(api, requested.kind, &requested.name)?;
         if requested.kind == BROKER {
             return self.alter_broker(requested).await;
         }
         let ConfigChange { kind, name, changes, replace, validate_only } = requested;
         if kind == GROUP {
-            return self.alter_group(&name, changes, replace, validate_only).await;
+            self.alter_group(&name, changes, replace, validate_only).await?;
+            if !validate_only {
+                self.access.audit("alter group settings", &name);
+            }
+            return Ok(());
         }
         if kind != TOPIC {
             return Err(unsupported(kind));
@@ -281,6 +300,11 @@ impl<B: IoBackend> Connection<B> {
         let mut keys = BTreeSet::new();
         if !changes.iter().all(|(key, _)| keys.insert(key)) {
             return Err(Error::new(Code::InvalidRequest, "the request names a topic setting more than once"));
+        }
+        if !self.view().topic(&name).is_some_and(|topic| self.shard().settings_of(topic).is_queue()) {
+            // The controller rejects invalid changes.
+            let settings = TopicSettings::default().changed(self.shard().topic_defaults(), &changes);
+            self.authorize_dead_letters(&name, &settings.unwrap_or_default())?;
         }
         let alter = AlterTopic { name: name.clone(), changes: changes.clone(), replace, validate_only };
         self.router().call_controller(alter).await?;

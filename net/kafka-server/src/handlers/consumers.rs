@@ -2,7 +2,7 @@
 //! assignments.
 
 use crate::connection::Connection;
-use crate::handlers::groups::{GROUP_OPERATIONS, owned, owned_option, shared};
+use crate::handlers::groups::{owned, owned_option, shared};
 use crate::handlers::{name_of, text};
 use crate::kafka_code;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use flumen_kafka::messages::consumer_group_describe_response::{
 use flumen_kafka::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use flumen_kafka::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, TopicName,
+    ConsumerGroupHeartbeatResponse, GroupId, TopicName,
 };
 use flumen_kafka::{Api, Header, StrBytes, codes};
 use flumen_model::{PartitionNumber, Result, TopicId};
@@ -36,6 +36,10 @@ impl<B: IoBackend> Connection<B> {
                 .with_error_code(code)
                 .with_error_message(Some(text(message)))
         };
+        let topics = request.subscribed_topic_names.as_deref();
+        if let Err(error) = self.authorize_member(Api::ConsumerGroupHeartbeat, &request.group_id, topics) {
+            return refused(error.code.kafka(), &error.message);
+        }
         if version >= 1 && request.member_id.is_empty() {
             return refused(
                 codes::INVALID_REQUEST,
@@ -66,7 +70,7 @@ impl<B: IoBackend> Connection<B> {
             assignor: owned_option(&request.server_assignor),
             owned: has,
         };
-        let result = match self.router().call_coordinator(coordinator_request).await {
+        let result = match self.send_heartbeat(coordinator_request).await {
             Ok(result) => result,
             Err(error) => return refused(kafka_code(Api::ConsumerGroupHeartbeat, &error), &error.message),
         };
@@ -83,17 +87,33 @@ impl<B: IoBackend> Connection<B> {
             .with_assignment(assignment)
     }
 
+    /// With security, the coordinator needs the principal: a pattern finds only topics that the member may describe.
+    async fn send_heartbeat(
+        &self,
+        heartbeat: groups::ConsumerHeartbeat,
+    ) -> Result<groups::HeartbeatResponse> {
+        if !self.access.is_enabled() || self.shard().with_view(|view| view.security().mode().is_none()) {
+            return self.router().call_coordinator(heartbeat).await;
+        }
+        let (principal, host) = (self.access.principal(), self.transport.peer_addr().ip());
+        let heartbeat = groups::AuthenticatedHeartbeat { heartbeat, principal, host };
+        Box::pin(self.router().call_coordinator(heartbeat)).await
+    }
+
     pub(super) async fn describe_consumer_groups(
         &self,
         request: ConsumerGroupDescribeRequest,
         header: Header,
     ) -> Result<Vec<Bytes>> {
-        let entry = |id, described| {
-            let group = self.described(described).with_group_id(id);
-            match request.include_authorized_operations {
-                true => group.with_authorized_operations(GROUP_OPERATIONS),
-                false => group,
-            }
+        let entry = |id: GroupId, described: Result<ConsumerGroupDescription>| {
+            let described = described.and_then(|group| {
+                let assigned =
+                    group.members.iter().flat_map(|member| member.assigned.iter().chain(&member.target));
+                self.authorize_assignments(header.api, assigned.map(|(topic, _)| *topic))?;
+                Ok(group)
+            });
+            let operations = self.group_operations(&id, &described, request.include_authorized_operations);
+            self.described(described).with_group_id(id).with_authorized_operations(operations)
         };
         let describe = |groups| groups::DescribeConsumerGroups { groups };
         let groups = self.describe_each(header, &request.group_ids, describe, entry).await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, FetchTopic, SessionMode};
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
+use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Offset, Result, ShardId};
 use flumen_rpc::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
 use std::cell::OnceCell;
@@ -39,18 +40,28 @@ impl<B: IoBackend> Connection<B> {
     /// Responds once enough bytes are available or the wait time has passed.
     ///
     /// # Errors
-    /// The request is malformed.
+    /// The request is malformed, or the client's login ended during the wait.
     pub(crate) async fn fetch(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
         let plan = match self.enter_session(header.version, FetchRequest::read(header, body)?) {
             Ok(plan) => plan,
             Err(code) => return Ok(FetchReply::new(header, code, 0, 0, 0).finish(&[])),
         };
-        let topics = &plan.request.topics;
+        if let Some(throttle_ms) = self.throttle_before_fetch() {
+            // Clients take an empty response to a full fetch to mean that no session was created.
+            let is_created = plan.request.session == SessionMode::Create && self.session.take().is_some();
+            let session = if is_created { 0 } else { plan.session };
+            return Ok(FetchReply::new(header, codes::NONE, session, 0, throttle_ms).finish(&[]));
+        }
+        let (topics, rights) = (&plan.request.topics, self.access.version());
         let count = topics.iter().map(|topic| topic.partitions.len()).sum();
         let mut fetched = vec![PartitionResponse::default(); count];
         let shard_fetches = self.group_by_shard(&plan, &mut fetched);
         let owners: Vec<ShardId> = shard_fetches.keys().copied().collect();
         self.fetch_from_shards(&plan, shard_fetches, &mut fetched).await;
+        if self.access.version() != rights {
+            self.access.check_session()?;
+            self.drop_revoked_records(topics, &mut fetched);
+        }
         let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
         self.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
         self.record_owners(owners, bytes);
@@ -58,7 +69,7 @@ impl<B: IoBackend> Connection<B> {
             session.record_response(topics, &mut fetched);
         }
         let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
-        let reply = reply(header, &plan, fetched);
+        let reply = reply(header, &plan, fetched, self.charge(QuotaKind::Fetch, bytes));
         Ok(match leaders.is_empty() {
             true => reply.finish(&[]),
             false => reply.finish(&self.brokers().endpoints(leaders)),
@@ -101,7 +112,7 @@ impl<B: IoBackend> Connection<B> {
         let mut shard_fetches = ShardFetches::new();
         let mut indexes = 0..;
         for requested in &plan.request.topics {
-            let topic = self.topic(&requested.topic);
+            let topic = self.authorized_topic(Api::Fetch, &requested.topic);
             for (part, index) in requested.partitions.iter().zip(&mut indexes) {
                 let known =
                     topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, part.number));
@@ -143,8 +154,7 @@ impl<B: IoBackend> Connection<B> {
         // that the client can correct it at once.
         let client_errors = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
         let is_urgent = !was_refused && fetched.iter().any(|part| client_errors.contains(&part.error));
-        let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
-        let mut bytes_max = bytes_max.min(self.shard().limits().reply_bytes_per_connection_max);
+        let mut bytes_max = self.fetch_bytes_max(request.bytes_max);
         if self.server.budgets().unsent.is_exceeded() {
             bytes_max = bytes_max.min(CONGESTED_BYTES_MAX);
         }
@@ -179,6 +189,19 @@ impl<B: IoBackend> Connection<B> {
         }
         if indexes.len() > 1 {
             fit(fetched, fetch_order, bytes_max);
+        }
+    }
+
+    /// Replaces the results of the topics whose right was revoked while the fetch waited.
+    fn drop_revoked_records(&self, topics: &[FetchTopic], fetched: &mut [PartitionResponse]) {
+        let mut fetched = fetched.iter_mut();
+        for requested in topics {
+            let refused = self.authorized_topic(Api::Fetch, &requested.topic).err();
+            for part in fetched.by_ref().take(requested.partitions.len()) {
+                if let Some(code) = refused {
+                    *part = PartitionResponse::error(code);
+                }
+            }
         }
     }
 
@@ -225,14 +248,14 @@ fn fit(fetched: &mut [PartitionResponse], fetch_order: &[u64], bytes_max: usize)
     }
 }
 
-fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>) -> FetchReply {
+fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>, throttle_ms: i32) -> FetchReply {
     let mut fetched = fetched.into_iter();
     let changed = plan.request.topics.iter().map(|requested| {
         let parts = requested.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_unchanged);
         (&requested.topic, parts.collect::<Vec<_>>())
     });
     let changed: Vec<_> = changed.filter(|(_, parts)| !parts.is_empty()).collect();
-    let mut reply = FetchReply::new(header, codes::NONE, plan.session, changed.len(), 0);
+    let mut reply = FetchReply::new(header, codes::NONE, plan.session, changed.len(), throttle_ms);
     for (topic, parts) in changed {
         reply.topic(topic, parts.len());
         for (requested, part) in parts {

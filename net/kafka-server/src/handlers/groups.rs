@@ -6,6 +6,7 @@ use crate::connection::Connection;
 use crate::handlers::{code_of, text};
 use crate::kafka_code;
 use bytes::Bytes;
+use flumen_access::Resource;
 use flumen_engine::groups::{
     self, ConsumerStatus, GroupListing, GroupRequest, GroupStatus, JoinGroup, JoinResponse, Joined,
     LeaveGroup, LeavingMember, Protocol, SyncGroup,
@@ -30,8 +31,6 @@ use std::rc::Rc;
 /// group.
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
-/// All operations on a group, as a bit mask of `AclOperation`.
-pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
 pub(super) fn owned(text: &StrBytes) -> String {
     text.as_str().to_owned()
@@ -46,6 +45,23 @@ pub(super) fn shared(text: &Option<Box<str>>) -> Option<StrBytes> {
 }
 
 impl<B: IoBackend> Connection<B> {
+    /// Sends a member's request to the coordinator. A rebalance may hold it for minutes, so the right on the group
+    /// is checked before and after.
+    async fn call_as_member<Q: GroupRequest>(
+        &self,
+        api: Api,
+        group: &str,
+        request: Q,
+    ) -> Result<Q::Response> {
+        let rights = self.access.version();
+        self.authorize_group(api, group)?;
+        let response = self.router().call_coordinator(request).await;
+        if self.access.version() != rights {
+            self.authorize_group(api, group)?;
+        }
+        response
+    }
+
     /// Responds once all members of the generation have joined.
     pub(super) async fn join_group(
         self: &Rc<Self>,
@@ -77,7 +93,7 @@ impl<B: IoBackend> Connection<B> {
             .with_generation_id(-1)
             .with_protocol_name((version < 7).then(StrBytes::new))
             .with_member_id(request.member_id);
-        match self.router().call_coordinator(coordinator_request).await {
+        match self.call_as_member(Api::JoinGroup, &request.group_id, coordinator_request).await {
             Ok(JoinResponse::Joined(joined)) => joined_response(joined),
             Ok(JoinResponse::MemberIdRequired(member)) => {
                 refused.with_error_code(codes::MEMBER_ID_REQUIRED).with_member_id(text(member))
@@ -104,7 +120,7 @@ impl<B: IoBackend> Connection<B> {
                 .map(|one| (owned(&one.member_id), Bytes::copy_from_slice(&one.assignment)))
                 .collect(),
         };
-        match self.router().call_coordinator(coordinator_request).await {
+        match self.call_as_member(Api::SyncGroup, &request.group_id, coordinator_request).await {
             Ok(synced) => SyncGroupResponse::default()
                 .with_protocol_type(Some(text(synced.protocol_type)))
                 .with_protocol_name(Some(text(synced.protocol)))
@@ -124,7 +140,7 @@ impl<B: IoBackend> Connection<B> {
             member: owned(&request.member_id),
             instance: owned_option(&request.group_instance_id),
         };
-        let result = self.router().call_coordinator(coordinator_request).await;
+        let result = self.call_as_member(Api::Heartbeat, &request.group_id, coordinator_request).await;
         HeartbeatResponse::default().with_error_code(code_of(Api::Heartbeat, &result))
     }
 
@@ -144,8 +160,8 @@ impl<B: IoBackend> Connection<B> {
                 named.map(|one| leaves(&one.member_id, &one.group_instance_id)).collect()
             }
         };
-        let left =
-            self.router().call_coordinator(LeaveGroup { group: owned(&request.group_id), members }).await;
+        let leave = LeaveGroup { group: owned(&request.group_id), members };
+        let left = self.call_as_member(Api::LeaveGroup, &request.group_id, leave).await;
         let response = LeaveGroupResponse::default();
         match left {
             Err(error) => response.with_error_code(kafka_code(Api::LeaveGroup, &error)),
@@ -188,7 +204,9 @@ impl<B: IoBackend> Connection<B> {
         };
         // Cache the result: the filters may be long, and there are few distinct states and types.
         let mut verdicts = BTreeMap::new();
-        let groups = listed.into_iter().filter_map(|group| {
+        let sees_all = self.has_cluster_right(Api::ListGroups);
+        let visible = listed.into_iter().filter(|group| sees_all || self.may_describe_group(&group.group));
+        let groups = visible.filter_map(|group| {
             let (state, kind) = match consumers.get(&group.group) {
                 Some(status) => (status.name(), CONSUMER),
                 None if &*group.protocol_type == groups::SHARE => (group.status.name(), groups::SHARE),
@@ -219,17 +237,23 @@ impl<B: IoBackend> Connection<B> {
         request: DescribeGroupsRequest,
         header: Header,
     ) -> Result<Vec<Bytes>> {
-        let entry = |id, described| {
-            let group = described_group(described, header.version).with_group_id(id);
-            match request.include_authorized_operations {
-                true => group.with_authorized_operations(GROUP_OPERATIONS),
-                false => group,
-            }
+        let entry = |id: GroupId, described| {
+            let operations = self.group_operations(&id, &described, request.include_authorized_operations);
+            described_group(described, header.version)
+                .with_group_id(id)
+                .with_authorized_operations(operations)
         };
         let groups = self
             .describe_each(header, &request.groups, |groups| groups::DescribeGroups { groups }, entry)
             .await;
         groups.finish(|groups| DescribeGroupsResponse::default().with_groups(groups))
+    }
+
+    /// The authorized operations for a group's description. They are omitted if the client may not see it.
+    pub(super) fn group_operations<D>(&self, group: &str, described: &Result<D>, is_requested: bool) -> i32 {
+        let denials = [Code::GroupAuthorizationFailed, Code::TopicAuthorizationFailed];
+        let is_denied = described.as_ref().is_err_and(|error| denials.contains(&error.code));
+        self.operations_on(Resource::Group(group), is_requested && !is_denied)
     }
 
     /// Requests the descriptions of groups from the coordinator a slice at a time, and encodes an entry for each.
@@ -246,7 +270,12 @@ impl<B: IoBackend> Connection<B> {
     ) -> EncodedList<T> {
         let (mut list, mut repeats) = (EncodedList::new(header), Repeats::new());
         for ids in ids.chunks(SLICE) {
-            let distinct: BTreeSet<&GroupId> = ids.iter().filter(|id| repeats.allows(id)).collect();
+            let mut distinct: BTreeSet<&GroupId> = ids.iter().filter(|id| repeats.allows(id)).collect();
+            let denied: BTreeMap<&GroupId, Result<D>> = distinct
+                .iter()
+                .filter_map(|id| Some((*id, Err(self.authorize_group(header.api, id).err()?))))
+                .collect();
+            distinct.retain(|id| !denied.contains_key(id));
             let described = match distinct.len() {
                 0 => Vec::new(),
                 count => (self
@@ -255,7 +284,8 @@ impl<B: IoBackend> Connection<B> {
                     .await)
                     .unwrap_or_else(|error| vec![Err(error); count]),
             };
-            let described: BTreeMap<&GroupId, Result<D>> = distinct.into_iter().zip(described).collect();
+            let described: BTreeMap<&GroupId, Result<D>> =
+                distinct.into_iter().zip(described).chain(denied).collect();
             for id in ids {
                 let Some(group) = described.get(id).filter(|_| repeats.allows(&id)) else { continue };
                 let bytes = list.push(&entry(id.clone(), group.clone()));

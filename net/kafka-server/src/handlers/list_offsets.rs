@@ -51,13 +51,15 @@ impl<B: IoBackend> Connection<B> {
         let (mut requested, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
+            let authorized = self.check_topic(Api::ListOffsets, &topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
                 let mut response = ListOffsetsPartitionResponse::default()
                     .with_partition_index(part.partition_index)
                     .with_timestamp(-1)
                     .with_offset(-1);
-                match self.locate(&topic.name, part.partition_index).and_then(|at| lookups.admit(at)) {
+                let location = authorized.and_then(|()| self.locate(&topic.name, part.partition_index));
+                match location.and_then(|at| lookups.admit(at)) {
                     Ok(_) if !is_valid_timestamp(part.timestamp, version) => {
                         response.error_code = codes::UNSUPPORTED_VERSION;
                     }
@@ -114,10 +116,12 @@ impl<B: IoBackend> Connection<B> {
         let (mut requested, mut lookups) = (Vec::new(), Lookups::default());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
+            let authorized = self.check_topic(Api::OffsetForLeaderEpoch, &topic.topic);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
                 let mut response = EpochEndOffset::default().with_partition(part.partition);
-                match self.locate(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
+                let location = authorized.and_then(|()| self.locate(&topic.topic, part.partition));
+                match location.and_then(|at| lookups.admit(at)) {
                     Ok((shard, raft_group)) => {
                         // A negative epoch wraps around to one that no leader has had.
                         let epoch = part.leader_epoch as u32;

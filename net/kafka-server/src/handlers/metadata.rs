@@ -5,6 +5,7 @@ use crate::brokers::Brokers;
 use crate::connection::Connection;
 use crate::handlers::{name_of, text};
 use crate::{KafkaResult, kafka_code};
+use flumen_access::Resource;
 use flumen_connection::TopicChange;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
@@ -19,19 +20,13 @@ use flumen_kafka::messages::metadata_response::{
 };
 use flumen_kafka::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use flumen_kafka::{Api, TopicRef, codes};
-use flumen_model::node::topic::{check_name, check_not_reserved};
+use flumen_model::node::topic::{TopicSettings, check_name, check_not_reserved};
 use flumen_model::{Code, TopicId};
 use flumen_rpc::CreateTopic;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The authorized operations of a response whose request did not ask for them.
-pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
-/// All operations on a topic, as a bit mask of `AclOperation`. There is no authorization yet.
-const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// All operations on a cluster.
-pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 /// The handler yields after this many partitions.
 const PARTITIONS_AT_ONCE: usize = 500;
 /// The memory of one topic or partition in a response before it is encoded.
@@ -53,7 +48,7 @@ impl<B: IoBackend> Connection<B> {
         // Version 0 has no null list, and an empty one means all topics.
         let wanted = request.topics.filter(|topics| version > 0 || !topics.is_empty());
         let found = match wanted {
-            None => self.view().topics().cloned().map(Ok).collect(),
+            None => self.visible_topics().await.into_iter().map(Ok).collect(),
             Some(wanted) => self.find_all(wanted, create, version).await,
         };
         let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
@@ -66,9 +61,14 @@ impl<B: IoBackend> Connection<B> {
         let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
         for topic in found {
             partitions += entries(&topic);
-            topics.push(
-                topic.map_or_else(|refused| refused, |topic| describe(&known, &topic, with_operations)),
-            );
+            topics.push(topic.map_or_else(
+                |refused| refused,
+                |topic| {
+                    let operations =
+                        self.operations_on(Resource::Topic(topic.name.as_str()), with_operations);
+                    describe(&known, &topic, operations)
+                },
+            ));
             if partitions >= PARTITIONS_AT_ONCE {
                 partitions = 0;
                 self.server.backend().yield_now().await;
@@ -81,16 +81,28 @@ impl<B: IoBackend> Connection<B> {
                 .with_host(text(broker.host.as_str()))
                 .with_port(i32::from(broker.port))
         });
-        let operations = match request.include_cluster_authorized_operations && version <= 10 {
-            true => CLUSTER_OPERATIONS,
-            false => OPERATIONS_OMITTED,
-        };
+        let operations = self
+            .operations_on(Resource::Cluster, request.include_cluster_authorized_operations && version <= 10);
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(text(self.setup.cluster.as_str())))
             .with_controller_id(known.admin_broker())
             .with_topics(topics)
             .with_cluster_authorized_operations(operations)
+    }
+
+    /// The topics that the client may describe.
+    async fn visible_topics(&self) -> Vec<Arc<Topic>> {
+        let (view, mut visible) = (self.view(), Vec::new());
+        for (done, topic) in view.topics().enumerate() {
+            if self.may_describe_topic(topic.name.as_str()) {
+                visible.push(topic.clone());
+            }
+            if self.access.is_enabled() {
+                self.pace(done).await;
+            }
+        }
+        visible
     }
 
     /// Looks up the requested topics, without duplicates.
@@ -122,10 +134,11 @@ impl<B: IoBackend> Connection<B> {
     /// Looks up a topic by name or id, and creates it if `create` is set.
     async fn find(&self, requested: &MetadataRequestTopic, create: bool) -> KafkaResult<Arc<Topic>> {
         let Some(name) = requested_name(requested) else {
-            return self.topic(&TopicRef::Id(TopicId(requested.topic_id)));
+            return self.authorized_topic(Api::Metadata, &TopicRef::Id(TopicId(requested.topic_id)));
         };
         let named = TopicRef::Name(name.as_str().to_owned());
-        match self.topic(&named) {
+        match self.authorized_topic(Api::Metadata, &named) {
+            Err(codes::TOPIC_AUTHORIZATION_FAILED) => Err(codes::TOPIC_AUTHORIZATION_FAILED),
             Err(_) if create && check_not_reserved(name.as_str()).is_ok() => {
                 self.auto_create_topic(name.as_str()).await?;
                 // The topic exists now, and this error makes the client retry.
@@ -140,6 +153,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Auto-creates a topic, and waits until this core knows it.
     async fn auto_create_topic(&self, name: &str) -> KafkaResult<()> {
+        self.authorize_creation(name, &TopicSettings::default()).map_err(|error| error.code.kafka())?;
         let partitions = self.setup.config.default_partitions;
         let wanted = CreateTopic {
             name: name.to_owned(),
@@ -165,7 +179,7 @@ impl<B: IoBackend> Connection<B> {
         _version: i16,
     ) -> DescribeTopicPartitionsResponse {
         let mut names: Vec<_> = match request.topics.is_empty() {
-            true => self.view().topics().map(|topic| name_of(topic)).collect(),
+            true => self.visible_topics().await.iter().map(|topic| name_of(topic)).collect(),
             false => request.topics.into_iter().map(|topic| topic.name).collect(),
         };
         names.sort();
@@ -186,10 +200,13 @@ impl<B: IoBackend> Connection<B> {
                 break;
             }
             let mut page = DescribeTopicPartitionsResponseTopic::default().with_name(Some(name.clone()));
-            match self.topic(&TopicRef::Name(name.as_str().to_owned())) {
+            match self
+                .authorized_topic(Api::DescribeTopicPartitions, &TopicRef::Name(name.as_str().to_owned()))
+            {
                 Err(code) => page.error_code = code,
                 Ok(topic) => {
-                    page = page.with_topic_id(topic.id.0).with_topic_authorized_operations(TOPIC_OPERATIONS);
+                    let operations = self.operations_on(Resource::Topic(&name), true);
+                    page = page.with_topic_id(topic.id.0).with_topic_authorized_operations(operations);
                     page.partitions = page_of(&self.brokers(), &topic, from, remaining);
                     remaining -= page.partitions.len();
                     let end = from + page.partitions.len();
@@ -222,7 +239,7 @@ fn refused(requested: MetadataRequestTopic, code: i16, version: i16) -> Metadata
     }
 }
 
-fn describe(brokers: &Brokers<'_>, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
+fn describe(brokers: &Brokers<'_>, topic: &Topic, operations: i32) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| {
         let placed = brokers.listed(topic, partition);
         MetadataResponsePartition::default()
@@ -238,7 +255,7 @@ fn describe(brokers: &Brokers<'_>, topic: &Topic, with_operations: bool) -> Meta
         .with_name(Some(name_of(topic)))
         .with_topic_id(topic.id.0)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(if with_operations { TOPIC_OPERATIONS } else { OPERATIONS_OMITTED })
+        .with_topic_authorized_operations(operations)
 }
 
 fn page_of(

@@ -42,8 +42,12 @@ impl<B: IoBackend> Connection<B> {
         // If a partition is listed twice, the last entry wins.
         let (view, mut latest) = (self.view(), BTreeMap::new());
         let mut topics = Vec::with_capacity(request.topics.len());
+        let authorized =
+            self.authorize_group(Api::OffsetCommit, &request.group_id).map_err(|error| error.code.kafka());
         for topic in request.topics {
-            let known = view.topic(topic.name.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION);
+            let known = authorized.and_then(|()| self.check_topic(Api::OffsetCommit, &topic.name));
+            let known =
+                known.and_then(|()| view.topic(topic.name.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION));
             let partitions = topic.partitions.into_iter().map(|part| {
                 let taken = known.and_then(|topic| entry(topic, &part));
                 let taken = taken.map(|(partition, entry)| latest.insert(partition, entry));
@@ -54,6 +58,9 @@ impl<B: IoBackend> Connection<B> {
             let partitions = partitions.collect();
             topics
                 .push(OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions));
+        }
+        if authorized.is_err() {
+            return OffsetCommitResponse::default().with_topics(topics);
         }
         let cleared: Vec<_> =
             latest.iter().filter(|(_, entry)| entry.is_none()).map(|(key, _)| *key).collect();
@@ -140,8 +147,12 @@ impl<B: IoBackend> Connection<B> {
         let mut results = EncodedList::new(header);
         for names in request.groups_names.chunks(SLICE) {
             let may_exist = |name: &str| existing.as_ref().is_none_or(|existing| existing.contains(name));
-            let is_sent: Vec<bool> = names.iter().map(|name| may_exist(name)).collect();
-            let sent = names.iter().zip(&is_sent).filter(|(_, is_sent)| **is_sent);
+            let check = |name: &str| {
+                self.authorize_group(Api::DeleteGroups, name)?;
+                if may_exist(name) { Ok(()) } else { Err(unknown_group("")) }
+            };
+            let checked: Vec<Result<()>> = names.iter().map(|name| check(name)).collect();
+            let sent = names.iter().zip(&checked).filter(|(_, checked)| checked.is_ok());
             let groups: Vec<String> = sent.map(|(name, _)| name.as_str().to_owned()).collect();
             let mut deleted = match groups.len() {
                 0 => Vec::new(),
@@ -149,9 +160,11 @@ impl<B: IoBackend> Connection<B> {
                     .unwrap_or_else(|error| vec![Err(error); count]),
             }
             .into_iter();
-            for (name, is_sent) in names.iter().zip(is_sent) {
-                let result =
-                    is_sent.then(|| deleted.next()).flatten().unwrap_or_else(|| Err(unknown_group("")));
+            for (name, checked) in names.iter().zip(checked) {
+                let result = checked.and_then(|()| deleted.next().unwrap_or_else(|| Err(unknown_group(""))));
+                if result.is_ok() {
+                    self.access.audit("delete group", name);
+                }
                 if let (Ok(()), Some(existing)) = (&result, &mut existing) {
                     existing.remove(name.as_str());
                 }
@@ -167,9 +180,17 @@ impl<B: IoBackend> Connection<B> {
         request: OffsetDeleteRequest,
         _version: i16,
     ) -> OffsetDeleteResponse {
+        if let Err(error) = self.authorize_group(Api::OffsetDelete, &request.group_id) {
+            return OffsetDeleteResponse::default().with_error_code(error.code.kafka());
+        }
+        let mut denied = BTreeSet::new();
         let (view, mut known) = (self.view(), BTreeMap::<&str, (TopicId, BTreeSet<u32>)>::new());
         for (done, named) in request.topics.iter().enumerate() {
             self.pace(done).await;
+            if self.authorize_topic(Api::OffsetDelete, &named.name).is_err() {
+                denied.insert(named.name.clone());
+                continue;
+            }
             let Some(topic) = view.topic(named.name.as_str()) else { continue };
             let numbers = named.partitions.iter().filter_map(|part| u32::try_from(part.partition_index).ok());
             let (_, all) = known.entry(topic.name.as_str()).or_insert((topic.id, BTreeSet::new()));
@@ -190,10 +211,15 @@ impl<B: IoBackend> Connection<B> {
                         .with_error_code(kafka_code(Api::OffsetDelete, &error));
                 }
             };
+        if deleted.values().any(Result::is_ok) {
+            self.access.audit("delete committed offsets", &request.group_id);
+        }
         let topics = request.topics.into_iter().map(|topic| {
-            let result = deleted.get(topic.name.as_str());
-            let code =
-                result.map_or(codes::UNKNOWN_TOPIC_OR_PARTITION, |result| code_of(Api::OffsetDelete, result));
+            let code = match deleted.get(topic.name.as_str()) {
+                Some(result) => code_of(Api::OffsetDelete, result),
+                None if denied.contains(&topic.name) => codes::TOPIC_AUTHORIZATION_FAILED,
+                None => codes::UNKNOWN_TOPIC_OR_PARTITION,
+            };
             let partitions = topic.partitions.iter().map(|part| {
                 OffsetDeleteResponsePartition::default()
                     .with_partition_index(part.partition_index)

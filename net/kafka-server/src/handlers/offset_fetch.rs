@@ -31,13 +31,16 @@ struct GroupOffsets {
     group: GroupId,
     /// The partitions to list, in this order.
     named: RequestedTopics,
+    /// The named topics that the client may not describe.
+    denied: BTreeSet<TopicName>,
     committed: BTreeMap<Partition, OffsetAndMetadata>,
 }
 
-/// Builds a partition of the response from its number, offset, leader epoch and metadata. The two layouts have different types.
+/// Builds a partition of the response from its number, its committed offset and whether its topic is denied. The two
+/// layouts have different types.
 macro_rules! partition_entry {
     ($type:ident, $code:expr) => {
-        |number, committed: Option<&OffsetAndMetadata>| {
+        |number, committed: Option<&OffsetAndMetadata>, is_denied: bool| {
             $type::default()
                 .with_partition_index(number)
                 .with_committed_offset(committed.map_or(-1, |committed| signed(committed.offset.0)))
@@ -45,7 +48,7 @@ macro_rules! partition_entry {
                 .with_metadata(Some(
                     committed.map_or_else(StrBytes::new, |committed| text(&*committed.metadata)),
                 ))
-                .with_error_code($code)
+                .with_error_code(if is_denied { codes::TOPIC_AUTHORIZATION_FAILED } else { $code })
         }
     };
 }
@@ -110,8 +113,13 @@ impl<B: IoBackend> Connection<B> {
         offsets: &mut GroupOffsets,
         is_for_all: bool,
     ) -> KafkaResult<()> {
+        self.authorize_group(Api::OffsetFetch, &offsets.group).map_err(|error| error.code.kafka())?;
         let mut wanted = BTreeSet::new();
         for (name, numbers) in &offsets.named {
+            if self.authorize_topic(Api::OffsetFetch, name).is_err() {
+                offsets.denied.insert(name.clone());
+                continue;
+            }
             let Some(topic) = view.topic(name.as_str()) else { continue };
             for (done, number) in numbers.iter().filter_map(|number| u32::try_from(*number).ok()).enumerate()
             {
@@ -139,6 +147,7 @@ impl<B: IoBackend> Connection<B> {
             }
             let named = |(id, numbers)| Some((name_of(view.topic_by_id(id)?), numbers));
             offsets.named = by_topic.into_iter().filter_map(named).collect();
+            offsets.named.retain(|(name, _)| self.may_describe_topic(name));
             offsets.named.sort_unstable();
         }
         Ok(())
@@ -149,21 +158,22 @@ impl<B: IoBackend> Connection<B> {
         header: Header,
         (view, offsets): (&MetadataView, GroupOffsets),
         repeats: &mut Repeats<ResponseKey>,
-        partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>) -> P,
+        partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>, bool) -> P,
         topic_entry: impl Fn(TopicName, Vec<P>) -> T,
     ) -> EncodedList<T> {
         let mut topics = EncodedList::new(header);
         for (name, numbers) in offsets.named {
+            let is_denied = offsets.denied.contains(&name);
             let (id, mut partitions) =
                 (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
             for (done, number) in numbers.into_iter().enumerate() {
                 let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
                 let committed_offset = partition.and_then(|partition| offsets.committed.get(&partition));
                 let key = (offsets.group.clone(), partition);
-                if committed_offset.is_none() {
-                    partitions.push(&partition_entry(number, None));
+                if committed_offset.is_none() || is_denied {
+                    partitions.push(&partition_entry(number, None, is_denied));
                 } else if repeats.allows(&key) {
-                    repeats.record(key, partitions.push(&partition_entry(number, committed_offset)));
+                    repeats.record(key, partitions.push(&partition_entry(number, committed_offset, false)));
                 }
                 self.pace(done).await;
             }
@@ -176,6 +186,6 @@ impl<B: IoBackend> Connection<B> {
 
 impl GroupOffsets {
     fn new(group: GroupId, named: RequestedTopics) -> GroupOffsets {
-        GroupOffsets { group, named, committed: BTreeMap::new() }
+        GroupOffsets { group, named, denied: BTreeSet::new(), committed: BTreeMap::new() }
     }
 }

@@ -13,6 +13,7 @@ use flumen_io::IoBackend;
 use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceRequest, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
+use flumen_model::security::QuotaKind;
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::Append;
 use std::cell::OnceCell;
@@ -24,6 +25,7 @@ const ZSTD_FROM: i16 = 7;
 /// The memory per partition of a request, apart from its batch, until the response is written.
 const ENTRY_BYTES: usize = 256;
 const NO_LOCAL_REPLICA: &str = "this node has no replica of the partition; refresh metadata and retry";
+const NOT_AUTHORIZED: &str = "the ACLs do not allow this client to write to the topic";
 
 /// The response under construction: results by topic and partition.
 type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
@@ -50,11 +52,16 @@ impl<B: IoBackend> Connection<B> {
         let (since, bytes) = (self.server.backend().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
         let (acks, overhead) = (acks_of(request.acks), overhead(&request));
-        let (mut response, appends) =
+        let (throttle_ms, rights) = (self.charge(QuotaKind::Produce, bytes), self.access.version());
+        let (mut response, mut appends) =
             self.batches_by_shard(header.version, request, acks.as_ref().err()).await;
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
         let reservation = self.server.budgets().appends.reserve(bytes + overhead).await;
         drop(received);
+        if self.access.version() != rights {
+            self.access.check_session()?;
+            self.drop_revoked_batches(&mut response, &mut appends);
+        }
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
             // A producer with acks=0 gains no latency from migrating to the owning core.
@@ -98,7 +105,8 @@ impl<B: IoBackend> Connection<B> {
                 Some(slot) => {
                     let leaders = response.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader);
                     let endpoints = brokers.get().map(|brokers| brokers.endpoints(leaders));
-                    let response = vec![encode_reply(header, &response, &endpoints.unwrap_or_default(), 0)];
+                    let response =
+                        vec![encode_reply(header, &response, &endpoints.unwrap_or_default(), throttle_ms)];
                     if failed {
                         this.respond(slot, response);
                     } else {
@@ -133,17 +141,18 @@ impl<B: IoBackend> Connection<B> {
         let mut appends: BTreeMap<ShardId, ShardAppend> = BTreeMap::new();
         let mut response = ProduceResults::with_capacity(request.topics.len());
         for (at, requested) in request.topics.into_iter().enumerate() {
-            let topic = self.topic(&requested.topic);
+            let topic = self.authorized_topic(Api::Produce, &requested.topic);
             let mut parts = Vec::with_capacity(requested.partitions.len());
             for ProducePartition { number, mut records } in requested.partitions {
                 let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
-                let known = known.map_err(|code| refusal(code, "the partition does not exist".to_owned()));
+                let known = known.map_err(unavailable);
                 let here = known.and_then(|to| {
                     let shard =
                         self.shard_of(to).map_err(|code| refusal(code, NO_LOCAL_REPLICA.to_owned()))?;
                     Ok((shard, to.raft_group))
                 });
                 let validated = match (all, here) {
+                    (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
                     (Some(refused), _) => Err(refused.clone()),
                     (None, Ok(to)) => self.prepare(version, to.1, &mut records).await.map(|()| to),
                     (None, refused) => refused,
@@ -163,6 +172,31 @@ impl<B: IoBackend> Connection<B> {
             response.push((requested.topic, parts));
         }
         (response, appends)
+    }
+
+    /// Rejects the batches whose right was revoked while the request waited for validation or memory.
+    fn drop_revoked_batches(
+        &self,
+        response: &mut ProduceResults,
+        appends: &mut BTreeMap<ShardId, ShardAppend>,
+    ) {
+        appends.retain(|_, append| {
+            let ShardAppend { batches, indexes } = std::mem::take(append);
+            for (batch, index) in batches.into_iter().zip(indexes) {
+                let (topic, parts) = &mut response[index.0];
+                match self.authorized_topic(Api::Produce, topic) {
+                    Ok(_) => {
+                        append.batches.push(batch);
+                        append.indexes.push(index);
+                    }
+                    Err(code) => {
+                        parts[index.1] =
+                            ProducePartitionResult { number: parts[index.1].number, ..unavailable(code) };
+                    }
+                }
+            }
+            !append.batches.is_empty()
+        });
     }
 
     /// Applies Kafka's own rules to a batch, then the log's validation. Resets the base offset, which some
@@ -200,6 +234,12 @@ fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
 /// The memory that a request needs in addition to its own bytes.
 fn overhead(request: &ProduceRequest) -> usize {
     request.topics.iter().map(|topic| topic.partitions.len().max(1) * ENTRY_BYTES).sum()
+}
+
+/// The result for a partition that is unknown, or that the client may not write to.
+fn unavailable(code: i16) -> ProducePartitionResult {
+    let is_denied = code == codes::TOPIC_AUTHORIZATION_FAILED;
+    refusal(code, if is_denied { NOT_AUTHORIZED } else { "the partition does not exist" }.to_owned())
 }
 
 fn refusal(error: i16, message: String) -> ProducePartitionResult {

@@ -5,11 +5,11 @@ use crate::handlers::{signed, text};
 use flumen_engine::metadata::Node;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_kafka::codes;
 use flumen_kafka::messages::describe_quorum_response::{
     self as response, PartitionData, ReplicaState, TopicData,
 };
 use flumen_kafka::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
+use flumen_kafka::{Api, codes};
 use flumen_model::RaftGroupId;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_rpc::CONTROLLER;
@@ -26,6 +26,10 @@ impl<B: IoBackend> Connection<B> {
         request: DescribeQuorumRequest,
         version: i16,
     ) -> DescribeQuorumResponse {
+        if let Err(error) = self.authorize_cluster(Api::DescribeQuorum) {
+            let response = DescribeQuorumResponse::default().with_error_code(error.code.kafka());
+            return response.with_error_message(Some(text(error.message)));
+        }
         let is_metadata = matches!(&request.topics[..], [topic] if topic.topic_name.as_str() == METADATA_TOPIC
             && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
         if !is_metadata {

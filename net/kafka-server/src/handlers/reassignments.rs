@@ -34,6 +34,8 @@ const UNCLEAN: i8 = 1;
 /// On this error, admin clients look up the controller again and retry.
 const NOT_CONTROLLER: i16 = 41;
 
+const NOT_AUTHORIZED: StaticError =
+    (codes::CLUSTER_AUTHORIZATION_FAILED, "the ACLs do not allow this client to alter the cluster");
 const UNKNOWN: StaticError = (codes::UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist");
 const NOT_PREFERRED: StaticError =
     (80, "the preferred replica is offline or out of sync; see `flumen cluster status`");
@@ -119,6 +121,10 @@ impl<B: IoBackend> Connection<B> {
         let mut response = AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(may_resize)
             .with_error_message(None);
+        let authorized = self.authorize_cluster(Api::AlterPartitionReassignments);
+        (response.error_code, response.error_message) =
+            outcome(Api::AlterPartitionReassignments, &authorized);
+        let authorized = authorized.map_err(|_| NOT_AUTHORIZED);
         // If a partition is listed twice, the last entry wins.
         let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
         for topic in &request.topics {
@@ -127,7 +133,7 @@ impl<B: IoBackend> Connection<B> {
                 let mut entry = ReassignablePartitionResponse::default()
                     .with_partition_index(requested.partition_index)
                     .with_error_message(None);
-                let found = find(&view, &topic.name, requested.partition_index);
+                let found = authorized.and_then(|()| find(&view, &topic.name, requested.partition_index));
                 match found.and_then(|one| {
                     self.plan_reassignment(&view, one, requested.replicas.as_deref(), may_resize)
                 }) {
@@ -157,6 +163,11 @@ impl<B: IoBackend> Connection<B> {
             return response.with_error_code(NOT_CONTROLLER);
         }
         let done = done.unwrap_or_default();
+        self.audit_partitions(
+            "reassign partition",
+            &view,
+            done.iter().filter(|(_, result)| result.is_ok()).map(|(raft_group, _)| *raft_group),
+        );
         for (raft_group, topic, part) in response_indexes {
             let (Some(result), entry) =
                 (done.get(&raft_group), &mut response.responses[topic].partitions[part])
@@ -169,6 +180,17 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         response
+    }
+
+    fn audit_partitions(
+        &self,
+        action: &str,
+        view: &MetadataView,
+        raft_groups: impl Iterator<Item = RaftGroupId>,
+    ) {
+        for (topic, partition) in raft_groups.filter_map(|raft_group| view.partition(raft_group)) {
+            self.access.audit(action, &format!("{}/{}", topic.name.as_str(), partition.number.0));
+        }
     }
 
     /// Starts reassigning partitions to the given brokers; an empty list cancels a reassignment. Returns once
@@ -222,6 +244,12 @@ impl<B: IoBackend> Connection<B> {
         request: ListPartitionReassignmentsRequest,
         _version: i16,
     ) -> ListPartitionReassignmentsResponse {
+        if let denied @ Err(_) = self.authorize_cluster(Api::ListPartitionReassignments) {
+            let (code, message) = outcome(Api::ListPartitionReassignments, &denied);
+            return ListPartitionReassignmentsResponse::default()
+                .with_error_code(code)
+                .with_error_message(message);
+        }
         let (view, brokers) = (self.view(), self.brokers());
         let requested: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
             let named = topics.iter().flat_map(|topic| {
@@ -262,8 +290,11 @@ impl<B: IoBackend> Connection<B> {
         header: Header,
     ) -> Result<Vec<Bytes>> {
         let (view, is_for_all) = (self.view(), request.topic_partitions.is_none());
+        let authorized = self.authorize_cluster(Api::ElectLeaders).map_err(|_| NOT_AUTHORIZED);
+        let find = |topic: &TopicName, number| authorized.and_then(|()| find(&view, topic, number));
         let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
         let requested: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
+            None if authorized.is_err() => Vec::new(),
             None => view.topics().map(|topic| whole(topic)).collect(),
             Some(topics) => topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
         };
@@ -271,16 +302,18 @@ impl<B: IoBackend> Connection<B> {
             requested.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
         let mut distinct = BTreeMap::new();
         for (done, (topic, number)) in named.enumerate() {
-            distinct.extend(find(&view, topic, number).map(|partition| (partition.raft_group, partition)));
+            distinct.extend(find(topic, number).map(|partition| (partition.raft_group, partition)));
             self.pace(done).await;
         }
-        let refused = self.elect(distinct.into_values(), request.election_type).await;
+        let refused = self.elect(distinct.values().copied(), request.election_type).await;
+        let elected = distinct.into_keys().filter(|raft_group| !refused.contains_key(raft_group));
+        self.audit_partitions("elect preferred leader", &view, elected);
         let mut topics = EncodedList::new(header);
         for (topic, numbers) in requested {
             let mut results = EncodedList::new(header);
             for number in numbers {
-                let refusal = find(&view, &topic, number)
-                    .map_or_else(Some, |one| refused.get(&one.raft_group).copied());
+                let refusal =
+                    find(&topic, number).map_or_else(Some, |one| refused.get(&one.raft_group).copied());
                 let result = PartitionResult::default()
                     .with_partition_id(number)
                     .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
@@ -294,7 +327,11 @@ impl<B: IoBackend> Connection<B> {
             topics.push_nested(results, |results| entry.clone().with_partition_result(results));
             self.pace(topics.count()).await;
         }
-        topics.finish(|topics| ElectLeadersResponse::default().with_replica_election_results(topics))
+        // Version 0 has no top-level error code.
+        let code = authorized.err().filter(|_| header.version >= 1).map_or(codes::NONE, |(code, _)| code);
+        topics.finish(|topics| {
+            ElectLeadersResponse::default().with_error_code(code).with_replica_election_results(topics)
+        })
     }
 
     /// Runs leader elections. Returns the partitions whose leader did not change, with the reason.

@@ -35,6 +35,7 @@ impl<B: IoBackend> Connection<B> {
         let mut requested = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
+            let authorized = self.check_topic(Api::DeleteRecords, &topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
                 let mut response = DeleteRecordsPartitionResult::default()
@@ -44,7 +45,7 @@ impl<B: IoBackend> Connection<B> {
                     HIGH_WATERMARK => Ok(None),
                     before => u64::try_from(before).map(|before| Some(Offset(before))),
                 };
-                match (self.locate(&topic.name, part.partition_index), before) {
+                match (authorized.and_then(|()| self.locate(&topic.name, part.partition_index)), before) {
                     (Ok((shard, raft_group)), Ok(before)) => requested.push((shard, (raft_group, before))),
                     (Ok(_), Err(_)) => response.error_code = Code::OffsetOutOfRange.kafka(),
                     (Err(code), _) => response.error_code = code,
@@ -62,6 +63,11 @@ impl<B: IoBackend> Connection<B> {
             match trimmed.next().expect("every known partition was queried") {
                 Ok(log_start) => part.low_watermark = signed(log_start.0),
                 Err(error) => part.error_code = kafka_code(Api::DeleteRecords, &error),
+            }
+        }
+        for topic in &topics {
+            if topic.partitions.iter().any(|part| part.error_code == codes::NONE) {
+                self.access.audit("delete records", &topic.name);
             }
         }
         DeleteRecordsResponse::default().with_topics(topics)
@@ -122,10 +128,13 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         let (mut topics, mut repeats) = (EncodedList::new(header), Repeats::new());
         for topic in request.topics {
+            let authorized = self.check_topic(Api::DescribeProducers, &topic.name);
             let mut partitions = EncodedList::new(header);
             for numbers in topic.partition_indexes.chunks(SLICE) {
-                let locations: Vec<_> =
-                    numbers.iter().map(|number| self.locate(&topic.name, *number)).collect();
+                let locations: Vec<_> = numbers
+                    .iter()
+                    .map(|number| authorized.and_then(|()| self.locate(&topic.name, *number)))
+                    .collect();
                 let distinct: BTreeSet<_> = locations
                     .iter()
                     .flatten()

@@ -9,12 +9,15 @@ use crate::KafkaResult;
 use crate::connection::Connection;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use bytes::Bytes;
+use flumen_access::Resource;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
+use flumen_engine::metadata::Topic;
 use flumen_engine::shares::{Rules, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
 use flumen_kafka::{Api, Header, TopicRef, codes};
+use flumen_model::security::{Operation, QuotaKind};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_rpc::{
     Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
@@ -34,10 +37,14 @@ impl<B: IoBackend> Connection<B> {
     /// Handles a ShareFetch or ShareAcknowledge request.
     ///
     /// # Errors
-    /// The request is malformed.
+    /// The request is malformed, or the client's login ended during the wait.
     pub(super) async fn share(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
         let request = ShareRequest::read(header, body)?;
-        let reply = self.in_session(request, header.api == Api::ShareFetch).await;
+        let rights = self.access.version();
+        let reply = self.in_session(request, header.api).await;
+        if self.access.version() != rights {
+            self.access.check_session()?;
+        }
         let mut reply = reply
             .unwrap_or_else(|code| ShareReply { error: KafkaError(code, None), ..ShareReply::default() });
         let (brokers, mut leaders) = (LazyCell::new(|| self.brokers()), Vec::new());
@@ -56,8 +63,10 @@ impl<B: IoBackend> Connection<B> {
         Ok(reply.finish(header, &endpoints))
     }
 
-    async fn in_session(&self, request: ShareRequest, is_fetch: bool) -> KafkaResult<ShareReply> {
-        let backend = self.server.backend();
+    async fn in_session(&self, request: ShareRequest, api: Api) -> KafkaResult<ShareReply> {
+        let (backend, is_fetch, rights) =
+            (self.server.backend(), api == Api::ShareFetch, self.access.version());
+        self.authorize_share_session(api, &request).await?;
         let mut session =
             self.share_sessions.borrow_mut().check_out(&request, is_fetch, || backend.entropy())?;
         let bytes = self.share_sessions.borrow().bytes() + session.bytes();
@@ -66,20 +75,65 @@ impl<B: IoBackend> Connection<B> {
             backend.sleep(wait_of(&request)).await;
             return Err(codes::SHARE_SESSION_LIMIT_REACHED);
         }
-        let mut reply = self.acknowledge(&request, &session).await;
+        let mut reply = self.acknowledge(api, &request, &session).await;
         if request.epoch == FINAL_EPOCH {
             self.end_share_session(session).await;
             return Ok(reply);
         }
         if request.records_max > 0 && request.bytes_max > 0 {
-            self.acquire(&request, &mut session, &mut reply).await;
+            match self.throttle_before_fetch() {
+                Some(throttle_ms) => reply.throttle_ms = throttle_ms,
+                None => self.acquire(&request, &mut session, &mut reply).await,
+            }
         } else if request.records_max > 0 {
             // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
             backend.sleep(wait_of(&request)).await;
         }
         reply.lock_ms = session.lock_ms;
+        if self.access.version() != rights {
+            // Nothing may wait between the last check and the response, so the releases are not awaited.
+            if let Err(error) = self.authorize_group(api, &request.group) {
+                session.acquired_from.iter().for_each(|location| self.release(&session, *location));
+                return Err(error.code.kafka());
+            }
+            self.release_revoked_records(&session, &mut reply);
+        }
+        let records = reply.topics.values().flat_map(BTreeMap::values).flat_map(|part| &part.records);
+        reply.throttle_ms += self.charge(QuotaKind::Fetch, records.map(Bytes::len).sum());
         self.share_sessions.borrow_mut().check_in(request, session);
         Ok(reply)
+    }
+
+    /// Checks the right on the group. Without it the member's session ends, so that other members get its records.
+    async fn authorize_share_session(&self, api: Api, request: &ShareRequest) -> KafkaResult<()> {
+        let Err(error) = self.authorize_group(api, &request.group) else { return Ok(()) };
+        let session = self.share_sessions.borrow_mut().remove(request);
+        if let Some(session) = session {
+            self.end_share_session(session).await;
+        }
+        // Back off here, because clients retry immediately after any error.
+        self.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
+        Err(error.code.kafka())
+    }
+
+    /// Takes the records out of a response whose topics' rights were revoked while the fetch waited.
+    fn release_revoked_records(&self, session: &ShareSession, reply: &mut ShareReply) {
+        for (topic, parts) in &mut reply.topics {
+            let Err(code) = self.authorized_topic(Api::ShareFetch, &TopicRef::Id(*topic)) else { continue };
+            for (number, part) in parts.iter_mut().filter(|(_, part)| !part.acquired.is_empty()) {
+                (part.fetched, part.records, part.acquired) =
+                    (KafkaError(code, None), Vec::new(), Vec::new());
+                if let Ok(location) = self.locate_share_partition((*topic, *number)) {
+                    self.release(session, location);
+                }
+            }
+        }
+    }
+
+    /// Releases the member's records in one partition in the background.
+    fn release(&self, session: &ShareSession, (shard, raft_group): (ShardId, RaftGroupId)) {
+        let leave = LeaveQueue { raft_group, connection: session.holder.connection };
+        drop(self.server.backend().spawn(self.router().call(shard, leave)));
     }
 
     /// Releases the member's acquired records, so that other members get them at once.
@@ -99,13 +153,25 @@ impl<B: IoBackend> Connection<B> {
         Ok((self.shard_of(partition)?, partition.raft_group))
     }
 
+    fn authorized_share_partition(
+        &self,
+        api: Api,
+        named: SharePartition,
+    ) -> KafkaResult<(ShardId, RaftGroupId)> {
+        let topic = self.authorized_topic(api, &TopicRef::Id(named.0))?;
+        let partition = partition(&topic, named.1)?;
+        Ok((self.shard_of(partition)?, partition.raft_group))
+    }
+
     /// Acknowledges all partitions concurrently, so that they share a journal write.
-    async fn acknowledge(&self, request: &ShareRequest, session: &ShareSession) -> ShareReply {
+    async fn acknowledge(&self, api: Api, request: &ShareRequest, session: &ShareSession) -> ShareReply {
         let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
         for (named, acknowledgements) in &request.partitions {
             let part = reply.part(*named);
-            match (self.locate_share_partition(*named), session.verdicts(acknowledgements)) {
-                _ if acknowledgements.is_empty() => {}
+            if acknowledgements.is_empty() {
+                continue;
+            }
+            match (self.authorized_share_partition(api, *named), session.verdicts(acknowledgements)) {
                 (Err(code), _) => part.acknowledged = KafkaError(code, None),
                 (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
                 (Ok((shard, raft_group)), Ok(verdicts)) => {
@@ -129,7 +195,7 @@ impl<B: IoBackend> Connection<B> {
         let is_new = self.refresh_group(&request.group, session).await;
         let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
         for named in &session.partitions.clone() {
-            match (self.locate_share_partition(*named), &is_new) {
+            match (self.authorized_share_partition(Api::ShareFetch, *named), &is_new) {
                 (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
                     if let Err(error) =
                         self.open_if_added(&request.group, session, *named, (shard, raft_group)).await
@@ -147,14 +213,13 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         session.rotation = session.rotation.wrapping_add(1);
-        let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
         let terms = session.group.terms_at(UnixMillis(self.server.backend().wall_ms()));
         let acquire_request = ShareAcquireParams {
             share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
             raft_groups: rotated(by_shard, session.rotation),
             records_max: request.records_max.unsigned_abs(),
-            bytes_max: bytes_max.min(self.shard().limits().reply_bytes_per_connection_max),
+            bytes_max: self.fetch_bytes_max(request.bytes_max),
             whole_batches: request.whole_batches,
         };
         if is_new == Ok(true) {
@@ -191,7 +256,9 @@ impl<B: IoBackend> Connection<B> {
         let (backend, view) = (self.server.backend(), self.view());
         let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
         topics.dedup();
-        topics.retain(|topic| view.topic_by_id(*topic).is_some());
+        let is_readable =
+            |topic: &Topic| self.access.allows(Operation::Read, Resource::Topic(topic.name.as_str()));
+        topics.retain(|topic| view.topic_by_id(*topic).is_some_and(|topic| is_readable(topic)));
         let is_new = !topics.iter().all(|topic| session.may_read(*topic));
         if is_new {
             let read =

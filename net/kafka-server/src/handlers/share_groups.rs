@@ -2,7 +2,7 @@
 //! partition's leader holds the group's start offset.
 
 use super::consumers::numbers;
-use super::groups::{GROUP_OPERATIONS, owned};
+use super::groups::owned;
 use super::{name_of, outcome, partition, refusal, signed, text};
 use crate::connection::Connection;
 use bytes::Bytes;
@@ -20,16 +20,19 @@ use flumen_kafka::messages::delete_share_group_offsets_response::DeleteShareGrou
 use flumen_kafka::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestedGroup;
 use flumen_kafka::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    DeleteShareGroupOffsetsResponse, GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicName,
     share_group_describe_response as described, share_group_heartbeat_response as heartbeat,
 };
 use flumen_kafka::share::KafkaError;
 use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
-use flumen_kafka::{Api, EncodedList, Header};
+use flumen_kafka::{Api, EncodedList, Header, codes};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, TopicId};
 use flumen_rpc::{QueueStatus, single_result};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The id in a response for a topic that does not exist, or that the client may not see.
+const NO_ID: TopicId = TopicId(uuid::Uuid::nil());
 
 impl<B: IoBackend> Connection<B> {
     pub(super) async fn share_heartbeat(
@@ -37,6 +40,8 @@ impl<B: IoBackend> Connection<B> {
         request: ShareGroupHeartbeatRequest,
         _version: i16,
     ) -> ShareGroupHeartbeatResponse {
+        let topics = request.subscribed_topic_names.as_deref();
+        let authorized = self.authorize_member(Api::ShareGroupHeartbeat, &request.group_id, topics);
         let coordinator_request = ShareHeartbeat {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
@@ -47,7 +52,10 @@ impl<B: IoBackend> Connection<B> {
                 .subscribed_topic_names
                 .map(|names| names.iter().map(|name| owned(name)).collect()),
         };
-        let result = self.router().call_coordinator(coordinator_request).await;
+        let result = match authorized {
+            Ok(()) => self.router().call_coordinator(coordinator_request).await,
+            Err(error) => Err(error),
+        };
         let (code, message) = outcome(Api::ShareGroupHeartbeat, &result);
         let response =
             ShareGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
@@ -87,7 +95,13 @@ impl<B: IoBackend> Connection<B> {
         request: ShareGroupDescribeRequest,
         header: Header,
     ) -> Result<Vec<Bytes>> {
-        let entry = |id, found: Result<ShareGroupDescription>| {
+        let entry = |id: GroupId, found: Result<ShareGroupDescription>| {
+            let found = found.and_then(|group| {
+                let assigned = group.live.members.iter().flat_map(|member| &member.assigned);
+                self.authorize_assignments(header.api, assigned.map(|(topic, _)| *topic))?;
+                Ok(group)
+            });
+            let operations = self.group_operations(&id, &found, request.include_authorized_operations);
             let (code, message) = outcome(Api::ShareGroupDescribe, &found);
             let mut group = described::DescribedGroup::default()
                 .with_group_id(id)
@@ -101,10 +115,7 @@ impl<B: IoBackend> Connection<B> {
                     .with_assignor_name(text(live.assignor))
                     .with_members(live.members.into_iter().map(|one| member(&self.view(), one)).collect());
             }
-            match request.include_authorized_operations {
-                true => group.with_authorized_operations(GROUP_OPERATIONS),
-                false => group,
-            }
+            group.with_authorized_operations(operations)
         };
         let describe = |groups| DescribeShareGroups { groups };
         let groups = self.describe_each(header, &request.group_ids, describe, entry).await;
@@ -130,18 +141,22 @@ impl<B: IoBackend> Connection<B> {
         &self,
         requested: &RequestedGroup,
     ) -> Result<Vec<(String, TopicId, Vec<PartitionOffset>)>> {
-        let view = &self.view();
-        let named: Vec<(String, Vec<i32>)> = match &requested.topics {
+        let (api, view) = (Api::DescribeShareGroupOffsets, &self.view());
+        self.authorize_group(api, &requested.group_id)?;
+        let mut named: Vec<(String, Vec<i32>)> = match &requested.topics {
             Some(topics) => {
                 topics.iter().map(|topic| (owned(&topic.topic_name), topic.partitions.clone())).collect()
             }
             None => {
                 let read = self.stored_share_group(&requested.group_id).await?.topics;
                 let read = read.iter().filter_map(|topic| view.topic_by_id(*topic));
+                let read = read.filter(|topic| self.may_describe_topic(topic.name.as_str()));
                 read.map(|topic| (topic.name.to_string(), (0..topic.partitions.len() as i32).collect()))
                     .collect()
             }
         };
+        let denied: Vec<_> =
+            named.extract_if(.., |(name, _)| self.authorize_topic(api, name).is_err()).collect();
         let mut groups = BTreeSet::new();
         for (done, (name, number)) in
             named.iter().flat_map(|(name, all)| all.iter().map(move |one| (name, one))).enumerate()
@@ -159,9 +174,7 @@ impl<B: IoBackend> Connection<B> {
                     let lag = signed(counts.ready + counts.acquired + counts.waiting + counts.dead);
                     PartitionOffset { start: signed(first.0), lag, ..unknown }
                 }
-                Ok(Err(error)) => {
-                    PartitionOffset { error: refusal(Api::DescribeShareGroupOffsets, error), ..unknown }
-                }
+                Ok(Err(error)) => PartitionOffset { error: refusal(api, error), ..unknown },
                 Ok(Ok(None)) | Err(_) => unknown,
             }
         };
@@ -176,16 +189,40 @@ impl<B: IoBackend> Connection<B> {
             topics.push((name, id, partitions));
             self.pace(topics.len()).await;
         }
+        for (name, numbers) in denied {
+            let error = KafkaError(codes::TOPIC_AUTHORIZATION_FAILED, None);
+            let denied = |number| PartitionOffset { number, start: -1, lag: -1, error: error.clone() };
+            topics.push((name, NO_ID, numbers.into_iter().map(denied).collect()));
+        }
         Ok(topics)
     }
 
     pub(super) async fn alter_share_offsets(
         &self,
-        request: AlterShareGroupOffsetsRequest,
+        mut request: AlterShareGroupOffsetsRequest,
         _version: i16,
     ) -> AlterShareGroupOffsetsResponse {
-        let altered = self.reset_share_group(&request).await;
-        let (code, message) = outcome(Api::AlterShareGroupOffsets, &altered);
+        let api = Api::AlterShareGroupOffsets;
+        let altered = async {
+            self.authorize_group(api, &request.group_id)?;
+            let denied: Vec<_> = request
+                .topics
+                .extract_if(.., |topic| self.authorize_topic(api, &topic.topic_name).is_err())
+                .collect();
+            let mut topics = self.reset_share_group(&request).await?;
+            self.access.audit("alter share group offsets", &request.group_id);
+            topics.extend(denied.into_iter().map(|topic| {
+                let denied = AlteredPartition::default().with_error_code(codes::TOPIC_AUTHORIZATION_FAILED);
+                let parts = topic
+                    .partitions
+                    .iter()
+                    .map(|part| denied.clone().with_partition_index(part.partition_index));
+                AlteredTopic::default().with_topic_name(topic.topic_name).with_partitions(parts.collect())
+            }));
+            Ok(topics)
+        };
+        let altered = altered.await;
+        let (code, message) = outcome(api, &altered);
         let response =
             AlterShareGroupOffsetsResponse::default().with_error_code(code).with_error_message(message);
         response.with_responses(altered.unwrap_or_default())
@@ -227,21 +264,33 @@ impl<B: IoBackend> Connection<B> {
         header: Header,
     ) -> Result<Vec<Bytes>> {
         let (name, view, api) = (request.group_id.as_str(), &self.view(), Api::DeleteShareGroupOffsets);
-        let named: BTreeSet<TopicId> =
-            request.topics.iter().map(|topic| id_of(view, &topic.topic_name)).collect();
+        let mut denied = BTreeSet::new();
         let forgotten = async {
+            self.authorize_group(api, name)?;
+            let names = || request.topics.iter().map(|topic| &topic.topic_name);
+            denied.extend(names().filter(|topic| self.authorize_topic(api, topic).is_err()));
+            let named: BTreeSet<TopicId> =
+                names().filter(|topic| !denied.contains(topic)).map(|topic| id_of(view, topic)).collect();
             let mut topics = self.share_group(name).await?.without_members()?.topics;
             topics.retain(|topic| named.contains(topic));
             self.router().forget_shared(view, name, &topics).await?;
             self.alter_share_group(name, ShareChange::RemoveTopics(topics)).await
         };
         let forgotten = forgotten.await;
+        if forgotten.is_ok() {
+            self.access.audit("delete share group offsets", name);
+        }
         let mut topics = EncodedList::new(header);
         for topic in request.topics.iter().filter(|_| forgotten.is_ok()) {
-            let (code, message) = outcome(api, &raft_group_of(view, &topic.topic_name, 0));
+            let (id, (code, message)) = match denied.contains(&topic.topic_name) {
+                true => (NO_ID, (codes::TOPIC_AUTHORIZATION_FAILED, None)),
+                false => {
+                    (id_of(view, &topic.topic_name), outcome(api, &raft_group_of(view, &topic.topic_name, 0)))
+                }
+            };
             let entry = DeletedTopic::default()
                 .with_topic_name(topic.topic_name.clone())
-                .with_topic_id(id_of(view, &topic.topic_name).0)
+                .with_topic_id(id.0)
                 .with_error_code(code)
                 .with_error_message(message);
             self.push(&mut topics, entry).await;
@@ -279,7 +328,7 @@ fn raft_group_of(view: &MetadataView, topic: &str, number: i32) -> Result<RaftGr
 
 /// The topic's id, or zeros if it does not exist.
 fn id_of(view: &MetadataView, topic: &str) -> TopicId {
-    view.topic(topic).map_or(TopicId(Default::default()), |topic| topic.id)
+    view.topic(topic).map_or(NO_ID, |topic| topic.id)
 }
 
 fn member(view: &MetadataView, member: ConsumerDescription) -> described::Member {

@@ -4,6 +4,7 @@
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
+use flumen_access::Resource;
 use flumen_connection::TopicChange;
 use flumen_engine::metadata::{Command, topic_exists};
 use flumen_io::IoBackend;
@@ -18,6 +19,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef, codes};
 use flumen_model::node::topic::TopicSettings;
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Result, TopicId};
 use flumen_rpc::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
 use std::collections::BTreeSet;
@@ -29,6 +31,9 @@ use super::placement::{StaticError, check_new_assignments, size_of};
 type ErrorAndMessage = (i16, Option<StrBytes>);
 
 const REPEATED: StaticError = (codes::INVALID_REQUEST, "the request names the topic more than once");
+const UNKNOWN: StaticError = (codes::UNKNOWN_TOPIC_OR_PARTITION, "the topic does not exist");
+const NOT_DELETABLE: StaticError =
+    (codes::TOPIC_AUTHORIZATION_FAILED, "the ACLs do not allow this client to delete the topic");
 const OTHER_NAME: StaticError =
     (codes::INVALID_REQUEST, "the topic with this id has a different name; give either the id or the name");
 
@@ -80,21 +85,24 @@ impl<B: IoBackend> Connection<B> {
             Ok(_) => return result,
             Err((code, message)) => return result.with_error_code(code).with_error_message(message),
         };
+        let topic = self.topic(&TopicRef::Name(requested.name.as_str().to_owned()));
+        let result = result.with_topic_id(topic.as_ref().map_or(uuid::Uuid::nil(), |topic| topic.id.0));
+        if !self.access.allows(Operation::DescribeConfigs, Resource::Topic(&requested.name)) {
+            return result.with_topic_config_error_code(codes::TOPIC_AUTHORIZATION_FAILED);
+        }
         let result = result.with_num_partitions(partitions as i32).with_replication_factor(replicas);
-        let Ok(topic) = self.topic(&TopicRef::Name(requested.name.as_str().to_owned())) else {
-            return result;
-        };
+        let Ok(topic) = topic else { return result };
         let configs = self.settings_of(&topic).into_iter().map(|setting| {
             CreatableTopicConfigs::default()
                 .with_name(StrBytes::from_static_str(setting.key))
                 .with_value(Some(text(setting.value)))
                 .with_config_source(source_of(setting.source))
         });
-        result.with_topic_id(topic.id.0).with_configs(Some(configs.collect()))
+        result.with_configs(Some(configs.collect()))
     }
 
     /// Creates a topic and returns its partition count and replication factor. An existing topic is reported
-    /// before any other error.
+    /// before any other error except a missing right.
     async fn create_topic(
         &self,
         requested: &CreatableTopic,
@@ -102,6 +110,11 @@ impl<B: IoBackend> Connection<B> {
     ) -> std::result::Result<(u32, i16), ErrorAndMessage> {
         let to_kafka = |error: Error| outcome(Api::CreateTopics, &Err::<(), _>(error));
         let name = requested.name.as_str().to_owned();
+        let pairs =
+            requested.configs.iter().map(|pair| (pair.name.as_str(), pair.value.as_deref().unwrap_or("")));
+        // The controller rejects invalid settings.
+        let own_settings = TopicSettings::default().altered(pairs).unwrap_or_default();
+        self.authorize_creation(&name, &own_settings).map_err(to_kafka)?;
         if self.topic(&TopicRef::Name(name.clone())).is_ok() {
             // Check with the controller: the topic may just have been deleted through another node.
             let settings = Vec::new();
@@ -166,7 +179,18 @@ impl<B: IoBackend> Connection<B> {
     /// Asks the controller even if this node does not know the topic, which may just have been created
     /// through another node.
     async fn delete_by_name(&self, name: TopicName) -> DeletableTopicResult {
-        let id = self.view().topic(name.as_str()).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
+        let no_id = TopicId(uuid::Uuid::nil());
+        let id = self.view().topic(name.as_str()).map_or(no_id, |topic| topic.id);
+        if !self.has_cluster_right(Api::DeleteTopics) {
+            let authorized = self.authorize_topic(Api::DeleteTopics, &name);
+            // As in Kafka, deleting by name reveals whether the topic exists, and so needs the right to describe it.
+            let described = authorized.clone().and_then(|()| self.authorize_topic(Api::Metadata, &name));
+            if authorized.is_err() && id == no_id && self.may_describe_topic(&name) {
+                return deletion(Some(name), no_id, refused(UNKNOWN));
+            } else if described.is_err() {
+                return deletion(Some(name), no_id, outcome(Api::DeleteTopics, &described));
+            }
+        }
         let deleted = self.router().call_controller(DeleteTopic(name.as_str().to_owned())).await;
         if deleted.is_ok() {
             self.log_topic_change(&name, TopicChange::Deleted);
@@ -177,7 +201,21 @@ impl<B: IoBackend> Connection<B> {
 
     /// Sends the id to the controller, because the name may by now belong to a newer topic.
     async fn delete_by_id(&self, id: TopicId, given_name: Option<TopicName>) -> DeletableTopicResult {
+        let may_delete_any = self.has_cluster_right(Api::DeleteTopics);
+        if !may_delete_any && self.view().topic_by_id(id).is_none() {
+            // ACLs refer to names, so the controller must not delete a topic whose name is unknown here.
+            self.router().catch_up(self.shard()).await;
+        }
         let name = self.view().topic_by_id(id).map(|topic| super::name_of(topic));
+        match &name {
+            _ if may_delete_any => {}
+            None => return deletion(given_name, id, (codes::UNKNOWN_TOPIC_ID, None)),
+            Some(name) if self.authorize_topic(Api::DeleteTopics, name).is_err() => {
+                let visible = self.may_describe_topic(name).then(|| name.clone());
+                return deletion(visible, id, refused(NOT_DELETABLE));
+            }
+            Some(_) => {}
+        }
         // Clients that delete by id may send an empty name with it.
         if name.is_some() && given_name.as_ref().is_some_and(|given| !given.is_empty()) && given_name != name
         {
@@ -223,6 +261,10 @@ impl<B: IoBackend> Connection<B> {
         validate_only: bool,
     ) -> CreatePartitionsTopicResult {
         let result = CreatePartitionsTopicResult::default().with_name(requested.name.clone());
+        if let denied @ Err(_) = self.authorize_topic(Api::CreatePartitions, &requested.name) {
+            let (code, message) = outcome(Api::CreatePartitions, &denied);
+            return result.with_error_code(code).with_error_message(message);
+        }
         if requested.assignments.as_ref().is_some_and(|assignments| !assignments.is_empty()) {
             // Validate the assignments against the topic's current metadata.
             self.router().catch_up(self.shard()).await;

@@ -226,7 +226,7 @@ fn whole_units(ms: u64, unit_ms: u64) -> i32 {
     i32::try_from(ms.div_ceil(unit_ms)).unwrap_or(i32::MAX).max(1)
 }
 
-fn entry(
+pub(super) fn entry(
     name: &str,
     setting_type: SettingType,
     value: impl ToString,

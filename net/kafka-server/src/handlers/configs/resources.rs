@@ -23,6 +23,9 @@ impl<B: IoBackend> Connection<B> {
         version: i16,
     ) -> ListConfigResourcesResponse {
         let (response, types) = (ListConfigResourcesResponse::default(), request.resource_types);
+        if let Err(error) = self.authorize_cluster(Api::ListConfigResources) {
+            return response.with_error_code(error.code.kafka());
+        }
         if !types.iter().all(|kind| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind)) {
             return response.with_error_code(codes::UNSUPPORTED_VERSION);
         }

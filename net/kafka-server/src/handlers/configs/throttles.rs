@@ -63,6 +63,7 @@ impl<B: IoBackend> Connection<B> {
         }) {
             let throttle = TopologyChange::Throttle(node.id, side, rates[side as usize]);
             self.router().call_controller(ChangeMetadata(Box::new(throttle.into()))).await?;
+            self.access.audit("alter replication throttle", &format!("node {}", node.id.0));
         }
         self.router().catch_up(self.shard()).await;
         Ok(())
