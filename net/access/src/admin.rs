@@ -1,10 +1,13 @@
 //! Administrative changes on behalf of a client, and their audit events.
 
 use crate::access::Access;
+use crate::resource::Resource;
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
-use flumen_model::Result;
-use flumen_model::security::{Acl, QuotaEntity, QuotaName, ScramMechanism};
+use flumen_model::security::{
+    Acl, Operation, QuotaEntity, QuotaName, ScramMechanism, SecurityMode, principal_of,
+};
+use flumen_model::{Code, Error, Result};
 use flumen_rpc::{ChangeSecurity, Router, SecurityChanged};
 use std::rc::Rc;
 
@@ -12,18 +15,50 @@ impl<B: IoBackend> Access<B> {
     /// Commits a change that the caller has authorized, audits it, and waits until this core has applied it.
     ///
     /// # Errors
-    /// The controller rejects the change or is unreachable.
+    /// The change needs a super user or would lock the client out, or the controller rejects it or is unreachable.
     pub async fn change_security(
         &self,
         router: &Rc<Router<B>>,
         change: SecurityChange,
     ) -> Result<SecurityChanged> {
+        self.check_privileged_change(&change)?;
         let events = audit_events(&change);
         let changed = router.call_controller(ChangeSecurity(change)).await?;
         events.iter().for_each(|(action, object)| self.audit(action, object));
         changed.deleted_acls.iter().for_each(|acl| self.audit("delete ACL", &describe_acl(acl)));
         router.catch_up(&self.shard).await;
         Ok(changed)
+    }
+
+    /// Keeps the right to alter the cluster from being a way to become a super user, and a super user from enforcing
+    /// over a connection that would then be closed.
+    fn check_privileged_change(&self, change: &SecurityChange) -> Result<()> {
+        let is_super_user = self.is_super_user();
+        let check = self.with_session(|session, tables| {
+            let is_privileged = match change {
+                SecurityChange::Init { .. } | SecurityChange::SetMode(_) | SecurityChange::SetSuperUser { .. } => true,
+                SecurityChange::AlterUser { name, .. } | SecurityChange::DeleteUser { name } => {
+                    tables.is_super_user(&principal_of(name))
+                }
+                SecurityChange::CreateAcls(_) | SecurityChange::DeleteAcls(_) | SecurityChange::AlterQuota { .. } => false,
+            };
+            if is_privileged && !is_super_user {
+                session.audit_denial(Operation::All, Resource::Cluster, self.now());
+                let message = "only a super user may change super users or the security mode; use the admin's credentials";
+                return Err(Error::new(Code::ClusterAuthorizationFailed, message));
+            }
+            match (change, session.missing_requirement()) {
+                (SecurityChange::SetMode(SecurityMode::Enforce), Some(refusal)) => {
+                    let message = format!(
+                        "failed to enforce security: this client {refusal}, so it would be locked out; use the admin's \
+                         client settings"
+                    );
+                    Err(Error::new(Code::InvalidRequest, message))
+                }
+                _ => Ok(()),
+            }
+        });
+        check.unwrap_or(Ok(()))
     }
 
     /// Writes a completed administrative change to the audit log, if the node runs with security.

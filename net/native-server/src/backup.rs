@@ -39,6 +39,9 @@ impl<B: IoBackend> Connection<B> {
     }
 
     async fn new_copy(&self, request: &CopyRequest) -> Result<(Bytes, Offset)> {
+        if request.group == RaftGroupId::METADATA {
+            self.access.audit("copy for backup", "metadata");
+        }
         if request.group.is_state() {
             let (node, shard) = self.confirmed_leader(request.group).await?;
             return Ok((self.router.call_node(node, shard, FetchSnapshot(request.group)).await?, request.to));

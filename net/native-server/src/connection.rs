@@ -45,8 +45,10 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) backup_copy: Cell<Option<(Bytes, Offset)>>,
     /// Wakes the pusher.
     pub(crate) pushable: Notify,
-    /// Wakes the tasks that wait on behalf of the client, when the connection closes.
+    /// Wakes the tasks that wait on behalf of the client, when the connection closes or its rights may have changed.
     pub(crate) ended: Notify,
+    /// The version of the security tables against which the waiting reads were last checked.
+    pub(crate) checked_version: Cell<u64>,
     /// The memory reserved for fetches in flight.
     fetching_bytes: Cell<usize>,
     /// The memory reserved for the pusher's disk reads.
@@ -82,6 +84,7 @@ impl<B: IoBackend> Connection<B> {
             backup_copy: Cell::new(Some(Default::default())),
             pushable: Notify::new(),
             ended: Notify::new(),
+            checked_version: Cell::new(0),
             fetching_bytes: Cell::new(0),
             pushing_bytes: Cell::new(0),
             running_bytes: Cell::new(0),

@@ -96,20 +96,21 @@ impl<B: IoBackend> Connection<B> {
         }));
     }
 
-    /// Fetches from the partition's leader, which waits for `bytes_min`. Returns `None` if the client
-    /// disconnects.
+    /// Fetches from the partition's leader, which waits for `bytes_min`. Fails early if the client
+    /// disconnects or loses its right to read.
     pub(crate) async fn fetch_from(
         &self,
         leader: ShardAddress,
         (raft_group, offset): (RaftGroupId, Offset),
         (bytes_max, bytes_min): (usize, usize),
         wait: Duration,
-    ) -> Option<Result<FetchedPart>> {
+    ) -> Result<FetchedPart> {
         let bounds = FetchBounds { bytes_max, bytes_min, wait, was_refused: false };
         let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
-        match select2(self.router.fetch_at(leader, bounds, part), self.ended.notified()).await {
-            Either::Left(fetched) => Some(fetched),
-            Either::Right(()) => None,
+        let interruption = self.interruption(|| self.authorize_read(raft_group));
+        match select2(self.router.fetch_at(leader, bounds, part), interruption).await {
+            Either::Left(fetched) => fetched,
+            Either::Right(error) => Err(error),
         }
     }
 }

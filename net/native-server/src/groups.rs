@@ -2,6 +2,7 @@
 //! one group coordinator.
 
 use crate::connection::Connection;
+use flumen_access::Resource;
 use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
     ListGroups,
@@ -11,6 +12,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::CONSUMER_SESSION_MS;
 use flumen_model::node::topic::check_name;
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Result};
 use flumen_rpc::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
 use flumen_wire::*;
@@ -69,8 +71,10 @@ impl<B: IoBackend> Connection<B> {
         }
         let view = self.shard.view();
         let position = |CommittedOffset { topic, partition, committed: position }| {
+            let topic =
+                view.topic_by_id(topic).filter(|topic| self.may_describe(topic.name.as_str(), false))?;
             Some(CommittedPosition {
-                group: view.topic_by_id(topic)?.partition(partition)?.raft_group,
+                group: topic.partition(partition)?.raft_group,
                 offset: position.offset,
                 leader_epoch: u32::try_from(position.leader_epoch).unwrap_or(0),
                 commit_time: position.time,
@@ -83,7 +87,12 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {
         self.shard.require_controller()?;
         let groups = self.router.call_coordinator(ListGroups).await?;
-        Ok(ListSubscriptionsReply { names: groups.into_iter().map(|one| one.group.into()).collect() })
+        let may_describe = |resource: Resource<'_>| self.access.allows(Operation::Describe, resource);
+        let mut names: Vec<String> = groups.into_iter().map(|one| one.group.into()).collect();
+        if !may_describe(Resource::Cluster) {
+            names.retain(|name| may_describe(Resource::Group(name)));
+        }
+        Ok(ListSubscriptionsReply { names })
     }
 
     pub(crate) async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatReply> {
@@ -140,7 +149,8 @@ impl<B: IoBackend> Connection<B> {
             if !self.is_closed() {
                 let _ = timeout(self.shard.backend(), READER_HEARTBEAT_INTERVAL, self.ended.notified()).await;
             }
-            registration.is_active = !self.is_closed();
+            let group = Resource::Group(&registration.subscription);
+            registration.is_active = !self.is_closed() && self.access.allows(Operation::Read, group);
             let _ = self.router.call_controller(registration.clone()).await;
         }
     }

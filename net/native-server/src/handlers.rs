@@ -2,14 +2,17 @@
 //! frames. A request that has to wait runs in its own task and keeps its slot in the response order.
 
 use crate::backup::CHUNK_BYTES_MAX;
-use crate::connection::{Connection, disconnected};
+use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
+use flumen_access::Resource;
 use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
+use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{
     DeleteRecords, DescribePartitions, NewProducer, OffsetsByTime, PartitionDescription, single_result,
@@ -25,7 +28,7 @@ const DESCRIBE_MAX: usize = 20_000;
 /// The upper bound on a fetch's wait time.
 const FETCH_WAIT_MS_MAX: u32 = 60_000;
 
-fn reply<R: Request>(correlation: u32, body: &R::Reply) -> Vec<Bytes> {
+pub(crate) fn reply<R: Request>(correlation: u32, body: &R::Reply) -> Vec<Bytes> {
     let mut out = BytesMut::new();
     encode_reply::<R>(correlation, body, &mut out);
     // A response over the frame limit was replaced by a short error, which must not pin the large buffer
@@ -42,7 +45,8 @@ impl<B: IoBackend> Connection<B> {
             // The response that the client expects is unknown, so close the connection with an error.
             _ => return Err(unknown_kind(header.kind())),
         };
-        let request = match AnyRequest::decode(header.kind(), &body) {
+        let request = AnyRequest::decode(header.kind(), &body);
+        let request = match request.and_then(|request| self.authorize(&request).map(|()| request)) {
             Ok(AnyRequest::Credit(credit)) => {
                 self.credit(credit.handle, credit.credit_bytes);
                 return Ok(());
@@ -101,7 +105,7 @@ impl<B: IoBackend> Connection<B> {
         request: &AnyRequest,
     ) -> Option<Result<Vec<Bytes>>> {
         Some(match request {
-            AnyRequest::Hello(_) => Err(unexpected(FrameKind::Hello)),
+            AnyRequest::Hello(_) | AnyRequest::Authenticate(_) => Err(unexpected(request.kind())),
             AnyRequest::Ping(_) => Ok(reply::<PingRequest>(correlation, &Empty)),
             AnyRequest::Metadata(request) => {
                 Ok(reply::<MetadataRequest>(correlation, &self.metadata(request)))
@@ -118,10 +122,6 @@ impl<B: IoBackend> Connection<B> {
                 let json = crate::status::status_json(&self.shard);
                 Ok(reply::<StatusRequest>(correlation, &StatusReply { json }))
             }
-            _ if request.kind() >= FrameKind::Authenticate => Err(Error::new(
-                Code::SecurityDisabled,
-                "this node runs without --security; connect without credentials, or see `flumen security init`",
-            )),
             _ => return None,
         })
     }
@@ -137,20 +137,25 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Fetch(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
                 let fetch = async |waited_ms| {
-                    request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
-                    self.fetch(correlation, &request, bytes_max).await
+                    let paused_ms = self.wait_for_fetch_quota().await;
+                    request.wait_ms = request.wait_ms.saturating_sub(waited_ms).saturating_sub(paused_ms);
+                    self.fetch(correlation, &request, self.limit_to_fetch_quota(bytes_max)).await
                 };
                 self.read_with_capacity(slot, bytes_max, fetch).await
             }
             AnyRequest::Take(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
                 let acquire = async |waited_ms| {
-                    request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
+                    let paused_ms = self.wait_for_fetch_quota().await;
+                    request.wait_ms = request.wait_ms.saturating_sub(waited_ms).saturating_sub(paused_ms);
                     self.acquire(correlation, request).await
                 };
                 self.read_with_capacity(slot, bytes_max, acquire).await
             }
             // Boxed to keep the future small: thousands of reads may be waiting for capacity.
+            other if (FrameKind::ListUsers..=FrameKind::SecurityStatus).contains(&other.kind()) => {
+                Box::pin(self.handle_security_admin(correlation, other)).await
+            }
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }
     }
@@ -176,6 +181,8 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Trim(request) => {
                 let trim = DeleteRecords(vec![(request.group, Some(request.before_offset))]);
                 let log_start = single_result(self.call_leader(request.group, trim).await?)?;
+                let partition = self.shard.partition_name(request.group);
+                self.access.audit("delete records", &format!("{partition} before offset {log_start}"));
                 Ok(reply::<TrimRequest>(correlation, &TrimReply { log_start }))
             }
             AnyRequest::CreateTopic(request) => {
@@ -207,9 +214,9 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::DeleteSubscription(request) => {
                 // Equivalent to deleting the consumer group of that name, so it fails while the group has
                 // members.
-                let deleted =
-                    self.router.call_coordinator(DeleteGroups { groups: vec![request.subscription] }).await?;
-                deleted.into_iter().collect::<Result<()>>()?;
+                let delete = DeleteGroups { groups: vec![request.subscription.clone()] };
+                self.router.call_coordinator(delete).await?.into_iter().collect::<Result<()>>()?;
+                self.access.audit("delete group", &request.subscription);
                 Ok(reply::<DeleteSubscriptionRequest>(correlation, &Empty))
             }
 
@@ -245,10 +252,14 @@ impl<B: IoBackend> Connection<B> {
                 let piece = self
                     .read_with_capacity(slot, CHUNK_BYTES_MAX, async |_| self.copy(request).await)
                     .await?;
+                self.access.authorize_super_user()?;
                 Ok(reply::<CopyRequest>(correlation, &piece))
             }
             AnyRequest::Order(request) => {
-                let progress = self.router.call_controller(request.order).await?;
+                let progress = self.router.call_controller(request.order.clone()).await?;
+                if request.order != AdminOperation::Look {
+                    self.access.audit("start admin operation", &format!("{:?}", request.order));
+                }
                 Ok(reply::<AdminOperationRequest>(correlation, &AdminOperationReply { progress }))
             }
             AnyRequest::Replicas(request) => {
@@ -257,6 +268,10 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Recover(request) => {
                 let lost: Vec<_> = distinct(request.lost).collect();
                 let losses = flumen_controller::recover(&self.router, &lost, request.is_confirmed).await?;
+                if request.is_confirmed {
+                    let nodes: Vec<_> = lost.iter().map(ToString::to_string).collect();
+                    self.access.audit("force recovery", &format!("lost nodes: {}", nodes.join(", ")));
+                }
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
             AnyRequest::GrowTopic(request) => {
@@ -269,10 +284,13 @@ impl<B: IoBackend> Connection<B> {
     fn metadata(&self, request: &MetadataRequest) -> MetadataReply {
         let view = self.shard.view();
         let topics = match request.topics.is_empty() {
-            true => view.topics().map(|topic| self.topic_metadata(topic)).collect(),
+            true => {
+                let visible = view.topics().filter(|topic| self.may_describe(topic.name.as_str(), false));
+                visible.map(|topic| self.topic_metadata(topic)).collect()
+            }
             false => {
-                let found = distinct(&request.topics).filter_map(|name| view.topic(name));
-                found.map(|topic| self.topic_metadata(topic)).collect()
+                let visible = distinct(&request.topics).filter(|name| self.may_describe(name, true));
+                visible.filter_map(|name| view.topic(name)).map(|topic| self.topic_metadata(topic)).collect()
             }
         };
         MetadataReply { metadata_version: view.version(), topics }
@@ -294,11 +312,14 @@ impl<B: IoBackend> Connection<B> {
                 .map_or(partition.leader_epoch_base, |own| own.leader_epoch().0),
         };
         let settings = self.shard.settings_of(topic);
+        // A worker must be able to tell a queue from other topics.
+        let shows_all = self.access.allows(Operation::DescribeConfigs, Resource::Topic(topic.name.as_str()));
+        let settings = settings.pairs().filter(|(key, _)| shows_all || *key == "queue");
         TopicMetadata {
             name: topic.name.as_str().to_string(),
             id: topic.id,
             internal: false,
-            settings: settings.pairs().map(|(key, value)| (key.to_string(), value)).collect(),
+            settings: settings.map(|(key, value)| (key.to_string(), value)).collect(),
             partitions: topic.partitions.iter().map(partition).collect(),
         }
     }
@@ -313,7 +334,9 @@ impl<B: IoBackend> Connection<B> {
         let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
         let mut described = BTreeMap::new();
         for &raft_group in distinct(&request.groups) {
-            match self.remote_leader(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
+            let leader =
+                || self.remote_leader(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id())));
+            match self.access.authorize_partition(Operation::Describe, raft_group).and_then(|()| leader()) {
                 Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
                 Err(error) => drop(described.insert(raft_group, Err(error))),
             }
@@ -355,13 +378,13 @@ impl<B: IoBackend> Connection<B> {
         bytes_max: usize,
     ) -> Result<Vec<Bytes>> {
         let wait = Duration::from_millis(u64::from(request.wait_ms.min(FETCH_WAIT_MS_MAX)));
+        self.authorize_read(request.group)?;
         if let Some(leader) = self.remote_leader_or_redirect(request.group) {
             let bytes = (bytes_max, (request.bytes_min as usize).min(bytes_max));
-            let fetched = self.fetch_from(leader?, (request.group, request.offset), bytes, wait).await;
-            let fetched = fetched.unwrap_or_else(|| Err(disconnected()))?;
+            let fetched = self.fetch_from(leader?, (request.group, request.offset), bytes, wait).await?;
             let batches = fit_to_frame(fetched.records)?;
             let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
-            return Ok(fetch_reply(correlation, head, batches));
+            return self.fetch_reply(correlation, request.group, head, batches);
         }
         let partition = self.shard.partition(request.group)?;
         let backend = self.shard.backend();
@@ -371,7 +394,7 @@ impl<B: IoBackend> Connection<B> {
         let result = loop {
             let moved = waker.0.notified();
             let read = self.shard.read(&partition, request.offset, bytes_max).await;
-            let batches = match read.and_then(fit_to_frame) {
+            let batches = match self.authorize_read(request.group).and(read).and_then(fit_to_frame) {
                 Ok(batches) => batches,
                 Err(error) => break Err(error),
             };
@@ -385,12 +408,26 @@ impl<B: IoBackend> Connection<B> {
         };
         partition.unwatch(watch);
         let head = FetchReplyHead::new(partition.high_watermark(), partition.log_start());
-        Ok(fetch_reply(correlation, head, result?))
+        self.fetch_reply(correlation, request.group, head, result?)
+    }
+
+    fn fetch_reply(
+        &self,
+        correlation: u32,
+        raft_group: RaftGroupId,
+        head: FetchReplyHead,
+        batches: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>> {
+        self.authorize_read(raft_group)?;
+        self.charge_fetch(&batches);
+        let mut out = BytesMut::new();
+        encode_fetch_reply_header(correlation, head, batches.iter().map(Bytes::len).sum(), &mut out);
+        Ok(std::iter::once(out.freeze()).chain(batches).collect())
     }
 }
 
 /// The error for a request that is not valid at this point.
-fn unexpected(kind: FrameKind) -> Error {
+pub(crate) fn unexpected(kind: FrameKind) -> Error {
     Error::new(
         Code::InvalidRequest,
         format!("unexpected {} request; see the protocol specification", kind.name()),
@@ -418,12 +455,6 @@ fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
 fn fit_to_frame(mut runs: Vec<Bytes>) -> Result<Vec<Bytes>> {
     runs.truncate(frame::carried(&runs)?);
     Ok(runs)
-}
-
-fn fetch_reply(correlation: u32, head: FetchReplyHead, batches: Vec<Bytes>) -> Vec<Bytes> {
-    let mut out = BytesMut::new();
-    encode_fetch_reply_header(correlation, head, batches.iter().map(Bytes::len).sum(), &mut out);
-    std::iter::once(out.freeze()).chain(batches).collect()
 }
 
 struct AppendWaker(Notify);

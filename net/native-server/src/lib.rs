@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod acceptor;
+mod authorization;
 mod backup;
 mod connection;
 mod forward;
@@ -17,8 +18,10 @@ mod protocol;
 mod push;
 mod queue;
 mod routes;
+mod security_admin;
 mod server;
 mod status;
+mod throttle;
 mod topics;
 
 pub use acceptor::{Acceptor, Handoff, Handshake};

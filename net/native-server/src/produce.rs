@@ -1,24 +1,37 @@
 //! The Produce handler, the native hot path. It runs in the reader task and passes each batch from the receive buffer to the
 //! shard without copying it. The shard completes the response through [`AckSink`](flumen_engine::AckSink).
 
+use crate::authorization::is_denial;
 use crate::connection::Connection;
 use bytes::BytesMut;
 use flumen_engine::{Ack, Acks};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
+use flumen_model::security::QuotaKind;
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::needs_validation;
 use flumen_wire::node::FrameKind;
 use flumen_wire::{FRAME_HEADER_BYTES, PRODUCE_HEAD_BYTES, ProduceHead};
 use std::rc::Rc;
+use std::time::Duration;
 
 impl<B: IoBackend> Connection<B> {
-    /// Validates the batch in `body`, waits for capacity, and appends or forwards it.
-    pub(crate) async fn handle_produce(self: &Rc<Self>, correlation: u32, body: &mut BytesMut) {
+    /// Authorizes and validates the batch in `body`, waits for its quota and for capacity, and appends or forwards it.
+    /// An error closes the connection.
+    pub(crate) async fn handle_produce(self: &Rc<Self>, correlation: u32, body: &mut BytesMut) -> Result<()> {
         let head = ProduceHead::split(body).map(|(head, _)| (head.group(), head.acks()));
-        let mut validated = Ok(());
-        if let Ok((raft_group, _)) = head {
-            let batch = &body[PRODUCE_HEAD_BYTES..];
+        let version = self.access.version();
+        let mut validated =
+            head.as_ref().map_or(Ok(()), |(raft_group, _)| self.authorize_produce(*raft_group));
+        if let (Ok((raft_group, acks)), Ok(())) = (&head, &validated) {
+            let (raft_group, batch) = (*raft_group, &body[PRODUCE_HEAD_BYTES..]);
+            let throttle_time = self.access.charge(QuotaKind::Produce, batch.len());
+            if !throttle_time.is_zero() {
+                Box::pin(self.throttle(throttle_time, *acks)).await;
+                if self.is_closed() {
+                    return Ok(());
+                }
+            }
             self.shard.warn_of_future_timestamp(raft_group, batch, || {
                 (self.client_id.clone(), self.transport.peer_addr())
             });
@@ -29,8 +42,18 @@ impl<B: IoBackend> Connection<B> {
         }
         // Wait after the validation, which may yield: the capacity must still be there when the batch is proposed.
         self.wait_for_capacity(FRAME_HEADER_BYTES + body.len()).await;
+        if let Ok((raft_group, _)) = head
+            && self.access.version() != version
+        {
+            validated = validated.and_then(|()| self.authorize_produce(raft_group));
+        }
         match (head, validated) {
-            // With acks=0, failures are not reported.
+            // With acks=0 there is no response, so only closing the connection reports a denial, as in Kafka.
+            (Ok((_, flumen_wire::Acks::None)), Err(error)) if is_denial(&error) => {
+                self.shard.flush();
+                return Err(error);
+            }
+            // Other failures are not reported.
             (Ok((_, flumen_wire::Acks::None)), Err(_)) => {}
             (Ok((raft_group, flumen_wire::Acks::None)), Ok(())) => {
                 let batch = body.split_off(PRODUCE_HEAD_BYTES);
@@ -48,6 +71,18 @@ impl<B: IoBackend> Connection<B> {
                 self.respond_error(slot, &error);
             }
         }
+        Ok(())
+    }
+
+    /// Pauses the reader. A keepalive to an acks=0 producer that has finished would reset its connection, and discard
+    /// the batches that are still unread.
+    async fn throttle(&self, throttle_time: Duration, acks: flumen_wire::Acks) {
+        let backend = self.shard.backend();
+        let until = backend.now().plus(throttle_time);
+        // The pause counts neither as idle time nor as append latency.
+        self.transport.mark_active(until);
+        self.pause(QuotaKind::Produce, until, acks != flumen_wire::Acks::None).await;
+        self.transport.mark_active(backend.now());
     }
 
     /// Validates a batch. If that has to wait, the earlier appends are flushed to the journal in the meantime.

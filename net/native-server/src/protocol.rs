@@ -79,8 +79,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
         }
         self.access.admit()?;
         if header.kind() == FrameKind::Produce.number() {
-            self.handle_produce(header.correlation(), &mut frame).await;
-            return Ok(());
+            return self.handle_produce(header.correlation(), &mut frame).await;
         }
         self.wait_for_capacity(state.last_frame_bytes).await;
         self.handle_any(header, frame.freeze())?;
@@ -141,6 +140,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
             self.send_closing_error(&error);
             flumen_connection::close(self);
         }
+        self.end_revoked_reads();
         self.transport.shrink_if_idle(now);
         false
     }

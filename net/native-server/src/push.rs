@@ -3,13 +3,15 @@
 //! Each round looks up the leader again, so a subscription follows leader changes. Subscriptions do not block
 //! each other, and a slow client does not block other clients.
 
+use crate::authorization::is_denial;
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watch};
-use flumen_io::IoBackend;
 use flumen_io::local::{select2, timeout};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
+use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_wire::node::{FEATURE_SKIP, encode_skip};
 use flumen_wire::{
@@ -53,11 +55,13 @@ pub(crate) struct Subscriptions<B: IoBackend> {
     ready: VecDeque<u32>,
     /// The number of subscriptions ever created.
     count: u64,
+    /// The end of the throttle time that the last push caused.
+    paused_until: Option<Mono>,
 }
 
 impl<B: IoBackend> Default for Subscriptions<B> {
     fn default() -> Self {
-        Subscriptions { by_handle: BTreeMap::new(), ready: VecDeque::new(), count: 0 }
+        Subscriptions { by_handle: BTreeMap::new(), ready: VecDeque::new(), count: 0, paused_until: None }
     }
 }
 
@@ -167,7 +171,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Ends a subscription. No further batches are pushed for it.
-    pub(crate) fn unsubscribe(self: &Rc<Self>, handle: u32) {
+    pub(crate) fn unsubscribe(&self, handle: u32) {
         let ended = self.subscriptions.borrow_mut().by_handle.remove(&handle);
         if let Some((partition, watch)) = ended.and_then(|one| one.local) {
             partition.unwatch(watch);
@@ -179,10 +183,25 @@ impl<B: IoBackend> Connection<B> {
         handles.into_iter().for_each(|handle| self.unsubscribe(handle));
     }
 
+    /// Ends the subscriptions that the client may no longer read, even if they are idle or have no credit.
+    pub(crate) fn end_revoked_subscriptions(&self) {
+        let refusal = |(handle, one): (&u32, &Subscription<B>)| {
+            Some((*handle, self.authorize_read(one.raft_group).err().filter(is_denial)?))
+        };
+        let revoked: Vec<_> = self.subscriptions.borrow().by_handle.iter().filter_map(refusal).collect();
+        for (handle, error) in revoked {
+            self.unsubscribe(handle);
+            self.send(|out| out.pack(|pack| encode_push_end_led(handle, &error, None, pack)));
+        }
+    }
+
     /// The pusher task: serves ready subscriptions until the connection closes.
     pub(crate) async fn run_pusher(self: Rc<Self>) {
         let mut slices = Vec::new();
+        // A client does not escape its quota by reconnecting.
+        self.pause_pushes(self.access.throttle_time(QuotaKind::Fetch));
         while !self.is_closed() {
+            self.wait_for_push_quota().await;
             if self.is_congested() {
                 self.transport.drained.notified().await;
                 continue;
@@ -191,6 +210,22 @@ impl<B: IoBackend> Connection<B> {
                 Some(round) => self.run_round(round, &mut slices),
                 None => self.pushable.notified().await,
             }
+        }
+    }
+
+    #[inline]
+    fn pause_pushes(&self, throttle_time: Duration) {
+        if !throttle_time.is_zero() {
+            self.subscriptions.borrow_mut().paused_until =
+                Some(self.shard.backend().now().plus(throttle_time));
+        }
+    }
+
+    async fn wait_for_push_quota(&self) {
+        let paused_until = || self.subscriptions.borrow().paused_until;
+        while let Some(until) = paused_until() {
+            Box::pin(self.pause(QuotaKind::Fetch, until, false)).await;
+            self.subscriptions.borrow_mut().paused_until.take_if(|latest| *latest == until);
         }
     }
 
@@ -215,7 +250,8 @@ impl<B: IoBackend> Connection<B> {
                     raft_group: one.raft_group,
                     local: one.local.as_ref().map(|(partition, _)| partition.clone()),
                     from: one.next,
-                    bytes_max: usize::try_from(one.credit).unwrap_or(0).min(DISK_BYTES_MAX),
+                    bytes_max: self
+                        .limit_to_fetch_quota(usize::try_from(one.credit).unwrap_or(0).min(DISK_BYTES_MAX)),
                 });
             }
         }
@@ -223,6 +259,9 @@ impl<B: IoBackend> Connection<B> {
 
     fn run_round(self: &Rc<Self>, round: PushRound<B>, slices: &mut Vec<Bytes>) {
         slices.clear();
+        if !self.may_push(&round) {
+            return;
+        }
         match self.remote_leader_or_redirect(round.raft_group) {
             None => {}
             Some(Err(error)) if error.code == Code::NotLeader => return self.end(&round, &error),
@@ -269,9 +308,11 @@ impl<B: IoBackend> Connection<B> {
                     let bytes = (round.bytes_max.min(share), 1);
                     this.fetch_from(leader, (round.raft_group, round.from), bytes, REMOTE_FETCH_WAIT).await
                 }
-                Err(error) => Some(Err(error)),
+                Err(error) => Err(error),
             };
-            let Some(fetched) = fetched else { return };
+            if this.is_closed() {
+                return;
+            }
             let failed = match fetched {
                 Ok(found) if found.records.is_empty() => {
                     this.skip(&round, found.log_start);
@@ -279,7 +320,7 @@ impl<B: IoBackend> Connection<B> {
                 }
                 // Drop the records and fetch them again later. Otherwise thousands of subscriptions could
                 // each hold a batch here.
-                Ok(_) if this.is_congested() => None,
+                Ok(_) if this.is_congested() || this.subscriptions.borrow().paused_until.is_some() => None,
                 Ok(mut found) => {
                     this.push(&round, (found.high_watermark, found.log_start), &mut found.records);
                     None
@@ -318,6 +359,7 @@ impl<B: IoBackend> Connection<B> {
                 while this.unsent_bytes() >= this.push_bytes_max() && !this.is_closed() {
                     this.transport.drained.notified().await;
                 }
+                this.wait_for_push_quota().await;
                 let ends = (partition.high_watermark(), partition.log_start());
                 !this.is_closed() && this.push(&round, ends, runs)
             };
@@ -350,6 +392,9 @@ impl<B: IoBackend> Connection<B> {
         (high_watermark, log_start): (Offset, Offset),
         slices: &mut Vec<Bytes>,
     ) -> bool {
+        if !self.may_push(round) {
+            return false;
+        }
         let all = slices.len();
         match frame::carried(slices) {
             Ok(carried) => slices.truncate(carried),
@@ -368,12 +413,19 @@ impl<B: IoBackend> Connection<B> {
             one.next = next;
             one.credit -= bytes as i64;
         }
+        self.pause_pushes(self.charge_fetch(slices));
         let head = PushHead::new(round.raft_group, high_watermark, log_start);
         self.send(|out| {
             out.pack(|pack| encode_push_header(round.handle, head, bytes, pack));
             slices.drain(..).for_each(|slice| out.slice(slice));
         });
         is_all
+    }
+
+    /// Whether the client may still read a subscription. If not, ends it.
+    #[inline]
+    fn may_push(self: &Rc<Self>, round: &PushRound<B>) -> bool {
+        self.authorize_read(round.raft_group).inspect_err(|error| self.end(round, error)).is_ok()
     }
 
     /// Notifies the client that no records remain between its position and `offset`. Older clients see the

@@ -1,12 +1,14 @@
 //! Queue requests. A worker holds acquired records until it acknowledges them, its connection closes, or the
 //! acquisition lock expires.
 
+use crate::authorization::is_denial;
 use crate::connection::{Connection, disconnected};
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_wire::{
@@ -33,6 +35,10 @@ impl<B: IoBackend> Connection<B> {
         request: AcquireRequest,
     ) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
+        // Checked again after each wait. Without security, no list is kept for that.
+        let queues = if self.access.is_enabled() { request.groups.clone() } else { Vec::new() };
+        let authorize = || self.authorize_worker(&queues);
+        authorize()?;
         let mut raft_groups = request.groups;
         let first = *raft_groups.first().ok_or_else(|| {
             Error::new(Code::InvalidRequest, "an acquire request must name at least one partition")
@@ -48,17 +54,21 @@ impl<B: IoBackend> Connection<B> {
             wait = wait.min(SHARED_WAIT_MAX);
         }
         let holder = Holder { member: Member(request.worker), connection: self.id };
-        let bounds = (request.records_max, (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
-        let result =
-            self.router.acquire_at(leader, raft_groups, holder, bounds, wait, self.ended.notified()).await;
+        let bytes_max = self.limit_to_fetch_quota((request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
+        let (bounds, mut cause) = ((request.records_max, bytes_max), None);
+        let interruption = async { cause = Some(self.interruption(authorize).await) };
+        let result = self.router.acquire_at(leader, raft_groups, holder, bounds, wait, interruption).await;
         let AcquiredRecords { raft_group, acquired, records } =
-            result.unwrap_or_else(|| Err(disconnected()))?;
+            result.unwrap_or_else(|| Err(cause.unwrap_or_else(disconnected)))?;
         if !acquired.is_empty() {
             self.acquired_from.borrow_mut().insert(raft_group);
         }
         if self.is_closed() {
             self.release_workers();
             return Err(disconnected());
+        }
+        if !acquired.is_empty() {
+            self.authorize_worker(&[raft_group]).inspect_err(|_| self.release_revoked_workers())?;
         }
         // Several batches are returned only if they all fit a frame, so only a single batch can be too large.
         if let Err(error) = frame::carried(&records) {
@@ -80,6 +90,7 @@ impl<B: IoBackend> Connection<B> {
                 deliveries: acquired.deliveries,
             })
             .collect();
+        self.charge_fetch(&records);
         let mut out = BytesMut::new();
         let bytes = records.iter().map(Bytes::len).sum();
         encode_acquire_reply_header(correlation, raft_group, &acquired, bytes, &mut out);
@@ -100,18 +111,26 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Releases all records held by this connection's workers, after it has closed.
-    pub(crate) fn release_workers(self: &Rc<Self>) {
-        let acquired_from = self.acquired_from.take();
-        if acquired_from.is_empty() {
-            return;
+    pub(crate) fn release_workers(&self) {
+        self.acquired_from.take().into_iter().for_each(|raft_group| self.release(raft_group));
+    }
+
+    /// Releases the records of the queues that the client may no longer consume, and so cannot acknowledge.
+    pub(crate) fn release_revoked_workers(&self) {
+        let is_revoked = |raft_group: &RaftGroupId| {
+            self.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
+        };
+        let revoked: Vec<_> = self.acquired_from.borrow_mut().extract_if(.., is_revoked).collect();
+        revoked.into_iter().for_each(|raft_group| self.release(raft_group));
+    }
+
+    /// If this fails, the acquisition locks expire soon anyway.
+    fn release(&self, raft_group: RaftGroupId) {
+        let here = (self.shard.node(), self.shard.id());
+        if let Ok((node, shard)) = self.remote_leader(raft_group).unwrap_or(Ok(here)) {
+            let leave = LeaveQueue { raft_group, connection: self.id };
+            drop(self.shard.backend().spawn(self.router.call_node(node, shard, leave)));
         }
-        let this = self.clone();
-        drop(self.shard.backend().spawn(async move {
-            for raft_group in acquired_from {
-                // If this request fails, the acquisition locks expire soon anyway.
-                let _ = this.call_leader(raft_group, LeaveQueue { raft_group, connection: this.id }).await;
-            }
-        }));
     }
 
     /// Returns the status of queue partitions.
@@ -126,10 +145,9 @@ impl<B: IoBackend> Connection<B> {
         let view = self.shard.view();
         for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
             // On a single node the partition may be on another shard.
-            match self
-                .remote_leader(raft_group)
-                .unwrap_or_else(|| Ok(self.router.leader_of(&view, raft_group).unwrap_or(here)))
-            {
+            let local = || Ok(self.router.leader_of(&view, raft_group).unwrap_or(here));
+            let leader = || self.remote_leader(raft_group).unwrap_or_else(local);
+            match self.access.authorize_partition(Operation::Describe, raft_group).and_then(|()| leader()) {
                 Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
                 Err(error) => drop(found.insert(raft_group, Err(error))),
             }

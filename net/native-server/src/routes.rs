@@ -43,10 +43,13 @@ impl<B: IoBackend> Connection<B> {
         let view = self.shard.view();
         let names: BTreeSet<&String> = request.topics.iter().collect();
         let topics: Vec<TopicRoutes> = match names.is_empty() {
-            true => view.topics().map(|topic| self.topic_routes(topic)).collect(),
+            true => {
+                let visible = view.topics().filter(|topic| self.may_describe(topic.name.as_str(), false));
+                visible.map(|topic| self.topic_routes(topic)).collect()
+            }
             false => {
-                let found = names.into_iter().filter_map(|name| view.topic(name));
-                found.map(|topic| self.topic_routes(topic)).collect()
+                let visible = names.into_iter().filter(|name| self.may_describe(name, true));
+                visible.filter_map(|name| view.topic(name)).map(|topic| self.topic_routes(topic)).collect()
             }
         };
         let before = self.followed.replace(Some(topics.iter().map(FollowedTopic::of).collect()));
@@ -108,7 +111,9 @@ impl<B: IoBackend> Connection<B> {
         let view = self.shard.view();
         let mut updates = Vec::new();
         for FollowedTopic { topic, epochs } in self.followed.borrow_mut().iter_mut().flatten() {
-            let Some(topic) = view.topic_by_id(*topic) else { continue };
+            let topic =
+                view.topic_by_id(*topic).filter(|topic| self.may_describe(topic.name.as_str(), false));
+            let Some(topic) = topic else { continue };
             for (partition, sent_epoch) in topic.partitions.iter().zip(epochs) {
                 let leader = self.leader(partition.raft_group);
                 if leader.node.is_some() && leader.epoch > *sent_epoch {

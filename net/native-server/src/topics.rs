@@ -63,7 +63,8 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<MetadataVersion> {
         self.shard.require_controller()?;
         self.router.call_controller(request).await?;
-        log_topic_change(topic, change, None, &self.client_id, self.transport.peer_addr());
+        let principal = self.access.is_enabled().then(|| self.access.principal());
+        log_topic_change(topic, change, principal.as_deref(), &self.client_id, self.transport.peer_addr());
         self.router.catch_up(&self.shard).await;
         Ok(MetadataVersion { metadata_version: self.shard.view().version() })
     }

@@ -93,6 +93,12 @@ message! {
     }
 }
 
+/// Appends an empty [`Led`] frame to `out`, which tells a throttled client that the node is alive.
+pub fn encode_keepalive(out: &mut BytesMut) {
+    frame::write(FrameKind::Led.number(), 0, out, |out| Led { leaders: Vec::new() }.put(out))
+        .expect("an empty list fits a frame");
+}
+
 /// Appends a [`Skip`] frame to `out`.
 pub fn encode_skip(handle: u32, offset: Offset, out: &mut BytesMut) {
     frame::write(FrameKind::Skip.number(), handle, out, |out| Skip { offset }.put(out))

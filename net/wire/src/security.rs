@@ -157,7 +157,7 @@ message! {
     struct SecurityStatusReply {
         /// The responding node.
         node: NodeId,
-        /// Whether it runs with `--security`. If not, the mode is off and the remaining fields are empty.
+        /// Whether it runs with `--security`. If not, the mode is off.
         is_secured: bool,
         /// The mode that it applies.
         mode: SecurityMode,
