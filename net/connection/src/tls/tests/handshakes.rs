@@ -83,7 +83,7 @@ fn a_stalled_handshake_times_out_without_a_byte_and_an_oversized_one_ends_early(
             let _ = client.write(vec![sent.into()]).await;
             assert!(!timeout(&backend, 2 * TIMEOUT, served).await.unwrap());
             assert_eq!(backend.now().since(start) < TIMEOUT, is_early);
-            assert_eq!(receive(&client, 1, 1).await.0, []);
+            assert_eq!(receive(&client, 1, 1).await.0, b"");
         }
         assert_eq!(acceptor.limit.addresses(), 0);
     });
