@@ -23,6 +23,11 @@
 //! Unreachable nodes are retried forever, which is logged through `tracing`; [`Client::ping`] detects a wrong
 //! address immediately.
 //!
+//! **Security.** [`Client::with_security`] turns on TLS and a login; see [`Security`]. When the nodes refuse the
+//! client's certificate or credentials, the pending records and calls fail with `Tls` or `AuthenticationFailed`,
+//! and the client connects again only for the next send, read or call. A missing right fails only the record,
+//! partition or call that needs it.
+//!
 //! ```no_run
 //! use flumen_client::{Client, NewRecord, ProducerSettings, Settings};
 //!
@@ -41,8 +46,10 @@
 pub mod blocking;
 pub mod core;
 mod record;
+mod security;
 mod servers;
 mod settings;
+mod target;
 mod tokio_api;
 
 pub use crate::core::admin::{Subscription, TopicDescription};
@@ -50,6 +57,7 @@ pub use crate::core::producer::ProducerSettings;
 pub use crate::core::subscriber::{GroupSettings, OutOfRange, Start, SubscriberSettings};
 pub use crate::core::worker::WorkerSettings;
 pub use record::{Header, NewRecord, Record, RecordMetadata};
+pub use security::{PasswordMechanism, Security};
 pub use servers::Servers;
 pub use settings::Settings;
 pub use tokio_api::{Admin, Client, Delivery, Job, Producer, Subscriber, Worker};

@@ -2,7 +2,8 @@
 
 use crate::blocking::driver::Driver;
 use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
-use crate::servers::Servers;
+use crate::core::session::Engine;
+use crate::target::Target;
 use crate::settings::Settings;
 use flumen_model::{Offset, PartitionNumber, Result, ShardId, TopicId};
 use flumen_wire::*;
@@ -14,8 +15,8 @@ pub struct Admin {
 }
 
 impl Admin {
-    pub(crate) fn new(servers: &Servers, settings: Settings) -> Result<Admin> {
-        Ok(Admin { driver: Driver::new(servers, AdminEngine::new(settings)?) })
+    pub(crate) fn new(target: &Target, settings: Settings) -> Result<Admin> {
+        Ok(Admin { driver: Driver::new(target, AdminEngine::new(settings)?) })
     }
 
     fn call<R: Request + Send + 'static>(&mut self, request: AdminCall<R>) -> Result<R::Reply> {
@@ -55,7 +56,8 @@ impl Admin {
 
     /// Returns one topic with its partitions and the shard of each.
     pub fn topic(&mut self, name: &str) -> Result<TopicMetadata> {
-        admin::one_topic(name, self.call(admin::metadata(&[name]))?)
+        let topic = admin::one_topic(name, self.call(admin::metadata(&[name]))?);
+ topic.map_err(|error| self.driver.engine().session().explain(error))
     }
 
     /// Returns one topic with the offsets and state of its partitions.

@@ -3,6 +3,8 @@
 use crate::blocking::{Admin, Producer, RawConnection, Subscriber};
 use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
+use crate::security::Security;
+use crate::target::Target;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
 use flumen_model::Result;
@@ -24,14 +26,14 @@ use flumen_model::Result;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    servers: Servers,
+    target: Target,
     settings: Settings,
 }
 
 impl Client {
     /// A client of the node at `host:port`.
     pub fn new(addr: &str, settings: Settings) -> Client {
-        Client { servers: Servers::only(addr), settings }
+        Client::with_bootstrap_servers(Servers::only(addr), settings)
     }
 
     /// A client of a cluster. One reachable bootstrap address is enough; list several for failover.
@@ -45,7 +47,7 @@ impl Client {
     /// # Ok::<(), flumen_client::model::Error>(())
     /// ```
     pub fn with_bootstrap_servers(servers: Servers, settings: Settings) -> Client {
-        Client { servers, settings }
+        Client { target: Target::plaintext(servers), settings }
     }
 
     /// An earlier name of [`Client::with_bootstrap_servers`].
@@ -53,20 +55,28 @@ impl Client {
         Client::with_bootstrap_servers(servers, settings)
     }
 
+    /// Uses TLS and a login for all connections of the producers, subscribers and other handles that are created
+    /// afterwards.
+    pub fn with_security(mut self, security: Security) -> Client {
+        self.target.security = security;
+        self
+    }
+
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub fn ping(&self) -> Result<()> {
-        RawConnection::connect_first(&self.servers, &self.settings).map(drop)
+        let Target { servers, security } = &self.target;
+ RawConnection::connect_first_secure(servers, &self.settings, security).map(drop)
     }
 
     /// Creates a producer, which connects on its first send. Flush it before exiting, or unacknowledged
     /// records may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
-        Producer::new(&self.servers, self.settings.clone(), settings)
+        Producer::new(&self.target, self.settings.clone(), settings)
     }
 
     /// Creates a subscriber. Add topics or partitions to it; it connects on its first read.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
-        Ok(Subscriber::new(&self.servers, SubscriberEngine::new(self.settings.clone(), settings)?))
+        Ok(Subscriber::new(&self.target, SubscriberEngine::new(self.settings.clone(), settings)?))
     }
 
     /// Joins a consumer group, which divides the partitions of `topics` among its members, including Kafka
@@ -75,7 +85,7 @@ impl Client {
     /// 45 s without one, its partitions are reassigned.
     pub fn consumer_group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
-        Ok(Subscriber::new(&self.servers, engine))
+        Ok(Subscriber::new(&self.target, engine))
     }
 
     /// An earlier name of [`Client::consumer_group`].
@@ -85,6 +95,6 @@ impl Client {
 
     /// Creates an admin client, which connects on its first request.
     pub fn admin(&self) -> Result<Admin> {
-        Admin::new(&self.servers, self.settings.clone())
+        Admin::new(&self.target, self.settings.clone())
     }
 }

@@ -6,7 +6,7 @@ use crate::blocking::connecting::{ConnectState, Connecting};
 use crate::blocking::socket::{failed, gone, read_error, write_all};
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
-use crate::servers::Servers;
+use crate::target::Target;
 use flumen_model::{Error, Result};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::BTreeMap;
@@ -36,8 +36,8 @@ pub(crate) struct Driver<E> {
 }
 
 impl<E: Engine> Driver<E> {
-    pub(crate) fn new(servers: &Servers, mut engine: E) -> Driver<E> {
-        engine.session().set_servers(servers);
+    pub(crate) fn new(target: &Target, mut engine: E) -> Driver<E> {
+        target.apply_to(engine.session());
         let (sockets, connecting) = (BTreeMap::new(), BTreeMap::new());
         Driver { engine, origin: Instant::now(), sockets, connecting, timed_out_connects: 0 }
     }

@@ -3,7 +3,7 @@
 use crate::blocking::driver::Driver;
 use crate::core::producer::{Done, ProducerEngine, ProducerSettings, RecordRef};
 use crate::record::{NewRecord, RecordMetadata};
-use crate::servers::Servers;
+use crate::target::Target;
 use crate::settings::Settings;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
 use std::collections::VecDeque;
@@ -28,9 +28,9 @@ pub struct Producer {
 }
 
 impl Producer {
-    pub(crate) fn new(servers: &Servers, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
+    pub(crate) fn new(target: &Target, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
         let batch_bytes = producer.effective_batch_bytes();
-        let driver = Driver::new(servers, ProducerEngine::new(settings, producer)?);
+        let driver = Driver::new(target, ProducerEngine::new(settings, producer)?);
         Ok(Producer { driver, last_tag: 0, completed: VecDeque::new(), batch_bytes, gathered_bytes: 0 })
     }
 

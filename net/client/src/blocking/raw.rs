@@ -5,20 +5,22 @@ use crate::blocking::socket::{
     failed, is_pause, open_socket, read_some, set_timeout, speaks_kafka, write_all,
 };
 use crate::core::connection::{Connection, Event};
+use crate::core::moment::Moment;
+use crate::security::{Security, is_security_refusal};
 use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::{Buf, BytesMut};
 use flumen_model::{Code, Error, RaftGroupId, Result, ShardId};
-use flumen_wire::{Acks, HelloReply, Request, decode_reply};
+use flumen_wire::{Acks, HelloReply, HelloRequest, Request, decode_reply, node};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A connection on the caller's thread.
 ///
 /// The server stops reading while 4,096 requests or 4 MiB of replies wait for it, so read replies before that many
-/// are in flight.
+/// are in flight. A login with a limited lifetime is renewed during sends and reads, so an idle connection expires.
 ///
 /// ```no_run
 /// use flumen_client::blocking::RawConnection;
@@ -47,6 +49,7 @@ pub struct RawConnection {
     /// Events received while a call waited for its own response.
     set_aside: VecDeque<Event>,
     nonblocking: bool,
+    opened_at: Instant,
 }
 
 impl RawConnection {
@@ -80,14 +83,57 @@ impl RawConnection {
         RawConnection::greet(addr, Connection::open_following(&settings.client_id, shard)?, settings)
     }
 
+    /// Like [`RawConnection::connect_with`], with TLS and a login. `address` is `host:port`.
+    pub fn connect_secure(
+        address: &str,
+        shard: Option<ShardId>,
+        settings: &Settings,
+        security: &Security,
+    ) -> Result<RawConnection> {
+        RawConnection::greet_secure(address, &HelloRequest::new(&settings.client_id, shard), settings, security)
+    }
+
+    /// Like [`RawConnection::connect_following_with`], with TLS and a login. `address` is `host:port`.
+    pub fn connect_following_secure(
+        address: &str,
+        shard: Option<ShardId>,
+        settings: &Settings,
+        security: &Security,
+    ) -> Result<RawConnection> {
+        RawConnection::greet_secure(address, &HelloRequest::following(&settings.client_id, shard), settings, security)
+    }
+
     /// Connects to shard 0 of the first server that responds, and also returns its address.
     pub fn connect_first<'a>(servers: &'a Servers, settings: &Settings) -> Result<(&'a str, RawConnection)> {
-        let mut last = None;
+        RawConnection::first_of(servers, |server| RawConnection::connect_with(server, Some(ShardId(0)), settings))
+    }
+
+    /// Like [`RawConnection::connect_first`], with TLS and a login.
+    pub fn connect_first_secure<'a>(
+        servers: &'a Servers,
+        settings: &Settings,
+        security: &Security,
+    ) -> Result<(&'a str, RawConnection)> {
+        RawConnection::first_of(servers, |server| {
+            RawConnection::connect_secure(server, Some(ShardId(0)), settings, security)
+        })
+    }
+
+    fn first_of(
+        servers: &Servers,
+        connect: impl Fn(&str) -> Result<RawConnection>,
+    ) -> Result<(&str, RawConnection)> {
+        let (mut last, mut refusal) = (None, None);
         for server in servers.addresses() {
-            match RawConnection::connect_with(&server[..], Some(ShardId(0)), settings) {
+            match connect(server) {
                 Ok(connection) => return Ok((server, connection)),
+                Err(error) if error.code == Code::AuthenticationFailed => refusal = Some(error),
+                Err(error) if is_security_refusal(&error) => refusal = refusal.or(Some(error)),
                 Err(error) => last = Some(error),
             }
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
         let last = last.expect("there is at least one server");
         let is_one = servers.addresses().len() == 1;
@@ -102,22 +148,37 @@ impl RawConnection {
         Err(Error::new(last.code, message))
     }
 
+    fn greet_secure(
+        address: &str,
+        hello: &HelloRequest,
+        settings: &Settings,
+        security: &Security,
+    ) -> Result<RawConnection> {
+        let core = Connection::open_secure(hello, security, Some(address), Moment::default())?;
+        RawConnection::greet(address, core, settings)
+    }
+
     fn greet(addr: impl ToSocketAddrs, mut core: Connection, settings: &Settings) -> Result<RawConnection> {
+        let opened_at = Instant::now();
         let mut stream = open_socket(addr, settings.connect_timeout)?;
         set_timeout(&stream, Some(settings.connect_timeout))?;
-        write_all(&mut stream, core.outgoing())?;
         let hello = loop {
-            match core.next_event()? {
+            let event = core.next_event();
+            // After a TLS failure this is the alert, from which the node logs the cause.
+            let written = write_all(&mut stream, core.outgoing());
+            match event? {
                 Some(Event::Opened(hello)) => break hello,
                 Some(_) => {
-                    unreachable!("no request was sent yet, and the connection rejects unexpected responses")
+                    return Err(Error::new(Code::InvalidRequest, "the server sent data before its hello"));
                 }
-                None => read_some(&mut stream, &mut core)?,
+                // A node that has closed the connection may have sent the reason first.
+                None => read_some(&mut stream, &mut core).map_err(|error| written.err().unwrap_or(error))?,
             }
         };
         set_timeout(&stream, Some(settings.request_timeout))?;
         let header = BytesMut::with_capacity(64);
-        Ok(RawConnection { stream, core, hello, header, set_aside: VecDeque::new(), nonblocking: false })
+        let set_aside = VecDeque::new();
+        Ok(RawConnection { stream, core, hello, header, set_aside, nonblocking: false, opened_at })
     }
 
     /// The server's handshake response, which names the node and the shard.
@@ -149,12 +210,13 @@ impl RawConnection {
         Ok(())
     }
 
-    /// Sends one batch with its header in a single write, without a copy, and returns its correlation id.
+    /// Sends one batch with its header in a single write, and returns its correlation id. Only TLS copies it.
     /// [`Acks::None`] gets no response.
     pub fn send_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: &[u8]) -> Result<u32> {
+        self.renew_session()?;
         self.flush()?;
         let correlation = self.core.begin_batch(raft_group, acks, batch.len(), &mut self.header);
-        let sent = match self.core.outgoing().has_remaining() {
+        let sent = match !self.core.is_direct() || self.core.outgoing().has_remaining() {
             true => 0,
             false => match self.stream.write_vectored(&[IoSlice::new(&self.header), IoSlice::new(batch)]) {
                 Ok(sent) => sent,
@@ -167,9 +229,7 @@ impl RawConnection {
         let unsent_header = &self.header[header_sent..];
         let unsent_batch = &batch[sent - header_sent..];
         if !unsent_header.is_empty() || !unsent_batch.is_empty() {
-            let out = self.core.outgoing().pack();
-            out.extend_from_slice(unsent_header);
-            out.extend_from_slice(unsent_batch);
+            self.core.queue_bytes(&[IoSlice::new(unsent_header), IoSlice::new(unsent_batch)]);
             self.flush()?;
         }
         Ok(correlation)
@@ -182,6 +242,7 @@ impl RawConnection {
 
     /// Sends a request and returns its correlation id.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<u32> {
+        self.renew_session()?;
         let correlation = self.core.send(request)?;
         self.flush()?;
         Ok(correlation)
@@ -201,7 +262,30 @@ impl RawConnection {
                     }));
                 }
                 Some(other) => self.set_aside.push_back(other),
-                None => read_some(&mut self.stream, &mut self.core)?,
+                None => self.read()?,
+            }
+        }
+    }
+
+    /// Like [`RawConnection::call`], for the kinds in `flumen_wire::node`, which change between releases.
+    #[doc(hidden)]
+    pub fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
+        self.renew_session()?;
+        let sent_as = self.core.send_node(request)?;
+        self.flush()?;
+        loop {
+            let event = self.next_from_core();
+            let reply = self.core.take_node_reply(sent_as);
+            match (reply, event) {
+                // The node may close the connection right after its response.
+                (Some(body), event) => {
+                    self.set_aside.extend(event.ok().flatten());
+                    return node::decode_reply::<R>(&body);
+                }
+                (None, event) => match event? {
+                    Some(other) => self.set_aside.push_back(other),
+                    None => self.read()?,
+                },
             }
         }
     }
@@ -220,7 +304,7 @@ impl RawConnection {
             if let Some(event) = self.buffered()? {
                 return Ok(event);
             }
-            read_some(&mut self.stream, &mut self.core)?;
+            self.read()?;
         }
     }
 
@@ -237,7 +321,7 @@ impl RawConnection {
         if let Some(event) = self.buffered()? {
             return Ok(Some(event));
         }
-        match read_some(&mut self.stream, &mut self.core) {
+        match self.read() {
             Ok(()) => self.buffered(),
             Err(error) if self.nonblocking && error.code == Code::Timeout => Ok(None),
             Err(error) => Err(error),
@@ -245,6 +329,38 @@ impl RawConnection {
     }
 
     fn next_from_core(&mut self) -> Result<Option<Event>> {
-        self.core.next_event()
+        let was_logging_in = self.core.is_logging_in();
+        let event = self.core.next_event()?;
+        if was_logging_in {
+            self.flush()?;
+        }
+        Ok(event)
+    }
+
+    fn read(&mut self) -> Result<()> {
+        self.start_renewal()?;
+        read_some(&mut self.stream, &mut self.core)
+    }
+
+    fn start_renewal(&mut self) -> Result<()> {
+        if self.core.renewal_time().is_none() {
+            return Ok(());
+        }
+        self.core.renew_session(Moment(self.opened_at.elapsed()));
+        if self.core.is_logging_in() { self.flush() } else { Ok(()) }
+    }
+
+    /// Logs in again if that is due. In blocking mode it waits for the result, since a caller that sends without
+    /// acks never reads.
+    fn renew_session(&mut self) -> Result<()> {
+        self.start_renewal()?;
+        while self.core.is_logging_in() && !self.nonblocking {
+            match self.next_from_core()? {
+                Some(event) => self.set_aside.push_back(event),
+                None if self.core.is_logging_in() => self.read()?,
+                None => {}
+            }
+        }
+        Ok(())
     }
 }

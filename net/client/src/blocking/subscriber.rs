@@ -4,7 +4,7 @@
 use crate::blocking::driver::Driver;
 use crate::core::subscriber::{Read, Start, SubscriberEngine};
 use crate::record::Record;
-use crate::servers::Servers;
+use crate::target::Target;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result};
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(crate) fn new(servers: &Servers, engine: SubscriberEngine) -> Subscriber {
-        Subscriber { driver: Driver::new(servers, engine) }
+    pub(crate) fn new(target: &Target, engine: SubscriberEngine) -> Subscriber {
+        Subscriber { driver: Driver::new(target, engine) }
     }
 
     /// Subscribes to all partitions of a topic. Partitions that are added later are discovered within seconds

@@ -129,6 +129,7 @@ impl AdminEngine {
     }
 
     pub(crate) fn call<R: Request + Send + 'static>(&mut self, call: AdminCall<R>, now: Moment) -> CallId {
+        self.session.resume();
         self.session.call(call.request, call.route, call.on_loss, now)
     }
 

@@ -3,6 +3,7 @@
 //! connect.
 
 use crate::core::moment::Moment;
+use crate::security::is_security_refusal;
 use flumen_model::{Error, Kind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +51,11 @@ impl BootstrapNodes {
         self.configured > 0 && self.at >= self.configured
     }
 
+    /// The number of nodes; 1 if the I/O layer decides where to connect.
+    pub(crate) fn count(&self) -> usize {
+        self.all.len().max(1)
+    }
+
     /// Whether there is another node to fail over to.
     pub(crate) fn has_others(&self) -> bool {
         self.all.len() > 1
@@ -68,14 +74,16 @@ impl BootstrapNodes {
             self.failed = 0;
         }
         self.failed += 1;
-        self.fatal = if error.kind() == Kind::Invalid { self.fatal + 1 } else { 0 };
+        // `Refusals` has the rule for TLS and login failures.
+        let is_fatal = error.kind() == Kind::Invalid && !is_security_refusal(error);
+        self.fatal = if is_fatal { self.fatal + 1 } else { 0 };
         self.at = (self.at + 1) % self.all.len().max(1);
         self.failed < self.all.len()
     }
 
     /// Whether every node has failed with an error that is not retriable.
     pub(crate) fn are_all_fatal(&self) -> bool {
-        self.fatal >= self.all.len().max(1)
+        self.fatal >= self.count()
     }
 
     /// Adds the list of addresses to an error if all of several nodes have failed.

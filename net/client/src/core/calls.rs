@@ -166,11 +166,13 @@ impl Calls {
         }
     }
 
-    /// Handles a lost connection, and returns the calls that fail with it.
+    /// Handles a lost connection, and returns the calls that fail with it. `is_refused` means that the node has
+    /// executed nothing on it.
     pub(crate) fn lost(
         &mut self,
         endpoint: Endpoint,
         error: &Error,
+        is_refused: bool,
         now: Moment,
         rng: &mut Rng,
     ) -> Vec<(CallId, Error)> {
@@ -181,13 +183,13 @@ impl Calls {
             self.in_flight.remove(&key);
             let Some(call) = self.calls.get_mut(&id) else { continue };
             match call.on_loss {
-                OnLoss::Retry => call.schedule_retry(error.clone(), now, rng),
-                OnLoss::Fail => {
+                OnLoss::Fail if !is_refused => {
                     self.calls.remove(&id);
                     let message =
                         format!("{error}; the request may have been executed, so check before you retry");
                     ended.push((id, Error::new(error.code, message)));
                 }
+                OnLoss::Retry | OnLoss::Fail => call.schedule_retry(error.clone(), now, rng),
             }
         }
         ended

@@ -1,27 +1,32 @@
-//! The protocol state of one connection: the handshake, correlation ids, and the order of requests in flight.
+//! The protocol state of one connection: the handshake and login, correlation ids, and the order of requests in flight.
 //! Bytes go in and events come out. It has no socket, clock or retries; after a failure its owner opens a new
 //! connection.
 
+use crate::core::channel::Channel;
+use crate::core::login::Login;
+use crate::core::moment::Moment;
 use crate::core::outgoing::Outgoing;
 use crate::core::receive::ReceiveBuffer;
-use bytes::{Bytes, BytesMut};
+use crate::security::Security;
+use bytes::{Buf, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
-use flumen_wire::node::{self, FEATURE_SKIP, Skip};
+use flumen_wire::node::{self, AuthenticateRequest, FEATURE_SECURITY, FEATURE_SKIP, Skip};
 use flumen_wire::{
     Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, Led, ProduceReply, ProduceRequest,
     Push, Request, Role, VERSION_FOLLOWING, decode_push_end, decode_reply, encode_opening,
     encode_produce_header, encode_request, leader_told,
 };
 use std::collections::VecDeque;
+use std::io::IoSlice;
 
-/// The correlation id of the hello. Requests use other ids, and an error for the whole connection uses
+/// The correlation id of the hello and the login. Requests use other ids, and an error for the whole connection uses
 /// [`u32::MAX`].
 const HELLO_CORRELATION: u32 = 0;
 
 /// An event from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The handshake is done.
+    /// The handshake and the login are done.
     Opened(HelloReply),
     /// The response to a batch.
     Appended {
@@ -59,7 +64,8 @@ pub enum Event {
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     correlation: u32,
-    kind: FrameKind,
+    /// The number of its kind.
+    kind: u16,
 }
 
 /// The state of one connection.
@@ -74,6 +80,11 @@ pub struct Connection {
     led: Vec<Leader>,
     /// Skip frames that the session has not taken yet: handle and offset.
     skips: Vec<(u32, Offset)>,
+    /// Only with TLS or a login. The bytes in `outgoing` then pass through it.
+    channel: Option<Box<Channel>>,
+    /// Responses to [`Connection::send_node`] that have not been taken yet.
+    node_replies: Vec<(u32, Bytes)>,
+    has_served: bool,
 }
 
 impl Connection {
@@ -89,9 +100,66 @@ impl Connection {
         Connection::greet(&HelloRequest::following(client_id, shard))
     }
 
+    /// Starts a connection with TLS and a login, as far as `security` has them. `address` is the `host:port` that
+    /// the socket was connected to. Requests are held back until the login is complete. The owner calls
+    /// [`Connection::renew_session`] at [`Connection::renewal_time`].
+    pub fn open_secure(
+        hello: &HelloRequest,
+        security: &Security,
+        address: Option<&str>,
+        now: Moment,
+    ) -> Result<Connection> {
+        let hello = HelloRequest { features: hello.features | FEATURE_SECURITY, ..hello.clone() };
+        let mut connection = Connection::greet(&hello)?;
+        if security.is_enabled() {
+            address.map_or(Ok(()), |address| security.check_destination(address))?;
+            let mut channel = Channel::new(security.start_tls(address)?, None);
+            channel.release(&mut connection.outgoing);
+            channel.login = security.has_credentials().then(|| Login::new(security.clone(), now));
+            connection.channel = Some(Box::new(channel));
+        }
+        Ok(connection)
+    }
+
     /// A connection that also accepts Skip frames. They are no [`Event`], so the owner must call [`Connection::take_skips`].
-    pub(crate) fn open_with_skips(hello: HelloRequest) -> Result<Connection> {
-        Connection::greet(&HelloRequest { features: FEATURE_SKIP, ..hello })
+    pub(crate) fn open_with_skips(
+        hello: HelloRequest,
+        security: &Security,
+        address: Option<&str>,
+        now: Moment,
+    ) -> Result<Connection> {
+        let hello = HelloRequest { features: FEATURE_SKIP, ..hello };
+        match security.is_enabled() {
+            true => Connection::open_secure(&hello, security, address, now),
+            false => Connection::greet(&hello),
+        }
+    }
+
+    /// When the connection must log in again, if its session has a lifetime.
+    pub fn renewal_time(&self) -> Option<Moment> {
+        self.channel.as_ref()?.login.as_ref()?.renew_at()
+    }
+
+    /// Starts to log in again if that is due; other requests continue meanwhile. Write the outgoing bytes afterwards.
+    pub fn renew_session(&mut self, now: Moment) {
+        if let Some(request) = self.login().and_then(|login| login.renew(now)) {
+            self.send_login(&request);
+        }
+    }
+
+    /// Whether a login awaits a response.
+    pub(crate) fn is_logging_in(&self) -> bool {
+        self.channel.as_ref().and_then(|channel| channel.login.as_ref()).is_some_and(Login::is_exchanging)
+    }
+
+    /// Whether the bytes on the socket are just the frames, so that the owner may write one itself.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.channel.is_none()
+    }
+
+    /// Whether the node has responded to a request. It refuses a client without a login only at the first one.
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served
     }
 
     /// Whether the node sends Skip frames.
@@ -115,6 +183,9 @@ impl Connection {
             hello: None,
             led: Vec::new(),
             skips: Vec::new(),
+            channel: None,
+            node_replies: Vec::new(),
+            has_served: false,
         })
     }
 
@@ -159,9 +230,27 @@ impl Connection {
         encode_request(correlation, request, self.outgoing.pack())?;
         self.last_correlation = correlation;
         if R::KIND != FrameKind::Credit {
-            self.pending.push_back(Pending { correlation, kind: R::KIND });
+            self.pending.push_back(Pending { correlation, kind: R::KIND.number() });
         }
         Ok(correlation)
+    }
+
+    /// Like [`Connection::send`], for the kinds in `flumen_wire::node`, which change between releases. The
+    /// response is no [`Event`]: call [`Connection::take_node_reply`] after [`Connection::next_event`].
+    #[doc(hidden)]
+    pub fn send_node<R: node::Request>(&mut self, request: &R) -> Result<u32> {
+        let correlation = self.next_correlation();
+        node::encode_request(correlation, request, self.outgoing.pack())?;
+        self.last_correlation = correlation;
+        self.pending.push_back(Pending { correlation, kind: R::KIND.number() });
+        Ok(correlation)
+    }
+
+    /// The body of the response to [`Connection::send_node`], once it has arrived.
+    #[doc(hidden)]
+    pub fn take_node_reply(&mut self, correlation: u32) -> Option<Bytes> {
+        let at = self.node_replies.iter().position(|(of, _)| *of == correlation)?;
+        Some(self.node_replies.swap_remove(at).1)
     }
 
     /// Queues a batch and returns its correlation id. [`Acks::None`] gets no response.
@@ -173,7 +262,8 @@ impl Connection {
     }
 
     /// Like [`Connection::send_batch`], for a caller that writes the batch itself: `header` is set to the
-    /// bytes that precede it. Everything in [`Connection::outgoing`] must be written first.
+    /// bytes that precede it. Everything in [`Connection::outgoing`] must be written first. Not for a connection
+    /// with TLS or a login.
     pub fn begin_batch(
         &mut self,
         raft_group: RaftGroupId,
@@ -187,11 +277,19 @@ impl Connection {
         correlation
     }
 
+    /// Queues the bytes of a frame that the owner has not written itself.
+    pub(crate) fn queue_bytes(&mut self, slices: &[IoSlice<'_>]) {
+        match &mut self.channel {
+            Some(channel) if !channel.is_holding() && !self.outgoing.has_remaining() => channel.send(slices),
+            _ => slices.iter().for_each(|slice| self.outgoing.pack().extend_from_slice(slice)),
+        }
+    }
+
     fn note_batch(&mut self, acks: Acks) -> u32 {
         let correlation = self.next_correlation();
         self.last_correlation = correlation;
         if acks != Acks::None {
-            self.pending.push_back(Pending { correlation, kind: FrameKind::Produce });
+            self.pending.push_back(Pending { correlation, kind: FrameKind::Produce.number() });
         }
         correlation
     }
@@ -205,67 +303,139 @@ impl Connection {
 
     /// The bytes to write to the socket.
     pub fn outgoing(&mut self) -> &mut Outgoing {
-        &mut self.outgoing
+        let Some(channel) = &mut self.channel else { return &mut self.outgoing };
+        channel.release(&mut self.outgoing);
+        channel.wire()
+    }
+
+    /// The number of queued bytes, including those that a login holds back.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.outgoing.remaining() + self.channel.as_ref().map_or(0, |channel| channel.unsent_bytes())
     }
 
     /// The buffer for the next read; never empty.
     pub fn room(&mut self) -> &mut [u8] {
-        self.receive.spare()
+        match &mut self.channel {
+            Some(channel) => channel.read_buffer(&mut self.receive),
+            None => self.receive.spare(),
+        }
     }
 
     /// Records that `bytes` bytes were read into the buffer.
     pub fn received(&mut self, bytes: usize) {
-        self.receive.filled(bytes);
-    }
-
-    /// The next event. An error, either from the server or for a protocol violation, is fatal to the
-    /// connection.
-    pub fn next_event(&mut self) -> Result<Option<Event>> {
-        let (header, body) = loop {
-            let Some((header, body)) = self.receive.next_frame()? else { return Ok(None) };
-            match node::FrameKind::of_number(header.kind()) {
-                Some((node::FrameKind::Led, Role::Push)) => self.led.extend(Led::get(&body)?.leaders),
-                Some((node::FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
-                    self.skips.push((header.correlation(), Skip::get(&body)?.offset));
-                }
-                _ => break (header, body),
-            }
-        };
-        match FrameKind::of_number(header.kind()) {
-            Some((FrameKind::Hello, Role::Reply)) => self.hello_reply(&body).map(Some),
-            Some((kind, Role::Reply)) => self.reply(kind, &header, body).map(Some),
-            Some((FrameKind::Push, Role::Push)) => {
-                Ok(Some(Event::Push { handle: header.correlation(), push: Push::get(&body)? }))
-            }
-            Some((FrameKind::PushEnd, Role::Push)) => {
-                self.led.extend(leader_told(&body));
-                Ok(Some(Event::PushEnd { handle: header.correlation(), error: decode_push_end(&body)? }))
-            }
-            _ => Err(protocol_violation(format!("unexpected frame kind {:#06x}", header.kind()))),
+        match &mut self.channel {
+            Some(channel) => channel.received(bytes, &mut self.receive),
+            None => self.receive.filled(bytes),
         }
     }
 
-    fn hello_reply(&mut self, body: &Bytes) -> Result<Event> {
+    /// The next event. An error, either from the server or for a protocol violation, is fatal to the
+    /// connection. TLS and the login respond to what they receive, so write the outgoing bytes afterwards.
+    pub fn next_event(&mut self) -> Result<Option<Event>> {
+        while let Some((header, body)) = self.receive.next_frame()? {
+            if let Some(event) = self.handle_frame(&header, body)? {
+                return Ok(Some(event));
+            }
+        }
+        self.channel.as_ref().and_then(|channel| channel.failure.clone()).map_or(Ok(None), Err)
+    }
+
+    fn handle_frame(&mut self, header: &FrameHeader, body: Bytes) -> Result<Option<Event>> {
+        let handle = header.correlation();
+        if self.login().is_some_and(|login| !login.has_succeeded()) && !is_login_frame(header) {
+            return Err(protocol_violation("received data before the login was complete"));
+        }
+        match FrameKind::of_number(header.kind()) {
+            Some((FrameKind::Hello, Role::Reply)) => self.hello_reply(&body),
+            Some((kind, Role::Reply)) => self.reply(kind, header, body).map(Some),
+            Some((FrameKind::Push, Role::Push)) => Ok(Some(Event::Push { handle, push: Push::get(&body)? })),
+            Some((FrameKind::PushEnd, Role::Push)) => {
+                self.led.extend(leader_told(&body));
+                Ok(Some(Event::PushEnd { handle, error: decode_push_end(&body)? }))
+            }
+            _ => self.handle_internal_frame(header, body),
+        }
+    }
+
+    /// Handles the frames for which [`Event`] has no variant.
+    fn handle_internal_frame(&mut self, header: &FrameHeader, body: Bytes) -> Result<Option<Event>> {
+        let correlation = header.correlation();
+        match node::FrameKind::of_number(header.kind()) {
+            Some((node::FrameKind::Led, Role::Push)) => self.led.extend(Led::get(&body)?.leaders),
+            Some((node::FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
+                self.skips.push((correlation, Skip::get(&body)?.offset));
+            }
+            Some((node::FrameKind::Authenticate, Role::Reply)) if correlation == HELLO_CORRELATION => {
+                return self.login_reply(&body);
+            }
+            Some((kind, Role::Reply)) => {
+                self.take_pending(kind.number(), correlation)?;
+                self.node_replies.push((correlation, body));
+            }
+            _ => return Err(protocol_violation(format!("unexpected frame kind {:#06x}", header.kind()))),
+        }
+        Ok(None)
+    }
+
+    fn hello_reply(&mut self, body: &Bytes) -> Result<Option<Event>> {
         // An error here rejects the whole connection, and can arrive at any time.
         let hello = decode_reply::<HelloRequest>(body)?;
         if self.hello.is_some() {
             return Err(protocol_violation("received a second hello"));
         }
         self.hello = Some(hello.clone());
-        Ok(Event::Opened(hello))
+        let Some(login) = self.login() else { return Ok(Some(Event::Opened(hello))) };
+        if hello.features & FEATURE_SECURITY == 0 {
+            let message = "failed to log in: the node does not support logins; upgrade it and start it with \
+                           --security, or connect without credentials";
+            return Err(Error::new(Code::SecurityDisabled, message));
+        }
+        let request = login.start()?;
+        self.send_login(&request);
+        Ok(None)
     }
 
-    fn reply(&mut self, kind: FrameKind, header: &FrameHeader, body: Bytes) -> Result<Event> {
-        let correlation = header.correlation();
+    fn login(&mut self) -> Option<&mut Login> {
+        self.channel.as_mut()?.login.as_mut()
+    }
+
+    fn send_login(&mut self, request: &AuthenticateRequest) {
+        let channel = self.channel.as_mut().expect("only a connection with a channel logs in");
+        let mut frame = BytesMut::new();
+        match node::encode_request(HELLO_CORRELATION, request, &mut frame) {
+            Ok(()) => channel.send(&[IoSlice::new(&frame)]),
+            Err(error) => channel.failure = Some(Error::new(Code::AuthenticationFailed, error.message)),
+        }
+    }
+
+    fn login_reply(&mut self, body: &Bytes) -> Result<Option<Event>> {
+        let login = self.login().filter(|login| login.is_exchanging());
+        let login = login.ok_or_else(|| protocol_violation("received a login response without a request"))?;
+        let is_first = !login.has_succeeded();
+        match login.on_response(body)? {
+            Some(request) => {
+                self.send_login(&request);
+                Ok(None)
+            }
+            None => Ok(self.hello.clone().filter(|_| is_first).map(Event::Opened)),
+        }
+    }
+
+    fn take_pending(&mut self, kind: u16, correlation: u32) -> Result<()> {
         let expected = self.pending.pop_front();
         if self.hello.is_none()
             || !expected.is_some_and(|one| one.correlation == correlation && one.kind == kind)
         {
-            return Err(protocol_violation(format!(
-                "out-of-order response to {} {correlation}",
-                kind.name()
-            )));
+            let name = node::FrameKind::of_number(kind).map_or("request", |(kind, _)| kind.name());
+            return Err(protocol_violation(format!("out-of-order response to {name} {correlation}")));
         }
+        self.has_served = true;
+        Ok(())
+    }
+
+    fn reply(&mut self, kind: FrameKind, header: &FrameHeader, body: Bytes) -> Result<Event> {
+        let correlation = header.correlation();
+        self.take_pending(kind.number(), correlation)?;
         self.led.extend(leader_told(&body));
         if kind == FrameKind::Produce {
             let result = decode_reply::<ProduceRequest>(&body);
@@ -273,6 +443,11 @@ impl Connection {
         }
         Ok(Event::Reply { correlation, kind, body })
     }
+}
+
+fn is_login_frame(header: &FrameHeader) -> bool {
+    [node::FrameKind::Hello, node::FrameKind::Authenticate].map(node::FrameKind::reply_number).contains(&header.kind())
+        && matches!(header.correlation(), HELLO_CORRELATION | u32::MAX)
 }
 
 #[cold]

@@ -3,7 +3,7 @@
 
 use crate::core::backoff::{Backoff, Rng};
 use crate::core::connection::Connection;
-use crate::core::moment::Moment;
+use crate::core::moment::{Moment, earlier};
 use crate::settings::Settings;
 use flumen_model::{Code, Error, NodeId, ShardId};
 use flumen_wire::PingRequest;
@@ -100,6 +100,16 @@ impl Link {
         self.live.as_ref()?.connection.as_ref()
     }
 
+    /// Whether the node has responded to a request on the current connection.
+    pub(crate) fn has_served(&self) -> bool {
+        self.connection().is_some_and(Connection::has_served)
+    }
+
+    /// Delays the next attempt.
+    pub(crate) fn pause_until(&mut self, at: Moment) {
+        self.not_before = self.not_before.max(at);
+    }
+
     /// Whether requests can be sent.
     pub(crate) fn is_up(&self) -> bool {
         self.live.as_ref().is_some_and(|live| live.up)
@@ -135,7 +145,7 @@ impl Link {
         self.last_error = Some(error);
     }
 
-    /// Checks the timeouts: pings an idle server, and returns an error if the link must be closed.
+    /// Checks the timeouts: renews the login, pings an idle server, and returns an error if the link must be closed.
     pub(crate) fn check_time(&mut self, now: Moment, settings: &Settings) -> Option<Error> {
         let live = self.live.as_mut()?;
         let silent = live.last_activity.until(now);
@@ -144,6 +154,7 @@ impl Link {
             return late.then(|| timed_out("failed to connect", settings.connect_timeout));
         }
         let connection = live.connection.as_mut()?;
+        connection.renew_session(now);
         if connection.in_flight() > 0 {
             let late = silent >= settings.request_timeout;
             return late.then(|| timed_out("the node did not respond", settings.request_timeout));
@@ -163,7 +174,7 @@ impl Link {
             Some(_) if live.up => settings.request_timeout,
             _ => settings.connect_timeout,
         };
-        Some(live.last_activity.plus(wait))
+        earlier(Some(live.last_activity.plus(wait)), live.connection.as_ref().and_then(Connection::renewal_time))
     }
 }
 

@@ -43,6 +43,17 @@ impl ReceiveBuffer {
         self.filled += bytes;
     }
 
+    /// Appends bytes that were not read directly into the spare space.
+    pub(crate) fn append(&mut self, bytes: &[u8]) {
+        self.buf.truncate(self.filled);
+        if self.buf.capacity() - self.filled < bytes.len() {
+            let earned = self.filled.saturating_mul(GROWTH);
+            self.buf.reserve(self.missing.min(earned).max(CHUNK_BYTES).max(bytes.len()));
+        }
+        self.buf.extend_from_slice(bytes);
+        self.filled += bytes.len();
+    }
+
     /// Splits off the first complete frame as header and body. An error is fatal to the connection.
     pub(crate) fn next_frame(&mut self) -> Result<Option<(FrameHeader, Bytes)>> {
         match frame::next(&self.buf[..self.filled], FRAME_BYTES_MAX)? {

@@ -11,8 +11,10 @@ pub use crate::core::link::SocketId;
 use crate::core::link::{BOOTSTRAP, Endpoint, Link};
 use crate::core::moment::{Moment, earlier};
 use crate::core::outgoing::Outgoing;
+use crate::core::refusals::Refusals;
 use crate::core::routes::{MetadataUpdate, Routes};
 use crate::core::stall::{Obstacle, Stall};
+use crate::security::{Security, is_security_refusal};
 use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::Bytes;
@@ -62,6 +64,10 @@ pub struct Session {
     settings: Settings,
     rng: Rng,
     bootstrap: BootstrapNodes,
+    security: Security,
+    refusals: Refusals,
+    /// The nodes have refused the client. It does not connect to a bootstrap node until [`Session::resume`].
+    is_suspended: bool,
     links: BTreeMap<Endpoint, Link>,
     last_socket: u64,
     /// Abandoned sockets that the I/O layer must close.
@@ -95,6 +101,9 @@ impl Session {
             settings,
             rng,
             bootstrap: BootstrapNodes::default(),
+            security: Security::plaintext(),
+            refusals: Refusals::default(),
+            is_suspended: false,
             links: BTreeMap::new(),
             last_socket: 0,
             to_close: Vec::new(),
@@ -123,6 +132,11 @@ impl Session {
         self.bootstrap.set(servers.addresses());
     }
 
+    /// Sets the TLS settings and credentials of all later connections.
+    pub fn set_security(&mut self, security: &Security) {
+        self.security = security.clone();
+    }
+
     /// The bootstrap node's number of shards; 0 before the first handshake.
     pub fn shards(&self) -> u16 {
         self.shards
@@ -140,7 +154,8 @@ impl Session {
 
     /// A socket that the I/O layer must open now, and its target shard.
     pub fn next_connect(&mut self, now: Moment) -> Option<(SocketId, ShardId)> {
-        let (place, link) = self.links.iter_mut().find(|(_, link)| link.is_due(now))?;
+        let is_due = |place: &Endpoint, link: &Link| link.is_due(now) && may_connect(self.is_suspended, place, link);
+        let (place, link) = self.links.iter_mut().find(|(place, link)| is_due(place, link))?;
         self.last_socket += 1;
         let socket = SocketId(self.last_socket);
         let address = self.routes.address(place.node).or_else(|| self.bootstrap.address());
@@ -153,18 +168,25 @@ impl Session {
         self.links[&self.place_of(socket)?].live.as_ref()?.address.clone()
     }
 
-    /// Reports that a socket has connected. Returns false if it is no longer needed and must be closed.
+    /// Reports that a socket has connected. Returns false if it cannot be used and must be closed.
     pub fn connected(&mut self, socket: SocketId, now: Moment) -> bool {
         let Some(place) = self.place_of(socket) else { return false };
         let (id, shard) = (&self.settings.client_id, Some(place.shard));
-        let opened = Connection::open_with_skips(match self.uses_proxy {
+        let hello = match self.uses_proxy {
             true => HelloRequest::new(id, shard),
             false => HelloRequest::following(id, shard),
-        });
-        let live = self.live_mut(place);
-        live.connection = Some(opened.expect("the client id was checked at the start"));
-        live.last_activity = now;
-        true
+        };
+        match Connection::open_with_skips(hello, &self.security, self.address(socket).as_deref(), now) {
+            Ok(connection) => {
+                let live = self.live_mut(place);
+                (live.connection, live.last_activity) = (Some(connection), now);
+                true
+            }
+            Err(error) => {
+                self.went_down(place, error, now);
+                false
+            }
+        }
     }
 
     /// Reports that a socket failed to connect or was closed.
@@ -243,6 +265,28 @@ impl Session {
         self.calls.add(send, route, on_loss, now, &self.settings)
     }
 
+    /// Allows connections again after the nodes have refused the client, because the caller waits for a result.
+    pub(crate) fn resume(&mut self) {
+        self.is_suspended = false;
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
+    /// Whether a topic may be missing from the metadata only because the user may not describe it.
+    pub(crate) fn may_hide_topics(&self) -> bool {
+        self.security.is_enabled()
+    }
+
+    /// Adds the other possible cause to an error about a missing topic.
+    pub(crate) fn explain(&self, mut error: Error) -> Error {
+        if error.code == Code::UnknownTopic && self.may_hide_topics() {
+            error.message += "; a topic also looks missing to a user without rights on it: see `flumen acl list`";
+        }
+        error
+    }
+
     /// Allocates the id of an operation that will become a call, or complete before it does.
     pub(crate) fn reserve_call(&mut self) -> CallId {
         self.calls.reserve()
@@ -305,8 +349,9 @@ impl Session {
         if self.has_notices() {
             return Some(now);
         }
-        let links =
-            self.links.values().fold(None, |first, link| earlier(first, link.deadline(&self.settings)));
+        let links = self.links.iter();
+        let links = links.filter(|(place, link)| link.live.is_some() || may_connect(self.is_suspended, place, link));
+        let links = links.fold(None, |first, (_, link)| earlier(first, link.deadline(&self.settings)));
         let refresh = if self.refresh.is_some() { None } else { self.routes.due_at() };
         let stall = self.stall.as_ref().and_then(|stall| stall.deadline(now));
         earlier(earlier(links, self.calls.deadline(now)), earlier(refresh, stall))
@@ -524,12 +569,14 @@ impl Session {
         if place.node != BOOTSTRAP {
             return self.lost_leader(place, &error, now);
         }
-        let was_up = self.links[&place].is_up();
+        let has_served = self.links[&place].has_served();
+        let was_up = self.links[&place].is_up() && (has_served || !is_security_refusal(&error));
         let is_other = |other: &Endpoint| other.node == BOOTSTRAP && *other != place;
         let has_others = self.links.iter().any(|(other, link)| is_other(other) && link.is_up());
         // The node is still up if only one of several connections broke, or if it merely lacks the shard.
         let is_gone = error.code != Code::WrongShard && !(was_up && has_others);
         let at_once = is_gone && self.bootstrap.advance(&error, now, self.settings.backoff_max);
+        let refusal = (!has_served).then(|| self.refusals.record(&error, self.bootstrap.count())).flatten();
         let error = self.bootstrap.explain(error);
         self.drop_link(place, &error, at_once, now);
         if is_gone && self.bootstrap.has_others() {
@@ -537,20 +584,33 @@ impl Session {
             self.drop_links(|place| place.node == BOOTSTRAP, &error, at_once, now);
             self.routes.change_bootstrap_node();
         }
-        if !was_up && self.bootstrap.are_all_fatal() {
-            self.calls
-                .end_all()
-                .into_iter()
-                .for_each(|call| self.complete_call(call, Err(error.clone()), now));
-            self.notices.push_back(Notice::Refused(error));
+        if let Some(refusal) = refusal {
+            self.is_suspended = true;
+            let next_attempt = now.plus(self.settings.backoff_max);
+            self.links.get_mut(&place).expect("it has just gone down").pause_until(next_attempt);
+            self.refuse(refusal, now);
+        } else if !was_up && self.bootstrap.are_all_fatal() {
+            self.refuse(error, now);
         }
+    }
+
+    fn refuse(&mut self, error: Error, now: Moment) {
+        self.calls.end_all().into_iter().for_each(|call| self.complete_call(call, Err(error.clone()), now));
+        self.notices.push_back(Notice::Refused(error));
     }
 
     /// Handles a lost connection to a leader. The next refresh shows whether the leader has changed.
     fn lost_leader(&mut self, place: Endpoint, error: &Error, now: Moment) {
         let began = self.links[&place].live.as_ref().map_or(now, |live| live.last_activity);
+        let is_failed_login = |error: &Error| error.code == Code::AuthenticationFailed;
+        let is_repeated = self.trouble_at(place).is_some_and(is_failed_login);
         self.drop_link(place, error, false, now);
         self.routes.lost(place.node);
+        if is_failed_login(error) && !is_repeated && !self.calls.has_unrepeatable_in_flight() {
+            // The bootstrap connection may be older than a password change. A new login there shows whether all
+            // nodes refuse the credentials, or only this one lags.
+            self.drop_links(|place| place.node == BOOTSTRAP, error, true, now);
+        }
         if !self.reached.contains(&place.node) {
             self.missed.entry(place.node).or_insert(began);
         }
@@ -583,13 +643,22 @@ impl Session {
 
     fn drop_link(&mut self, place: Endpoint, error: &Error, at_once: bool, now: Moment) {
         let link = self.links.get_mut(&place).expect("a live link");
+        let is_refused = !link.has_served() && is_security_refusal(error);
+        if place.node == BOOTSTRAP && link.has_served() {
+            self.refusals.clear();
+        }
         link.went_down(error.clone(), at_once, now, &mut self.rng);
-        for (call, error) in self.calls.lost(place, error, now, &mut self.rng) {
+        for (call, error) in self.calls.lost(place, error, is_refused, now, &mut self.rng) {
             self.complete_call(call, Err(error), now);
         }
         self.calls.note(error);
         self.notices.push_back(Notice::Down(place));
     }
+}
+
+/// A suspended session still connects to the leaders that have not refused it.
+fn may_connect(is_suspended: bool, place: &Endpoint, link: &Link) -> bool {
+    !is_suspended || (place.node != BOOTSTRAP && !link.last_error.as_ref().is_some_and(is_security_refusal))
 }
 
 /// A sans-I/O state machine on a session, driven by an I/O layer.

@@ -9,6 +9,7 @@ use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, Session};
 use crate::core::subscriber::open;
 use crate::record::Record;
+use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{SettleRequest, Settlement, TakeReply, TakeRequest, Verdict, decode_reply};
@@ -188,7 +189,7 @@ impl WorkerEngine {
                 return;
             }
         };
-        self.acquired.push_back(Err(Error::new(Code::UnknownTopic, message)));
+        self.acquired.push_back(Err(self.session.explain(Error::new(Code::UnknownTopic, message))));
     }
 
     /// Returns buffered records once the application has been busy for too long. Requests to several leaders can all be answered,
@@ -259,7 +260,14 @@ impl Engine for WorkerEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            let Notice::CallCompleted { call, result } = notice else { continue };
+            let (call, result) = match notice {
+                Notice::CallCompleted { call, result } => (call, result),
+                Notice::Refused(error) if is_security_refusal(&error) && self.acquired.is_empty() => {
+                    self.acquired.push_back(Err(error));
+                    continue;
+                }
+                _ => continue,
+            };
             self.returning.remove(&call);
             if self.in_flight.remove(&call).is_some() {
                 self.note_response(result.and_then(|body| decode_reply::<TakeRequest>(&body)), now);
@@ -267,6 +275,7 @@ impl Engine for WorkerEngine {
         }
         self.return_unfetched(now);
         if self.is_wanted && self.acquired.is_empty() {
+            self.session.resume();
             if now < self.retry_at {
                 return;
             }

@@ -2,7 +2,8 @@
 
 use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
 use crate::core::calls::CallId;
-use crate::servers::Servers;
+use crate::core::session::Engine;
+use crate::target::Target;
 use crate::settings::Settings;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use bytes::Bytes;
@@ -42,8 +43,8 @@ pub struct Admin {
 }
 
 impl Admin {
-    pub(crate) fn new(servers: &Servers, settings: Settings) -> Result<Admin> {
-        Ok(Admin { owner: Owner(Shared::start(servers, AdminEngine::new(settings)?)?) })
+    pub(crate) fn new(target: &Target, settings: Settings) -> Result<Admin> {
+        Ok(Admin { owner: Owner(Shared::start(target, AdminEngine::new(settings)?)?) })
     }
 
     pub(crate) async fn call<R: Request + Send + 'static>(&self, request: AdminCall<R>) -> Result<R::Reply> {
@@ -82,7 +83,8 @@ impl Admin {
 
     /// Returns one topic with its partitions and the shard of each.
     pub async fn topic(&self, name: &str) -> Result<TopicMetadata> {
-        admin::one_topic(name, self.call(admin::metadata(&[name])).await?)
+        let topic = admin::one_topic(name, self.call(admin::metadata(&[name])).await?);
+ topic.map_err(|error| self.owner.0.lock().engine.session().explain(error))
     }
 
     /// Returns one topic with the offsets and state of its partitions.

@@ -3,6 +3,8 @@
 use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
 use crate::core::worker::WorkerSettings;
+use crate::security::Security;
+use crate::target::Target;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
 use crate::tokio_api::{Admin, Producer, Subscriber, Worker};
@@ -30,14 +32,14 @@ use flumen_model::Result;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    servers: Servers,
+    target: Target,
     settings: Settings,
 }
 
 impl Client {
     /// A client of the node at `host:port`.
     pub fn new(addr: &str, settings: Settings) -> Client {
-        Client { servers: Servers::only(addr), settings }
+        Client::with_bootstrap_servers(Servers::only(addr), settings)
     }
 
     /// A client of a cluster. One reachable bootstrap address is enough; list several for failover.
@@ -51,7 +53,7 @@ impl Client {
     /// # Ok::<(), flumen_client::model::Error>(())
     /// ```
     pub fn with_bootstrap_servers(servers: Servers, settings: Settings) -> Client {
-        Client { servers, settings }
+        Client { target: Target::plaintext(servers), settings }
     }
 
     /// An earlier name of [`Client::with_bootstrap_servers`].
@@ -59,10 +61,18 @@ impl Client {
         Client::with_bootstrap_servers(servers, settings)
     }
 
+    /// Uses TLS and a login for all connections of the producers, subscribers and other handles that are created
+    /// afterwards.
+    pub fn with_security(mut self, security: Security) -> Client {
+        self.target.security = security;
+        self
+    }
+
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub async fn ping(&self) -> Result<()> {
+        let Target { servers, security } = self.target.clone();
         let client =
-            crate::blocking::Client::with_bootstrap_servers(self.servers.clone(), self.settings.clone());
+            crate::blocking::Client::with_bootstrap_servers(servers, self.settings.clone()).with_security(security);
         tokio::task::spawn_blocking(move || client.ping())
             .await
             .unwrap_or_else(|_| Err(super::shared::closed()))
@@ -71,12 +81,12 @@ impl Client {
     /// Creates a producer, which connects on its first send. Flush it before exiting, or unacknowledged
     /// records may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
-        Producer::new(&self.servers, self.settings.clone(), settings)
+        Producer::new(&self.target, self.settings.clone(), settings)
     }
 
     /// Creates a subscriber. Add topics or partitions to it.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
-        Subscriber::new(&self.servers, SubscriberEngine::new(self.settings.clone(), settings)?)
+        Subscriber::new(&self.target, SubscriberEngine::new(self.settings.clone(), settings)?)
     }
 
     /// Joins a consumer group, which divides the partitions of `topics` among its members, including Kafka
@@ -94,7 +104,7 @@ impl Client {
     /// ```
     pub fn consumer_group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
-        Subscriber::new(&self.servers, engine)
+        Subscriber::new(&self.target, engine)
     }
 
     /// An earlier name of [`Client::consumer_group`].
@@ -116,11 +126,11 @@ impl Client {
     /// # }
     /// ```
     pub fn worker(&self, queue: &str, settings: WorkerSettings) -> Result<Worker> {
-        Worker::new(&self.servers, self.settings.clone(), queue, settings)
+        Worker::new(&self.target, self.settings.clone(), queue, settings)
     }
 
     /// Creates an admin client, which connects on its first request.
     pub fn admin(&self) -> Result<Admin> {
-        Admin::new(&self.servers, self.settings.clone())
+        Admin::new(&self.target, self.settings.clone())
     }
 }

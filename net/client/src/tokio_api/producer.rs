@@ -3,7 +3,7 @@
 use crate::blocking::wall_clock;
 use crate::core::producer::{ProducerEngine, ProducerSettings, RecordRef};
 use crate::record::NewRecord;
-use crate::servers::Servers;
+use crate::target::Target;
 use crate::settings::Settings;
 use crate::tokio_api::delivery::Delivery;
 use crate::tokio_api::shared::{Owner, Shared, closed};
@@ -17,8 +17,8 @@ pub struct Producer {
 }
 
 impl Producer {
-    pub(crate) fn new(servers: &Servers, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
-        let shared = Shared::start(servers, ProducerEngine::new(settings, producer)?)?;
+    pub(crate) fn new(target: &Target, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
+        let shared = Shared::start(target, ProducerEngine::new(settings, producer)?)?;
         Ok(Producer { owner: Arc::new(Owner(shared)) })
     }
 

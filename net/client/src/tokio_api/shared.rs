@@ -4,6 +4,7 @@
 use crate::core::moment::Moment;
 use crate::core::session::{Engine, SocketId};
 use crate::servers::Servers;
+use crate::target::Target;
 use crate::tokio_api::connection::{self, Socket};
 use flumen_model::{Code, Error, Result};
 use std::collections::BTreeMap;
@@ -58,14 +59,14 @@ pub(crate) struct Shared<E: AsyncEngine> {
 
 impl<E: AsyncEngine> Shared<E> {
     /// Starts to run an engine on the current runtime.
-    pub(crate) fn start(servers: &Servers, mut engine: E) -> Result<Arc<Shared<E>>> {
+    pub(crate) fn start(target: &Target, mut engine: E) -> Result<Arc<Shared<E>>> {
         let runtime = Handle::try_current().map_err(|_| {
             Error::new(
                 Code::InvalidRequest,
                 "this client needs a tokio runtime; create it within one, or use the `blocking` API",
             )
         })?;
-        engine.session().set_servers(servers);
+        target.apply_to(engine.session());
         let state = State {
             engine,
             waiters: E::Waiters::default(),
@@ -75,7 +76,7 @@ impl<E: AsyncEngine> Shared<E> {
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
-            servers: servers.clone(),
+            servers: target.servers.clone(),
             origin: Instant::now(),
             runtime,
             timer: Notify::new(),
@@ -109,7 +110,7 @@ impl<E: AsyncEngine> Shared<E> {
     }
 
     /// Steps the engine until it is idle: opens sockets, writes, delivers results and arms the timer.
-    fn drive(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
+    pub(crate) fn drive(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         if state.closed {
             return E::end(&mut state.waiters, &closed());
         }
@@ -163,16 +164,16 @@ impl<E: AsyncEngine> Shared<E> {
         any
     }
 
-    /// Registers a connected socket. Returns false if it is no longer needed.
+    /// Registers a connected socket. Returns false if it is not used.
     pub(crate) fn connected(self: &Arc<Self>, socket: SocketId, open_socket: &Arc<Socket>) -> bool {
         let mut state = self.lock();
         let now = self.now();
-        if state.closed || !state.engine.session().connected(socket, now) {
-            return false;
+        let is_used = !state.closed && state.engine.session().connected(socket, now);
+        if is_used {
+            state.sockets.insert(socket, open_socket.clone());
         }
-        state.sockets.insert(socket, open_socket.clone());
         self.drive(&mut state, now);
-        true
+        is_used
     }
 
     /// Reports that a socket failed to connect or was closed.

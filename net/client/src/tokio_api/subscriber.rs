@@ -2,9 +2,10 @@
 //! more.
 
 use crate::core::calls::CallId;
+use crate::core::session::Engine;
 use crate::core::subscriber::{Read, Start, SubscriberEngine};
 use crate::record::Record;
-use crate::servers::Servers;
+use crate::target::Target;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use std::collections::BTreeMap;
@@ -55,8 +56,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(crate) fn new(servers: &Servers, engine: SubscriberEngine) -> Result<Subscriber> {
-        Ok(Subscriber { owner: Owner(Shared::start(servers, engine)?) })
+    pub(crate) fn new(target: &Target, engine: SubscriberEngine) -> Result<Subscriber> {
+        Ok(Subscriber { owner: Owner(Shared::start(target, engine)?) })
     }
 
     /// Subscribes to all partitions of a topic. Partitions that are added later are discovered within seconds
@@ -83,6 +84,7 @@ impl Subscriber {
             return Poll::Ready(Err(closed()));
         }
         let now = shared.now();
+        let was_suspended = state.engine.session().is_suspended();
         let read = state.engine.next_read(now);
         match read {
             Some(read) => {
@@ -95,6 +97,9 @@ impl Subscriber {
             }
             None => {
                 state.waiters.reader = Some(context.waker().clone());
+                if was_suspended {
+                    shared.drive(&mut state, now);
+                }
                 Poll::Pending
             }
         }

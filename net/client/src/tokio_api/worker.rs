@@ -4,7 +4,7 @@
 use crate::core::admin;
 use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
 use crate::record::Record;
-use crate::servers::Servers;
+use crate::target::Target;
 use crate::settings::Settings;
 use crate::tokio_api::Admin;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
@@ -99,7 +99,7 @@ pub struct Worker {
 
 impl Worker {
     pub(crate) fn new(
-        servers: &Servers,
+        target: &Target,
         settings: Settings,
         queue: &str,
         own: WorkerSettings,
@@ -107,8 +107,8 @@ impl Worker {
         // `RandomState` is seeded by the operating system.
         let number = RandomState::new().hash_one(queue);
         let engine = WorkerEngine::new(settings.clone(), queue, number, own)?;
-        let owner = Owner(Shared::start(servers, engine)?);
-        let acknowledger = Arc::new(Admin::new(servers, settings)?);
+        let owner = Owner(Shared::start(target, engine)?);
+        let acknowledger = Arc::new(Admin::new(target, settings)?);
         let (queue, held): (Arc<str>, Arc<Held>) = (queue.into(), Arc::default());
         let renewer = LockRenewer {
             acquirer: owner.0.clone(),

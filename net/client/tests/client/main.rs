@@ -11,6 +11,7 @@ mod loopback;
 mod node;
 mod producer;
 mod purity;
+mod secure_server;
 mod server;
 mod subscriber;
 mod world;

@@ -13,8 +13,9 @@ use crate::core::routes::Lookup;
 use crate::core::schedule::Schedule;
 use crate::core::session::{Engine, Notice, Session};
 use crate::record::{NewRecord, RecordMetadata};
+use crate::security::is_security_refusal;
 use crate::settings::Settings;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use flumen_model::partitioner::{self, Sticky};
 use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use flumen_wire::{Acks, InitProducerRequest, ProduceReply, decode_reply};
@@ -138,7 +139,7 @@ impl ProducerEngine {
 
     fn refuse(&mut self, tag: u64, error: Error) {
         self.enqueued += 1;
-        self.done.push_back(Done::Record { tag, result: Err(error) });
+        self.done.push_back(Done::Record { tag, result: Err(self.session.explain(error)) });
     }
 
     fn enqueue(
@@ -224,7 +225,12 @@ impl ProducerEngine {
         match notice {
             Notice::Up => self.schedule_all(now),
             Notice::Down(place) => self.lost(place, now),
-            Notice::Refused(error) => self.refuse_waiting(&error),
+            Notice::Refused(error) => {
+                self.refuse_waiting(&error);
+                if is_security_refusal(&error) {
+                    self.refuse_queues(&error, |queue| queue.in_flight() == 0);
+                }
+            }
             Notice::Routes => self.check_routes(now),
             Notice::Appended { place, correlation, result } => self.appended(place, correlation, result, now),
             Notice::CallCompleted { call, result } if self.identity_call == Some(call) => {
@@ -294,7 +300,12 @@ impl ProducerEngine {
         let is_recreated =
             self.session.routes().known(&queue.topic).is_some_and(|topic| topic.id != queue.topic_id);
         let error = if is_recreated { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
-        queue.send_queue.fail(&error, &mut finished);
+        if !is_recreated && self.session.may_hide_topics() {
+            // The partition reappears if the user regains its rights. A new queue starts at sequence 0, and under
+            // the same producer id the leader would take its batches for duplicates.
+            self.identity = None;
+        }
+        queue.send_queue.fail(&self.session.explain(error), &mut finished);
         finished.into_iter().for_each(|one| self.finish(&queue.topic, queue.partition, one));
     }
 
@@ -328,8 +339,21 @@ impl ProducerEngine {
             }
             // The waiting records have their own deadlines.
             Err(error) if is_retriable(&error) => self.request_identity(now),
-            Err(error) => self.refuse_waiting(&error),
+            Err(error) => {
+                self.refuse_waiting(&error);
+                self.refuse_queues(&error, |queue| queue.wants_identity().is_some());
+            }
         }
+    }
+
+    fn refuse_queues(&mut self, error: &Error, is_blocked: impl Fn(&SendQueue) -> bool) {
+        let mut refused = Vec::new();
+        for queue in self.queues.values_mut().filter(|queue| is_blocked(&queue.send_queue)) {
+            let mut finished = Vec::new();
+            queue.send_queue.refuse(error, &mut finished);
+            refused.extend(finished.into_iter().map(|one| (queue.topic.clone(), queue.partition, one)));
+        }
+        refused.into_iter().for_each(|(topic, partition, one)| self.finish(&topic, partition, one));
     }
 
     fn refuse_waiting(&mut self, error: &Error) {
@@ -445,7 +469,7 @@ impl ProducerEngine {
         }
         queue.place = leader;
         let Some(connection) = self.session.link(leader, now) else { return false };
-        if connection.outgoing().remaining() >= OUTGOING_BYTES_MAX {
+        if connection.unsent_bytes() >= OUTGOING_BYTES_MAX {
             self.congested = true;
             return false;
         }
@@ -495,6 +519,9 @@ impl Engine for ProducerEngine {
             }
         }
         self.session.routes().forget_absent();
+        if self.buffered_bytes > 0 || !self.waiting.is_empty() {
+            self.session.resume();
+        }
         while let Some(tag) = self.flushes.next_ended() {
             self.done.push_back(Done::Flushed { tag });
         }

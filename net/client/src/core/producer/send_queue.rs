@@ -72,7 +72,7 @@ struct Batch {
     in_flight: Option<u32>,
     /// It was sent, and the outcome is unknown.
     maybe_appended: bool,
-    /// Its records have already failed with a timeout.
+    /// Its records have already failed, with a timeout or a refused login.
     is_reported: bool,
 }
 
@@ -411,12 +411,22 @@ impl SendQueue {
         out: &mut Vec<Finished>,
     ) {
         let why = self.last_error.clone().or_else(|| why.cloned());
+        let is_late = |created: Moment| created.plus(timeout) <= now;
+        self.fail_oldest(is_late, || delivery_timeout_error(why.as_ref()), out);
+    }
+
+    /// Fails all records, because the nodes refuse the client. As after a timeout, the queue remains usable.
+    pub(crate) fn refuse(&mut self, error: &Error, out: &mut Vec<Finished>) {
+        self.fail_oldest(|_| true, || error.clone(), out);
+    }
+
+    /// Fails the records of the batches that are late by their creation time.
+    fn fail_oldest(&mut self, is_late: impl Fn(Moment) -> bool, error: impl Fn() -> Error, out: &mut Vec<Finished>) {
         let mut index = 0;
-        while let Some(batch) = self.batches.get_mut(index).filter(|batch| batch.created.plus(timeout) <= now)
-        {
+        while let Some(batch) = self.batches.get_mut(index).filter(|batch| is_late(batch.created)) {
             let is_unresolved =
                 batch.in_flight.is_some() || (batch.maybe_appended && self.identity.is_some());
-            let error = delivery_timeout_error(why.as_ref());
+            let error = error();
             match (is_unresolved, batch.is_reported) {
                 (true, true) => index += 1,
                 (true, false) => {
@@ -432,8 +442,8 @@ impl SendQueue {
                 }
             }
         }
-        if !self.builder.is_empty() && self.open_since.plus(timeout) <= now {
-            out.push(self.discard_open(delivery_timeout_error(why.as_ref())));
+        if !self.builder.is_empty() && is_late(self.open_since) {
+            out.push(self.discard_open(error()));
         }
     }
 

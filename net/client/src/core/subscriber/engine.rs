@@ -192,7 +192,10 @@ impl SubscriberEngine {
             if let Some(error) = self.errors.pop_front() {
                 return Some(Read::Error(error));
             }
-            let id = self.ready.pop_front()?;
+            let Some(id) = self.ready.pop_front() else {
+                self.session.resume();
+                return None;
+            };
             self.open_next(id, now);
         }
     }
@@ -333,7 +336,7 @@ impl SubscriberEngine {
         let prefix = format!("partition {}/{}: ", part.topic, part.number);
         // The node may have named the partition already.
         let message = [&prefix, error.message.strip_prefix(&prefix).unwrap_or(&error.message)].concat();
-        self.errors.push_back(Error::new(error.code, message));
+        self.errors.push_back(self.session.explain(Error::new(error.code, message)));
     }
 
     fn handle_notice(&mut self, notice: Notice, now: Moment) {
@@ -345,7 +348,9 @@ impl SubscriberEngine {
             Notice::Down(place) => self.lost(place, now),
             Notice::Refused(error) => {
                 self.commits.end_all(&error);
-                self.errors.push_back(error);
+                if !self.errors.contains(&error) {
+                    self.errors.push_back(error);
+                }
             }
             Notice::Routes => {
                 self.add_new_partitions(now);

@@ -122,6 +122,7 @@ impl SubscriberEngine {
         if self.commits.is_idle() && missing.is_empty() && positions.iter().all(is_committed) {
             return Ok(None);
         }
+        self.session.resume();
         let id = self.session.reserve_call();
         let deadline = now.plus(self.session.settings().delivery_timeout);
         self.commits.waiting.push_back(PendingCommit { id, positions, missing, deadline });

@@ -8,6 +8,7 @@ use crate::core::moment::Moment;
 use crate::core::routes::Lookup;
 use crate::core::subscriber::part::Phase;
 use crate::core::subscriber::settings::Target;
+use crate::security::is_security_refusal;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, ShardId};
 use flumen_wire::*;
@@ -26,7 +27,7 @@ impl SubscriberEngine {
                     continue;
                 }
                 Lookup::Absent => {
-                    self.errors.push_back(no_topic(&name));
+                    self.errors.push_back(self.session.explain(no_topic(&name)));
                     continue;
                 }
             };
@@ -151,7 +152,7 @@ impl SubscriberEngine {
             }
             // A subscription is created by its first commit.
             Err(error) if error.code == Code::UnknownGroup => self.committed_offsets = Some(BTreeMap::new()),
-            Err(error) if is_retriable(&error) => {}
+            Err(error) if is_retriable(&error) || is_security_refusal(&error) => {}
             Err(error) => {
                 let waits = |id: &PartId| self.parts[*id].phase == Phase::NeedsOffset;
                 let waiting: Vec<PartId> = (0..self.parts.len()).filter(waits).collect();
@@ -171,7 +172,8 @@ impl SubscriberEngine {
             Ok(Some(offset)) => self.begin_at(id, offset),
             // No record is at or after the timestamp, so start at the end.
             Ok(None) => part.target = Target::Of(OffsetOf::Latest),
-            Err(error) if is_retriable(&error) => return self.retry_later(id, now),
+            // The caller is told of a refused login, and the partition continues if a later one succeeds.
+            Err(error) if is_retriable(&error) || is_security_refusal(&error) => return self.retry_later(id, now),
             // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
             Err(error) if error.code == Code::UnknownTopic => {
                 self.session.routes().invalidate();
