@@ -55,6 +55,9 @@ pub struct Common {
     /// Address of a running node to benchmark. Default: start a node.
     #[arg(long, value_name = "ADDR", global = true)]
     pub server: Option<String>,
+    /// The client settings for a secured `server`, from the binary's global flag.
+    #[arg(skip)]
+    pub credentials: Option<PathBuf>,
     /// Run only these parts, such as `large,loopback`. The baselines and the benchmark's main part always
     /// run.
     #[arg(long, value_name = "PARTS", value_delimiter = ',', global = true)]
@@ -93,6 +96,9 @@ pub enum BenchCommand {
     Load,
     /// Measure catch-up reads from disk, their effect on producers, and end-to-end latency.
     Read,
+    /// Measure the cost of security: TLS and SCRAM against plaintext, 10,000 ACLs against a few, and produce
+    /// latency during a storm of handshakes and of wrong passwords.
+    Security,
     /// Measure the time from kill -9 to the first ack: with a full journal, ten times the data, and many
     /// partitions.
     Restart,

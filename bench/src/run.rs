@@ -135,6 +135,7 @@ pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document
         BenchCommand::Replicated => {
             subcommands::replicated::plan(&environment, &common, launchers.members()?)?
         }
+        BenchCommand::Security => subcommands::security::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Restart => subcommands::restart::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Soak { minutes, rate } => {
             subcommands::soak::plan(&environment, &common, launchers.nodes()?, minutes, rate)?

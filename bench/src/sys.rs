@@ -44,6 +44,13 @@ pub(crate) fn reduce_timer_slack() -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Makes this thread give way at once to any ordinary thread on its CPU.
+pub(crate) fn run_only_when_idle() -> io::Result<()> {
+    // SAFETY: all zeroes are a valid `sched_param`, and the kernel only reads it during the call.
+    let code = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Makes the process that `command` starts die with the starting thread, however that exits. A leftover node
 /// would disturb the next run.
 pub(crate) fn die_with_parent(command: &mut Command) {

@@ -8,4 +8,5 @@ pub mod node;
 pub mod read;
 pub mod replicated;
 pub mod restart;
+pub mod security;
 pub mod soak;

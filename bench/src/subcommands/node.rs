@@ -6,8 +6,9 @@ use crate::baseline::backend::BackendBaseline;
 use crate::measure::Part;
 use crate::plan::Environment;
 use crate::subject::parts::NodeUnderTest;
-use crate::subject::{Load, Nodes, Start, Until};
+use crate::subject::{Load, Nodes, SECURED_HOST, Start, Until};
 use flumen_model::error::{Code, Error, Result};
+use std::path::Path;
 use std::sync::Arc;
 
 /// The record payload size, the same in all benchmarks.
@@ -64,6 +65,29 @@ pub fn open_parked(
     begin(start, environment.suffix(backend), environment, nodes)
 }
 
+/// Starts a node that enforces security with the files of `flumen security init`. Its loads run as an ordinary
+/// user, beside `other_acls` ACLs of other users.
+pub fn open_secured(
+    name: &str,
+    files: &Path,
+    other_acls: usize,
+    environment: &Environment,
+    common: &Common,
+    nodes: &Arc<dyn Nodes>,
+) -> Result<NodeUnderTest> {
+    let start = Start {
+        security: Some(files.join(SECURED_HOST)),
+        credentials: Some(files.join("admin")),
+        ..start(name, &environment.backend, environment, common)?
+    };
+    let mut node = nodes.open(&start)?;
+    node.switch_to_user(other_acls)?;
+    let subject =
+        NodeUnderTest { testbed: environment.testbed.clone(), node: node.into(), suffix: String::new() };
+    subject.wrap_journal(&TURN, 1.0)?;
+    Ok(subject)
+}
+
 fn start(name: &str, backend: &BackendEntry, environment: &Environment, common: &Common) -> Result<Start> {
     let suffix = environment.suffix(backend);
     if !suffix.is_empty() && common.server.is_some() {
@@ -72,7 +96,8 @@ fn start(name: &str, backend: &BackendEntry, environment: &Environment, common: 
     }
     let dir = environment.testbed.path().join(format!("{name}{suffix}"));
     let cpu = environment.testbed.pins.server;
-    Ok(Start { server: common.server.clone(), ..Start::usual(dir, cpu, backend.name()) })
+    let credentials = common.server.as_ref().and(common.credentials.clone());
+    Ok(Start { server: common.server.clone(), credentials, ..Start::usual(dir, cpu, backend.name()) })
 }
 
 fn begin(

@@ -2,13 +2,15 @@
 //! killed with SIGKILL at the end. The binary supplies the command, so this module knows no flags.
 
 use super::native::NativeNode;
-use super::{IdleConnections, Load, Node, Nodes, Reader, Start};
+use super::{IdleConnections, Load, Node, Nodes, Reader, Start, Storm, needs_own_node, secured};
 use crate::address;
 use crate::drive::Target;
 use crate::error::failed;
 use crate::measure::ServerCounters;
 use crate::measure::accounts::resident_bytes;
 use crate::sys;
+use flumen_client::Security;
+use flumen_model::ShardId;
 use flumen_model::error::{Code, Error, Result};
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -26,30 +28,41 @@ const RETRY_DELAY: Duration = Duration::from_millis(2);
 const LOG_TAIL_BYTES: usize = 2000;
 
 type Make = dyn Fn(&Start, SocketAddr) -> Command + Send + Sync;
+type MakeInit = dyn Fn(&Path) -> Command + Send + Sync;
 
 /// Starts nodes, or connects to running ones.
 pub struct ChildNodes {
     command: Box<Make>,
+    security_init: Option<Box<MakeInit>>,
 }
 
 impl ChildNodes {
     /// `command` builds the command that starts a node with the given directory, CPU and native protocol
     /// address.
     pub fn new(command: impl Fn(&Start, SocketAddr) -> Command + Send + Sync + 'static) -> ChildNodes {
-        ChildNodes { command: Box::new(command) }
+        ChildNodes { command: Box::new(command), security_init: None }
+    }
+
+    /// `command` builds the command that writes certificates and credentials into a directory.
+    pub fn with_security_init(
+        self,
+        command: impl Fn(&Path) -> Command + Send + Sync + 'static,
+    ) -> ChildNodes {
+        ChildNodes { security_init: Some(Box::new(command)), ..self }
     }
 }
 
 impl Nodes for ChildNodes {
     fn open(&self, start: &Start) -> Result<Box<dyn Node>> {
+        let security = start.credentials.as_ref().map_or(Ok(Security::plaintext()), Security::from_file)?;
         if let Some(address) = &start.server {
-            return Ok(Box::new(NativeNode::connect(address)?));
+            return Ok(Box::new(NativeNode::connect_secure(address, &security)?));
         }
         let address = address::free(1)?[0];
         let mut child = Running::start((self.command)(start, address), start)?;
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            match NativeNode::connect(&address.to_string()) {
+            match NativeNode::connect_secure(&address.to_string(), &security) {
                 Ok(node) => {
                     return Ok(Box::new(ChildNode { pid: child.child.id(), child: Mutex::new(child), node }));
                 }
@@ -58,6 +71,16 @@ impl Nodes for ChildNodes {
             }
             thread::sleep(RETRY_DELAY);
         }
+    }
+
+    fn init_security(&self, dir: &Path) -> Result<()> {
+        let mut command = self.security_init.as_ref().ok_or_else(needs_own_node)?(dir);
+        let output = command.output().map_err(|e| failed("failed to create certificates", e))?;
+        if !output.status.success() {
+            let cause = String::from_utf8_lossy(&output.stderr);
+            return Err(Error::new(Code::Tls, format!("failed to create certificates: {}", cause.trim())));
+        }
+        Ok(())
     }
 }
 
@@ -155,6 +178,16 @@ impl Node for ChildNode {
 
     fn kill(&self) -> Result<()> {
         self.child.lock().unwrap_or_else(PoisonError::into_inner).kill()
+    }
+
+    fn switch_to_user(&mut self, other_acls: usize) -> Result<()> {
+        self.node.security =
+            secured::add_user(&mut self.node.dial(ShardId(0))?, &self.node.security, other_acls)?;
+        Ok(())
+    }
+
+    fn attempt_login(&self, storm: Storm) -> Result<()> {
+        storm.attempt(&self.node.address, &self.node.security)
     }
 }
 

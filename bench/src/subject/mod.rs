@@ -8,17 +8,22 @@ pub mod parts;
 mod progress;
 mod reading;
 pub mod restart;
+mod secured;
 mod target;
 mod watching;
 
 pub use child::ChildNodes;
 pub use native::IdleConnections;
+pub use secured::Storm;
 
 use crate::drive::Target;
 use crate::measure::ServerCounters;
-use flumen_model::error::Result;
-use std::path::PathBuf;
+use flumen_model::error::{Code, Error, Result};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+/// The host in the certificates of the nodes that the benchmark starts.
+pub const SECURED_HOST: &str = "127.0.0.1";
 
 /// When a request counts as complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +100,24 @@ pub trait Node: Send + Sync {
 
     /// Kills the process with SIGKILL. Fails for a node that the benchmark did not start.
     fn kill(&self) -> Result<()>;
+
+    /// Creates a user with rights on the benchmark's topics and `other_acls` ACLs for other users. Later
+    /// producers and readers log in as that user.
+    fn switch_to_user(&mut self, _other_acls: usize) -> Result<()> {
+        Err(needs_own_node())
+    }
+
+    /// Opens and closes one connection of a storm. Fails if the node's response is not the expected one.
+    fn attempt_login(&self, _storm: Storm) -> Result<()> {
+        Err(needs_own_node())
+    }
+}
+
+pub(crate) fn needs_own_node() -> Error {
+    Error::new(
+        Code::InvalidSetting,
+        "bench security runs only against nodes that it starts itself; omit --server",
+    )
 }
 
 /// How to start or reach a node.
@@ -112,12 +135,25 @@ pub struct Start {
     pub spins: bool,
     /// Whether a started node has its default cache instead of a minimal one.
     pub caches: bool,
+    /// The folder for `--security` of a started node.
+    pub security: Option<PathBuf>,
+    /// The client settings with which the benchmark connects.
+    pub credentials: Option<PathBuf>,
 }
 
 impl Start {
     /// A node to start, with its defaults.
     pub(crate) fn usual(dir: PathBuf, cpu: usize, backend: &'static str) -> Start {
-        Start { server: None, dir, cpu, backend, spins: true, caches: true }
+        Start {
+            server: None,
+            dir,
+            cpu,
+            backend,
+            spins: true,
+            caches: true,
+            security: None,
+            credentials: None,
+        }
     }
 }
 
@@ -125,4 +161,9 @@ impl Start {
 pub trait Nodes: Send + Sync {
     /// Connects to or starts a node, and returns when it is ready.
     fn open(&self, start: &Start) -> Result<Box<dyn Node>>;
+
+    /// Writes the files of `flumen security init` for [`SECURED_HOST`] into `dir`.
+    fn init_security(&self, _dir: &Path) -> Result<()> {
+        Err(needs_own_node())
+    }
 }

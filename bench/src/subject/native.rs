@@ -7,6 +7,7 @@ use super::{Load, Node, Reader};
 use crate::drive::Target;
 use crate::measure::ServerCounters;
 use flumen_client::blocking::RawConnection;
+use flumen_client::{Security, Settings};
 use flumen_model::error::{Code, Error, Kind, Result};
 use flumen_model::{Offset, RaftGroupId, ShardId};
 use flumen_wire::{
@@ -36,7 +37,9 @@ pub(super) struct PartitionLocation {
 
 /// A node at an address.
 pub struct NativeNode {
-    address: String,
+    pub(super) address: String,
+    /// For new connections.
+    pub(super) security: Security,
     /// One persistent connection per shard, so that reading the counters costs one round trip.
     inspectors: Mutex<Vec<RawConnection>>,
 }
@@ -44,18 +47,30 @@ pub struct NativeNode {
 impl NativeNode {
     /// Connects to a running node.
     pub fn connect(address: &str) -> Result<NativeNode> {
-        let first = RawConnection::connect(address, Some(ShardId(0)))?;
+        NativeNode::connect_secure(address, &Security::plaintext())
+    }
+
+    /// Connects to a running node with TLS and a login.
+    pub fn connect_secure(address: &str, security: &Security) -> Result<NativeNode> {
+        let dial = |shard| {
+            RawConnection::connect_secure(address, Some(ShardId(shard)), &Settings::default(), security)
+        };
+        let first = dial(0)?;
         let shards = first.hello().shards;
         let mut inspectors = vec![first];
         for shard in 1..shards {
-            inspectors.push(RawConnection::connect(address, Some(ShardId(shard)))?);
+            inspectors.push(dial(shard)?);
         }
-        Ok(NativeNode { address: address.to_owned(), inspectors: Mutex::new(inspectors) })
+        Ok(NativeNode {
+            address: address.to_owned(),
+            security: security.clone(),
+            inspectors: Mutex::new(inspectors),
+        })
     }
 
     /// A connection to a shard.
-    fn dial(&self, shard: ShardId) -> Result<RawConnection> {
-        RawConnection::connect(self.address.as_str(), Some(shard))
+    pub(super) fn dial(&self, shard: ShardId) -> Result<RawConnection> {
+        RawConnection::connect_secure(&self.address, Some(shard), &Settings::default(), &self.security)
     }
 
     /// Returns a topic's partitions once all are ready. Creates the topic if it is missing.

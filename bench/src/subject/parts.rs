@@ -2,7 +2,7 @@
 //! cleanup are never within the measured time.
 
 use super::watching::watch;
-use super::{Load, Node, ReadCount};
+use super::{Load, Node, ReadCount, Storm};
 use crate::baseline::Testbed;
 use crate::baseline::testbed::{on_cpu, warm_up};
 use crate::drive::{ClosedLoop, OpenLoop, OpenLoopRun, run_closed, run_count, run_open};
@@ -50,6 +50,8 @@ pub enum LoadMode {
     Rate(f64),
     /// Open loop, while a reader reads the named topic at full speed.
     RateBesideReader(f64, &'static str),
+    /// Open loop, while other clients connect and log in.
+    RateDuringStorm(f64, Storm),
 }
 
 /// The part that measures a producer.
@@ -74,6 +76,9 @@ impl NodeUnderTest {
             LoadMode::Rate(rate) => format!("{size}; open loop at {rate} requests/s"),
             LoadMode::RateBesideReader(rate, topic) => {
                 format!("{size}; open loop at {rate} requests/s while a reader reads '{topic}' at full speed")
+            }
+            LoadMode::RateDuringStorm(rate, storm) => {
+                format!("{size}; open loop at {rate} requests/s during {storm}")
             }
         };
         let name = format!("{name}{}", self.suffix);
@@ -155,7 +160,8 @@ impl Produce {
                 let mut target = self.subject.node.producer(&self.load)?;
                 run_closed(target.as_mut(), ClosedLoop { window, warm_up: warm_up(length), length })
             }
-            LoadMode::Rate(rate) => self.open(rate, length),
+            LoadMode::Rate(rate) => self.open(rate, None, length),
+            LoadMode::RateDuringStorm(rate, storm) => self.open(rate, Some(storm), length),
             LoadMode::RateBesideReader(rate, topic) => self.beside(rate, topic, length),
         })?;
         let after = self.subject.node.counters()?;
@@ -164,7 +170,7 @@ impl Produce {
         Ok(sample)
     }
 
-    fn open(&self, rate: f64, length: Duration) -> Result<Sample> {
+    fn open(&self, rate: f64, storm: Option<Storm>, length: Duration) -> Result<Sample> {
         let load = OpenLoop { rate, warm_up: warm_up(length), length, slices: SLICES, stalls: STALLS };
         let mut target = self.subject.node.producer(&self.load)?;
         let over = AtomicBool::new(false);
@@ -172,8 +178,12 @@ impl Produce {
         let (before, start) = (self.subject.node.counters()?, Instant::now() + load.warm_up);
         thread::scope(|scope| {
             let watching = scope.spawn(|| watch(self.subject.node.as_ref(), before, start, &over));
+            let (subject, over) = (&self.subject, &over);
+            let storming = storm.map(|storm| scope.spawn(move || storm.run(subject, over)));
             let run = run_open(target.as_mut(), load);
             over.store(true, Ordering::Relaxed);
+            storming
+                .map_or(Ok(()), |storming| storming.join().expect("a panic of the storm ends the run"))?;
             let events = watching.join().expect("a panic of the watcher ends the run")?;
             let OpenLoopRun { mut sample, stalls, .. } = run?;
             sample.stalls = stalls.explained_by(&events);
@@ -193,7 +203,7 @@ impl Produce {
                 }
                 Ok(all)
             });
-            let sample = self.open(rate, length);
+            let sample = self.open(rate, None, length);
             over.store(true, Ordering::Relaxed);
             let read = reader.join().expect("a panic of the reader ends the run")?;
             match read.records {

@@ -95,8 +95,9 @@ impl Security {
     /// TLS from PEM text in memory: the CA, and optionally a client certificate and its key.
     pub fn tls_from_pem(ca: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<Security> {
         let pem = |name: &str, bytes: &[u8]| Pem { name: name.to_owned(), bytes: bytes.to_vec() };
-        let identity = identity
-            .map(|(certificate, key)| (pem("the client certificate", certificate), pem("the client key", key)));
+        let identity = identity.map(|(certificate, key)| {
+            (pem("the client certificate", certificate), pem("the client key", key))
+        });
         let identity = identity.as_ref().map(|(certificate, key)| (certificate, key));
         Security::with_tls(&pem("the CA certificate", ca), identity)
     }
@@ -186,7 +187,9 @@ impl Security {
         match self.credentials.as_ref().expect("only a client with credentials logs in") {
             CredentialSource::Fixed(credentials) => Ok(credentials.clone()),
             CredentialSource::TokenFile(path) => Ok(Credentials::bearer(&secret_file::token(path)?)),
-            CredentialSource::LocalTokenFile(path) => Ok(Credentials::local_token(&secret_file::token(path)?)),
+            CredentialSource::LocalTokenFile(path) => {
+                Ok(Credentials::local_token(&secret_file::token(path)?))
+            }
         }
     }
 
@@ -222,7 +225,8 @@ impl Security {
             (Some(name), _) => name.clone(),
             (None, Some(address)) => server_name(host_of(address))?,
             (None, None) => {
-                let message = "failed to start TLS: the node's name is unknown; set the servers or a server name";
+                let message =
+                    "failed to start TLS: the node's name is unknown; set the servers or a server name";
                 return Err(Error::new(Code::Tls, message));
             }
         };
@@ -254,7 +258,8 @@ fn host_of(address: &str) -> &str {
 
 fn server_name(name: &str) -> Result<ServerName<'static>> {
     ServerName::try_from(name.to_owned()).map_err(|_| {
-        let message = format!("invalid TLS server name {name:?}; use a host name or an IP address, without a port");
+        let message =
+            format!("invalid TLS server name {name:?}; use a host name or an IP address, without a port");
         Error::new(Code::Tls, message)
     })
 }
@@ -305,6 +310,9 @@ mod tests {
         for own in ["one.example:9644", "127.0.0.1:1", "[::1]:1", "localhost:1"] {
             assert_eq!(security.check_destination(own), Ok(()));
         }
-        assert_eq!(security.check_destination("two.example:9644").unwrap_err().code, Code::AuthenticationFailed);
+        assert_eq!(
+            security.check_destination("two.example:9644").unwrap_err().code,
+            Code::AuthenticationFailed
+        );
     }
 }

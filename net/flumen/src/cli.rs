@@ -44,9 +44,13 @@ use topic::{GroupCommand, TopicCommand};
 )]
 pub(crate) struct Cli {
     /// The node to connect to: host, port or host:port, or a comma-separated list of them [default:
-    /// $FLUMEN_SERVER, or 127.0.0.1:9644].
+    /// $FLUMEN_SERVER, the servers of --credentials, or 127.0.0.1:9644].
     #[arg(id = "node", short = 'b', short_alias = 's', long = "server", aliases = ["bootstrap-server", "brokers", "broker-list"], global = true, value_name = "ADDR", value_parser = values::servers)]
     pub(crate) node: Option<Servers>,
+    /// The folder or client.toml with the TLS settings and the login for a secured node [default:
+    /// $FLUMEN_CREDENTIALS].
+    #[arg(id = "credentials_path", long = "credentials", global = true, value_name = "PATH", value_parser = values::existing_path())]
+    pub(crate) credentials: Option<std::path::PathBuf>,
     /// Print JSON instead of text.
     #[arg(id = "print_json", long = "json", global = true)]
     pub(crate) json: bool,
@@ -57,13 +61,15 @@ pub(crate) struct Cli {
 
 impl Cli {
     /// The bootstrap nodes, which are tried in order until one responds.
-    pub(crate) fn servers(&self) -> flumen_model::Result<Servers> {
+    pub(crate) fn servers(&self, of_credentials: Option<&Servers>) -> flumen_model::Result<Servers> {
         match (&self.node, std::env::var_os("FLUMEN_SERVER").filter(|text| !text.is_empty())) {
             (Some(given), _) => Ok(given.clone()),
             (None, Some(text)) => values::servers(&text.to_string_lossy()).map_err(|error| {
                 flumen_model::Error::new(error.code, format!("FLUMEN_SERVER: {}", error.message))
             }),
-            (None, None) => Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT)).into()),
+            (None, None) => Ok(of_credentials
+                .cloned()
+                .unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT)).into())),
         }
     }
 }

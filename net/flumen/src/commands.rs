@@ -8,6 +8,7 @@ mod check;
 mod cluster;
 mod committer;
 mod consume;
+pub(crate) mod credentials;
 pub(crate) mod format;
 mod group;
 pub(crate) mod lines;
@@ -32,8 +33,8 @@ pub(crate) fn run(cli: &Cli) -> Exit {
 }
 
 fn dispatch(cli: &Cli) -> Result<Exit> {
-    // Lazy, so that an invalid FLUMEN_SERVER only affects subcommands that connect to a node.
-    let (servers, output) = (|| cli.servers(), OutputFormat::of(cli.json));
+    // Lazy, so that invalid servers or credentials only affect subcommands that connect to a node.
+    let (servers, output) = (|| credentials::load(cli), OutputFormat::of(cli.json));
     match &cli.command {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
         Command::Queue(command) => return queue::run(command, &servers()?, output),

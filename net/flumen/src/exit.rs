@@ -55,6 +55,11 @@ impl Exit {
     pub(crate) fn of(error: &Error) -> Exit {
         match error.code {
             Code::Unsupported => Exit::Format,
+            Code::AuthenticationFailed
+            | Code::TopicAuthorizationFailed
+            | Code::GroupAuthorizationFailed
+            | Code::ClusterAuthorizationFailed => Exit::Limit,
+            Code::Tls | Code::SecurityDisabled => Exit::Config,
             Code::DiskFull | Code::LogFailed => Exit::Io,
             _ => match error.kind() {
                 Kind::Retry | Kind::NotLeader => Exit::Retry,

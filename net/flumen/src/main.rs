@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     match &cli.command {
         Command::Tune(args) => ExitCode::from(flumen_tuning::run(args, cli.json)),
         Command::Config(args) => show_config(args, cli.json).into(),
-        Command::Bench(args) => commands::bench(args, cli.node.as_ref(), cli.json),
+        Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
         Command::Start(args) => start_node(&args.config).into(),
         _ => commands::run(&cli).into(),

@@ -66,6 +66,9 @@ pub(crate) fn report_error(message: &str) {
 /// Prints an error and returns its exit code.
 pub(crate) fn fail(error: &Error) -> Exit {
     report_error(&error.message);
+    if let Some(hint) = crate::commands::credentials::hint(error) {
+        note(hint);
+    }
     Exit::of(error)
 }
 

@@ -3,8 +3,8 @@
 use crate::blocking::driver::Driver;
 use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
 use crate::core::session::Engine;
-use crate::target::Target;
 use crate::settings::Settings;
+use crate::target::Target;
 use flumen_model::{Offset, PartitionNumber, Result, ShardId, TopicId};
 use flumen_wire::*;
 
@@ -57,7 +57,7 @@ impl Admin {
     /// Returns one topic with its partitions and the shard of each.
     pub fn topic(&mut self, name: &str) -> Result<TopicMetadata> {
         let topic = admin::one_topic(name, self.call(admin::metadata(&[name]))?);
- topic.map_err(|error| self.driver.engine().session().explain(error))
+        topic.map_err(|error| self.driver.engine().session().explain(error))
     }
 
     /// Returns one topic with the offsets and state of its partitions.

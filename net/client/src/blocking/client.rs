@@ -4,9 +4,9 @@ use crate::blocking::{Admin, Producer, RawConnection, Subscriber};
 use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
 use crate::security::Security;
-use crate::target::Target;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
+use crate::target::Target;
 use flumen_model::Result;
 
 /// The bootstrap addresses and client settings. It holds no connection: each producer, subscriber and admin
@@ -65,7 +65,7 @@ impl Client {
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub fn ping(&self) -> Result<()> {
         let Target { servers, security } = &self.target;
- RawConnection::connect_first_secure(servers, &self.settings, security).map(drop)
+        RawConnection::connect_first_secure(servers, &self.settings, security).map(drop)
     }
 
     /// Creates a producer, which connects on its first send. Flush it before exiting, or unacknowledged

@@ -3,8 +3,8 @@
 use crate::blocking::driver::Driver;
 use crate::core::producer::{Done, ProducerEngine, ProducerSettings, RecordRef};
 use crate::record::{NewRecord, RecordMetadata};
-use crate::target::Target;
 use crate::settings::Settings;
+use crate::target::Target;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -90,7 +90,12 @@ impl RawConnection {
         settings: &Settings,
         security: &Security,
     ) -> Result<RawConnection> {
-        RawConnection::greet_secure(address, &HelloRequest::new(&settings.client_id, shard), settings, security)
+        RawConnection::greet_secure(
+            address,
+            &HelloRequest::new(&settings.client_id, shard),
+            settings,
+            security,
+        )
     }
 
     /// Like [`RawConnection::connect_following_with`], with TLS and a login. `address` is `host:port`.
@@ -100,12 +105,19 @@ impl RawConnection {
         settings: &Settings,
         security: &Security,
     ) -> Result<RawConnection> {
-        RawConnection::greet_secure(address, &HelloRequest::following(&settings.client_id, shard), settings, security)
+        RawConnection::greet_secure(
+            address,
+            &HelloRequest::following(&settings.client_id, shard),
+            settings,
+            security,
+        )
     }
 
     /// Connects to shard 0 of the first server that responds, and also returns its address.
     pub fn connect_first<'a>(servers: &'a Servers, settings: &Settings) -> Result<(&'a str, RawConnection)> {
-        RawConnection::first_of(servers, |server| RawConnection::connect_with(server, Some(ShardId(0)), settings))
+        RawConnection::first_of(servers, |server| {
+            RawConnection::connect_with(server, Some(ShardId(0)), settings)
+        })
     }
 
     /// Like [`RawConnection::connect_first`], with TLS and a login.

@@ -446,7 +446,9 @@ impl Connection {
 }
 
 fn is_login_frame(header: &FrameHeader) -> bool {
-    [node::FrameKind::Hello, node::FrameKind::Authenticate].map(node::FrameKind::reply_number).contains(&header.kind())
+    [node::FrameKind::Hello, node::FrameKind::Authenticate]
+        .map(node::FrameKind::reply_number)
+        .contains(&header.kind())
         && matches!(header.correlation(), HELLO_CORRELATION | u32::MAX)
 }
 

@@ -174,7 +174,10 @@ impl Link {
             Some(_) if live.up => settings.request_timeout,
             _ => settings.connect_timeout,
         };
-        earlier(Some(live.last_activity.plus(wait)), live.connection.as_ref().and_then(Connection::renewal_time))
+        earlier(
+            Some(live.last_activity.plus(wait)),
+            live.connection.as_ref().and_then(Connection::renewal_time),
+        )
     }
 }
 

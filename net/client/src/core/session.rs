@@ -154,7 +154,8 @@ impl Session {
 
     /// A socket that the I/O layer must open now, and its target shard.
     pub fn next_connect(&mut self, now: Moment) -> Option<(SocketId, ShardId)> {
-        let is_due = |place: &Endpoint, link: &Link| link.is_due(now) && may_connect(self.is_suspended, place, link);
+        let is_due =
+            |place: &Endpoint, link: &Link| link.is_due(now) && may_connect(self.is_suspended, place, link);
         let (place, link) = self.links.iter_mut().find(|(place, link)| is_due(place, link))?;
         self.last_socket += 1;
         let socket = SocketId(self.last_socket);
@@ -282,7 +283,8 @@ impl Session {
     /// Adds the other possible cause to an error about a missing topic.
     pub(crate) fn explain(&self, mut error: Error) -> Error {
         if error.code == Code::UnknownTopic && self.may_hide_topics() {
-            error.message += "; a topic also looks missing to a user without rights on it: see `flumen acl list`";
+            error.message +=
+                "; a topic also looks missing to a user without rights on it: see `flumen acl list`";
         }
         error
     }
@@ -350,7 +352,8 @@ impl Session {
             return Some(now);
         }
         let links = self.links.iter();
-        let links = links.filter(|(place, link)| link.live.is_some() || may_connect(self.is_suspended, place, link));
+        let links =
+            links.filter(|(place, link)| link.live.is_some() || may_connect(self.is_suspended, place, link));
         let links = links.fold(None, |first, (_, link)| earlier(first, link.deadline(&self.settings)));
         let refresh = if self.refresh.is_some() { None } else { self.routes.due_at() };
         let stall = self.stall.as_ref().and_then(|stall| stall.deadline(now));

@@ -50,10 +50,11 @@ impl Profile {
         })?;
         match profile.table.keys().find(|key| !KEYS.contains(&key.as_str())).map(String::as_str) {
             None => Ok(profile),
-            Some(secret @ ("password" | "token")) => {
-                Err(profile.invalid(format!("put the {secret} in a file of its own, and name that with {secret}_file")))
+            Some(secret @ ("password" | "token")) => Err(profile
+                .invalid(format!("put the {secret} in a file of its own, and name that with {secret}_file"))),
+            Some(key) => {
+                Err(profile.invalid(format!("unknown key {key:.40?}; the keys are {}", KEYS.join(", "))))
             }
-            Some(key) => Err(profile.invalid(format!("unknown key {key:.40?}; the keys are {}", KEYS.join(", ")))),
         }
     }
 
@@ -98,13 +99,17 @@ impl Profile {
         let uses_tls = self.table.get("tls").map_or(Some(true), Value::as_bool);
         if !uses_tls.ok_or_else(|| self.invalid("tls must be true or false, without quotes"))? {
             return match TLS_KEYS.iter().find(|key| self.table.contains_key(**key)) {
-                Some(key) => Err(self.invalid(format!("{key} has no effect with tls = false; remove one of them"))),
+                Some(key) => {
+                    Err(self.invalid(format!("{key} has no effect with tls = false; remove one of them")))
+                }
                 None => Ok(Security::plaintext()),
             };
         }
         let ca = self.path("ca")?.or_else(|| Some(self.beside("ca.pem")).filter(|ca| ca.exists()));
         let ca = ca.ok_or_else(|| {
-            self.invalid("TLS needs the certificate of the cluster's CA; copy ca.pem beside this file, or set ca")
+            self.invalid(
+                "TLS needs the certificate of the cluster's CA; copy ca.pem beside this file, or set ca",
+            )
         })?;
         let security = match (self.path("certificate")?, self.path("key")?) {
             (Some(certificate), Some(key)) => Security::mutual_tls(ca, certificate, key)?,
@@ -145,7 +150,9 @@ impl Profile {
                     None | Some(Mechanism::OAuthBearer) => CredentialSource::TokenFile(file),
                     Some(Mechanism::LocalToken) => CredentialSource::LocalTokenFile(file),
                     Some(other) => {
-                        return Err(self.invalid(format!("{} needs username and password_file", other.name())));
+                        return Err(
+                            self.invalid(format!("{} needs username and password_file", other.name()))
+                        );
                     }
                 }))
             }

@@ -29,7 +29,10 @@ pub(super) fn token(path: &Path) -> Result<String> {
 
 fn one_line(path: &Path, what: &str, trim: fn(&str) -> &str) -> Result<String> {
     let failed = |cause: String| {
-        Error::new(Code::AuthenticationFailed, format!("failed to read the {what} file {}: {cause}", path.display()))
+        Error::new(
+            Code::AuthenticationFailed,
+            format!("failed to read the {what} file {}: {cause}", path.display()),
+        )
     };
     match trim(&text(path).map_err(failed)?) {
         "" => Err(failed(format!("it is empty; write the {what} into it"))),

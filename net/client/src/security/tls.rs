@@ -28,7 +28,11 @@ impl UnwindSafe for TlsStream {}
 impl RefUnwindSafe for TlsStream {}
 
 impl TlsStream {
-    pub(super) fn connect(config: Arc<ClientConfig>, name: ServerName<'static>, address: &str) -> Result<TlsStream> {
+    pub(super) fn connect(
+        config: Arc<ClientConfig>,
+        name: ServerName<'static>,
+        address: &str,
+    ) -> Result<TlsStream> {
         let mut connection = ClientConnection::new(config, name).map_err(|error| failed(address, &error))?;
         // The owner limits the unsent bytes.
         connection.set_buffer_limit(None);
@@ -102,7 +106,8 @@ fn plaintext_refusal(address: &str, received: &[u8]) -> Option<Error> {
     Some(match decode_reply::<HelloRequest>(&body) {
         // A node at its connection limit does no handshake.
         Err(error) if error.kind() != Kind::Invalid => {
-            let message = format!("{address} refused the connection with {:?}; see the node's log", error.code);
+            let message =
+                format!("{address} refused the connection with {:?}; see the node's log", error.code);
             Error::new(Code::Closed, message)
         }
         _ => {

@@ -3,8 +3,8 @@
 use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
 use crate::core::calls::CallId;
 use crate::core::session::Engine;
-use crate::target::Target;
 use crate::settings::Settings;
+use crate::target::Target;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use bytes::Bytes;
 use flumen_model::{Error, Offset, PartitionNumber, Result, ShardId, TopicId};
@@ -84,7 +84,7 @@ impl Admin {
     /// Returns one topic with its partitions and the shard of each.
     pub async fn topic(&self, name: &str) -> Result<TopicMetadata> {
         let topic = admin::one_topic(name, self.call(admin::metadata(&[name])).await?);
- topic.map_err(|error| self.owner.0.lock().engine.session().explain(error))
+        topic.map_err(|error| self.owner.0.lock().engine.session().explain(error))
     }
 
     /// Returns one topic with the offsets and state of its partitions.

@@ -4,9 +4,9 @@ use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
 use crate::core::worker::WorkerSettings;
 use crate::security::Security;
-use crate::target::Target;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
+use crate::target::Target;
 use crate::tokio_api::{Admin, Producer, Subscriber, Worker};
 use flumen_model::Result;
 
@@ -71,8 +71,8 @@ impl Client {
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub async fn ping(&self) -> Result<()> {
         let Target { servers, security } = self.target.clone();
-        let client =
-            crate::blocking::Client::with_bootstrap_servers(servers, self.settings.clone()).with_security(security);
+        let client = crate::blocking::Client::with_bootstrap_servers(servers, self.settings.clone())
+            .with_security(security);
         tokio::task::spawn_blocking(move || client.ping())
             .await
             .unwrap_or_else(|_| Err(super::shared::closed()))

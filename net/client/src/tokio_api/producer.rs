@@ -3,8 +3,8 @@
 use crate::blocking::wall_clock;
 use crate::core::producer::{ProducerEngine, ProducerSettings, RecordRef};
 use crate::record::NewRecord;
-use crate::target::Target;
 use crate::settings::Settings;
+use crate::target::Target;
 use crate::tokio_api::delivery::Delivery;
 use crate::tokio_api::shared::{Owner, Shared, closed};
 use flumen_model::Result;

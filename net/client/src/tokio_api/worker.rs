@@ -4,8 +4,8 @@
 use crate::core::admin;
 use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
 use crate::record::Record;
-use crate::target::Target;
 use crate::settings::Settings;
+use crate::target::Target;
 use crate::tokio_api::Admin;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};

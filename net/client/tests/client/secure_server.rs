@@ -68,7 +68,8 @@ impl SecureServer {
     fn listen(ca: String, config: Arc<ServerConfig>, node: Arc<Mutex<Node>>) -> SecureServer {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let listener = Arc::new(Mutex::new(Listener { secret: "right".to_owned(), ..Listener::default() }));
-        let server = SecureServer { addr: socket.local_addr().unwrap().to_string(), ca, config, node, listener };
+        let server =
+            SecureServer { addr: socket.local_addr().unwrap().to_string(), ca, config, node, listener };
         let acceptor = server.clone();
         std::thread::spawn(move || {
             for stream in socket.incoming().flatten() {
@@ -104,7 +105,8 @@ impl SecureServer {
             return stream.read_to_end(&mut Vec::new()).map(drop);
         }
         stream.set_read_timeout(Some(Duration::from_millis(1)))?;
-        let (mut tls, mut session) = (ServerConnection::new(self.config.clone()).unwrap(), Session::default());
+        let (mut tls, mut session) =
+            (ServerConnection::new(self.config.clone()).unwrap(), Session::default());
         tls.set_buffer_limit(None);
         let mut is_open = true;
         while self.listener().incarnation == incarnation {
@@ -142,7 +144,11 @@ impl SecureServer {
             let frame = session.received.split_to(frame_bytes).freeze();
             if header.kind() == FrameKind::Authenticate.number() {
                 let reply = self.log_in(&AuthenticateRequest::get(&frame.slice(FRAME_HEADER_BYTES..))?)?;
-                node::encode_reply::<AuthenticateRequest>(header.correlation(), &reply, &mut session.peer.out);
+                node::encode_reply::<AuthenticateRequest>(
+                    header.correlation(),
+                    &reply,
+                    &mut session.peer.out,
+                );
                 session.is_logged_in = true;
             } else if session.is_logged_in {
                 self.node().feed(&mut session.peer, &frame)?;

@@ -58,10 +58,10 @@ fn server_and_json_can_precede_or_follow_the_subcommand() {
     for line in ["flumen --server 127.0.0.1:1 --json status", "flumen status --json --server 127.0.0.1:1"] {
         let cli = parsed(line);
         assert!(cli.json);
-        assert_eq!(cli.servers().unwrap().to_string(), "127.0.0.1:1");
+        assert_eq!(cli.servers(None).unwrap().to_string(), "127.0.0.1:1");
     }
     let cli = parsed("flumen topic list");
-    assert_eq!(cli.servers().unwrap().to_string(), "127.0.0.1:9644");
+    assert_eq!(cli.servers(None).unwrap().to_string(), "127.0.0.1:9644");
     assert!(parsed("flumen tune check --json").json);
 }
 
@@ -69,11 +69,11 @@ fn server_and_json_can_precede_or_follow_the_subcommand() {
 fn servers_can_be_host_names_and_comma_separated() {
     for text in ["localhost:9644", "[::1]:9644", "one.example:1,two.example:2,10.0.0.3:3"] {
         assert_eq!(
-            parsed(&format!("flumen --server {text} produce orders")).servers().unwrap().to_string(),
+            parsed(&format!("flumen --server {text} produce orders")).servers(None).unwrap().to_string(),
             text
         );
     }
-    let short = parsed("flumen topic list -b node1,9700,:9701,::1,[::2]").servers().unwrap().to_string();
+    let short = parsed("flumen topic list -b node1,9700,:9701,::1,[::2]").servers(None).unwrap().to_string();
     assert_eq!(short, "node1:9644,127.0.0.1:9700,127.0.0.1:9701,[::1]:9644,[::2]:9644");
     let invalid = refused("flumen topic list --server localhost:x");
     assert!(invalid.contains("--server") && invalid.contains("host:port"), "{invalid}");
@@ -84,7 +84,7 @@ fn bench_keeps_its_own_files_apart_from_json_and_server() {
     let line = "flumen bench ack --json-file r.json --html r.html --rounds 3 --json --server 127.0.0.1:1";
     let cli = parsed(line);
     assert!(cli.json);
-    assert_eq!(cli.servers().unwrap().to_string(), "127.0.0.1:1");
+    assert_eq!(cli.servers(None).unwrap().to_string(), "127.0.0.1:1");
     let Command::Bench(bench) = cli.command else { panic!("not bench") };
     assert_eq!(bench.common.json.as_deref(), Some(std::path::Path::new("r.json")));
     assert_eq!(bench.common.rounds, 3);

@@ -3,25 +3,34 @@
 
 mod members;
 
-use crate::machine;
+use super::credentials;
+use crate::cli::Cli;
+use crate::{machine, print};
 use flumen_bench::args::Common;
 use flumen_bench::cluster::Members;
-use flumen_bench::subject::{ChildNodes, Start};
+use flumen_bench::subject::{ChildNodes, SECURED_HOST, Start};
 use flumen_bench::{BenchArgs, Launchers};
-use flumen_client::Servers;
 use members::Processes;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
-/// Runs `flumen bench` with the global flags. If --server names several nodes, only the first is loaded.
-pub(crate) fn run(args: &BenchArgs, servers: Option<&Servers>, json: bool) -> ExitCode {
+/// Runs `flumen bench` with the global flags. If --server names several nodes, only the first is loaded. Without
+/// --server the benchmark starts its own nodes, whatever the credentials name.
+pub(crate) fn run(args: &BenchArgs, cli: &Cli) -> ExitCode {
     let mut args = args.clone();
-    if let Some(servers) = servers {
+    if let Some(servers) = &cli.node {
         args.common.server = servers.addresses().first().cloned();
     }
-    args.common.json_only |= json;
+    if cli.credentials.is_some() && args.common.server.is_none() {
+        print::report_error(
+            "the benchmark uses --credentials only for a running node; name it with --server",
+        );
+        return crate::exit::Exit::Usage.into();
+    }
+    args.common.credentials = credentials::path(cli);
+    args.common.json_only |= cli.json;
     flumen_bench::run(&args, &launchers(&args.common))
 }
 
@@ -34,11 +43,19 @@ fn launchers(common: &Common) -> Launchers {
         Arc::new(Processes { program, journal_mib, backend }) as Arc<dyn Members>
     });
     let nodes = program.map(|program| {
+        let init_program = program.clone();
         let nodes =
-            ChildNodes::new(move |start, address| start_command(&program, journal_mib, start, address));
+            ChildNodes::new(move |start, address| start_command(&program, journal_mib, start, address))
+                .with_security_init(move |dir| security_init_command(&init_program, dir));
         Arc::new(nodes) as Arc<dyn flumen_bench::subject::Nodes>
     });
     Launchers { backends: machine::baseline_backends(), nodes, members }
+}
+
+fn security_init_command(program: &Path, dir: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.args(["security", "init"]).arg(dir).args(["--hosts", SECURED_HOST]);
+    command
 }
 
 /// The command for a node with one shard on the CPU that the harness chose. Other settings keep their
@@ -53,6 +70,9 @@ fn start_command(program: &Path, journal_mib: u32, start: &Start, address: Socke
     }
     if !start.caches {
         command.args(["--set", "cache_bytes=1MiB"]);
+    }
+    if let Some(folder) = &start.security {
+        command.arg("--security").arg(folder);
     }
     command.arg("--native").arg(address.to_string());
     command.arg("--cores").arg(start.cpu.to_string());

@@ -98,12 +98,17 @@ impl OffsetCommitter {
     ) -> Result<T> {
         let began = Instant::now();
         loop {
+            let was_connected = self.node_client.is_some();
             let result = match &mut self.node_client {
                 Some(node_client) => call(node_client),
                 None => NodeClient::connect(&self.servers)
                     .and_then(|node_client| call(self.node_client.insert(node_client))),
             };
             match result {
+                // The login of an idle connection may have expired.
+                Err(error) if error.code == Code::AuthenticationFailed && was_connected => {
+                    self.node_client = None
+                }
                 Err(error)
                     if matches!(error.kind(), Kind::Closed | Kind::Retry)
                         && began.elapsed() < retry_timeout(stop) =>

@@ -8,7 +8,7 @@ mod output;
 use super::committer::{OffsetCommitter, Offsets, retry_timeout};
 use super::format::Format;
 use super::group;
-use super::node_client::{NodeClient, settings};
+use super::node_client::{NodeClient, client};
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
@@ -16,7 +16,7 @@ use crate::logging::StallNotes;
 use crate::print::{self, OutputFormat};
 use crate::start::stop_on_signals;
 use bounds::{Bounds, Newest};
-use flumen_client::blocking::{Client, Subscriber};
+use flumen_client::blocking::Subscriber;
 use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, SubscriberSettings};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{PartitionMetadata, TopicMetadata};
@@ -179,7 +179,7 @@ fn subscriber(
         OffsetSpec::Offset(offset) => Start::Offset(offset),
         OffsetSpec::Time(time) => Start::Time(time.resolve(super::node_client::now())),
     };
-    let client = Client::with_bootstrap_servers(servers.clone(), settings());
+    let client = client(servers);
     if let Some(group) = &args.group {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
         // No auto-commit: a record counts as processed only when it has left the output buffer.

@@ -2,13 +2,14 @@
 //! request to the owning shard, and retries while a node is starting. It is for subcommands that send a few
 //! requests and exit, not for producing or consuming.
 
+use super::credentials::{is_denied, security};
 use crate::cli::values::{OffsetSpec, pattern};
-use flumen_client::blocking::RawConnection;
+use flumen_client::blocking::{Client, RawConnection};
 use flumen_client::{Servers, Settings};
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
-    PartitionDescription, PartitionMetadata, Request, TopicMetadata, VERSION_ORDERS,
+    PartitionDescription, PartitionMetadata, ReplicasRequest, Request, TopicMetadata, VERSION_ORDERS, node,
 };
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant, SystemTime};
@@ -31,6 +32,20 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
+/// A blocking client with the settings and credentials of the command line.
+pub(crate) fn client(servers: &Servers) -> Client {
+    Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security())
+}
+
+/// Connects to a shard of a node, which forwards requests for partitions that other nodes lead.
+pub(crate) fn connect(server: &str, shard: Option<ShardId>, settings: &Settings) -> Result<RawConnection> {
+    RawConnection::connect_secure(server, shard, settings, &security())
+}
+
+fn connect_with_latest_protocol(server: &str, settings: &Settings) -> Result<RawConnection> {
+    RawConnection::connect_following_secure(server, Some(ShardId(0)), settings, &security())
+}
+
 /// The current time on this machine.
 pub(crate) fn now() -> UnixMillis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -44,22 +59,23 @@ pub(crate) fn call_once<R: Request>(server: &str, request: &R, settings: &Settin
 
 /// Opens a connection whose protocol version supports a kind of request.
 pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) -> Result<RawConnection> {
-    let connection = RawConnection::connect_following_with(server, Some(ShardId(0)), settings)?;
+    let connection = connect_with_latest_protocol(server, settings)?;
     if connection.hello().version < kind.since() {
-        return Err(Error::new(
-            Code::Unsupported,
-            format!(
-                "the node at {server} runs a release that does not support this command; upgrade it first"
-            ),
-        ));
+        return Err(too_old(server));
     }
     Ok(connection)
 }
 
-fn call_with_retries<R: Request>(connection: &mut RawConnection, request: &R) -> Result<R::Reply> {
+fn too_old(server: &str) -> Error {
+    let message =
+        format!("the node at {server} runs a release that does not support this command; upgrade it first");
+    Error::new(Code::Unsupported, message)
+}
+
+fn with_retries<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
     let (began, mut is_noted) = (Instant::now(), false);
     loop {
-        match connection.call(request) {
+        match call() {
             Err(error) if error.kind() == Kind::Retry && began.elapsed() < RETRY_TIMEOUT => {
                 if began.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut is_noted, true) {
                     crate::print::note(&format!("note: still waiting: {}", error.message));
@@ -83,7 +99,7 @@ pub(crate) struct NodeClient {
 impl NodeClient {
     /// Connects to the first node that responds. Fails with `Closed` if none does.
     pub(crate) fn connect(servers: &Servers) -> Result<NodeClient> {
-        let (server, first) = RawConnection::connect_first(servers, &settings())?;
+        let (server, first) = RawConnection::connect_first_secure(servers, &settings(), &security())?;
         Ok(NodeClient {
             server: server.to_owned(),
             hello: first.hello().clone(),
@@ -94,17 +110,28 @@ impl NodeClient {
 
     /// Sends a request to shard 0 with the latest protocol version. `None` if the node does not support it.
     pub(crate) fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
-        let connection = match &mut self.latest_protocol {
-            Some(connection) => connection,
-            none => none.insert(RawConnection::connect_following_with(
-                &self.server[..],
-                Some(ShardId(0)),
-                &settings(),
-            )?),
-        };
+        let connection = self.latest_protocol()?;
         (connection.hello().version >= VERSION_ORDERS)
-            .then(|| call_with_retries(connection, request))
+            .then(|| with_retries(|| connection.call(request)))
             .transpose()
+    }
+
+    /// Sends a request of a kind that is newer than release 0.1.0 to shard 0.
+    #[allow(dead_code)]
+    pub(crate) fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
+        let outdated = too_old(&self.server);
+        let connection = self.latest_protocol()?;
+        if connection.hello().features & node::FEATURE_SECURITY == 0 {
+            return Err(outdated);
+        }
+        with_retries(|| connection.call_node(request))
+    }
+
+    fn latest_protocol(&mut self) -> Result<&mut RawConnection> {
+        Ok(match &mut self.latest_protocol {
+            Some(connection) => connection,
+            none => none.insert(connect_with_latest_protocol(&self.server, &settings())?),
+        })
     }
 
     /// The node's address.
@@ -121,11 +148,9 @@ impl NodeClient {
     pub(crate) fn call_shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
         let connection = match self.connections.entry(shard) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(none) => {
-                none.insert(RawConnection::connect_with(&self.server[..], Some(shard), &settings())?)
-            }
+            Entry::Vacant(none) => none.insert(connect(&self.server, Some(shard), &settings())?),
         };
-        call_with_retries(connection, request)
+        with_retries(|| connection.call(request))
     }
 
     /// Sends a request to shard 0, which handles requests that are not about one partition.
@@ -176,6 +201,13 @@ impl NodeClient {
     }
 
     fn unknown(&mut self, name: &str) -> Error {
+        // The metadata omits a topic that the user may not describe; this request reports the denial.
+        if security().is_enabled()
+            && let Err(error) = self.call_if_supported(&ReplicasRequest { topic: name.to_owned() })
+            && is_denied(&error)
+        {
+            return error;
+        }
         let topics = self.topics().unwrap_or_default();
         let nearest = topics
             .iter()

@@ -2,14 +2,14 @@
 //! written.
 
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
-use super::node_client::{NodeClient, settings};
+use super::node_client::{NodeClient, client};
 use super::status;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::{self, OutputFormat, progress, units};
-use flumen_client::blocking::{Client, Producer};
+use flumen_client::blocking::Producer;
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
 use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::{Code, Error, Result, ShardId};
@@ -138,7 +138,7 @@ impl LineProducer {
         if let Some(number) = args.partition {
             NodeClient::partition(&topic, number)?;
         }
-        let client = Client::with_bootstrap_servers(servers.clone(), settings());
+        let client = client(servers);
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let defaults = producer_settings(args);
         let producer = client.producer(ProducerSettings {
@@ -277,9 +277,11 @@ fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Resul
     let topic_limit = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
     let bytes = match topic_limit {
         Some((_, bytes)) => bytes.parse().ok(),
-        None => {
-            status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize)
-        }
+        None => match status::of_shard(node_client, ShardId(0)) {
+            // A producer needs no right to describe the cluster.
+            Err(error) if error.code == Code::ClusterAuthorizationFailed => None,
+            status => status?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize),
+        },
     };
     Ok(bytes.unwrap_or(Limits::production().batch_bytes_max).min(ORDINARY_BATCH_BYTES_MAX))
 }

@@ -5,7 +5,7 @@ mod shell;
 mod worker;
 
 use super::consume;
-use super::node_client::{NodeClient, now, settings};
+use super::node_client::{NodeClient, client, now};
 use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
@@ -14,7 +14,7 @@ use crate::logging::StallNotes;
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
-use flumen_client::blocking::{Admin, Client};
+use flumen_client::blocking::Admin;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_wire::{QueueDescription, TopicMetadata, TrimRequest};
@@ -76,7 +76,7 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
         return Err(Error::new(Code::InvalidRequest, format!("{} is not a queue", topic.name)));
     }
     topics.retain(is_queue);
-    let (mut admin, now) = (Client::with_bootstrap_servers(servers.clone(), settings()).admin()?, now());
+    let (mut admin, now) = (client(servers).admin()?, now());
     let queues: Vec<_> =
         topics.iter().map(|topic| queue_stats(&mut admin, topic, now)).collect::<Result<_>>()?;
     let error = queues.iter().find_map(|queue| queue.error.clone());

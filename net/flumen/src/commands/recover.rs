@@ -6,7 +6,7 @@ use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::QuorumLoss;
-use flumen_model::{Kind, NodeId, RaftGroupId, Result};
+use flumen_model::{Code, Kind, NodeId, RaftGroupId, Result};
 use flumen_wire::{RECOVERY_CLIENT_ID, RecoverRequest};
 use serde::Serialize;
 use std::time::Duration;
@@ -61,7 +61,8 @@ fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> R
     let mut servers = servers.addresses().iter().peekable();
     loop {
         match call_once(servers.next().expect("there is at least one server"), &request, &settings) {
-            Err(error) if error.kind() == Kind::Closed && servers.peek().is_some() => {}
+            Err(error)
+                if (error.kind() == Kind::Closed || error.code == Code::Tls) && servers.peek().is_some() => {}
             response => {
                 return Ok(Recovery {
                     done: is_confirmed,

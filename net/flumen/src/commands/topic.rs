@@ -203,7 +203,10 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
 }
 
 fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) -> Result<()> {
-    node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
+    // Adding partitions needs another right than changing settings.
+    if !args.changes().is_empty() || args.partitions.is_none() {
+        node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
+    }
     if let Some(partitions) = args.partitions
         && node_client.topic(&args.name)?.partitions.len() != partitions as usize
     {

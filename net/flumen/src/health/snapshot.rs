@@ -1,11 +1,10 @@
 //! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing
 //! is cached. Nodes of earlier releases contribute the keys that they report.
 
-use crate::commands::node_client::settings;
+use crate::commands::node_client::{connect, settings};
 use crate::commands::status::parse;
 use crate::print::json_keys;
 use flumen_client::Settings;
-use flumen_client::blocking::RawConnection;
 use flumen_model::{Result, ShardId};
 use flumen_wire::StatusRequest;
 use serde::Serialize;
@@ -89,7 +88,7 @@ pub(crate) struct Node {
 pub(crate) fn poll(address: &str) -> Result<Vec<Value>> {
     let settings = Settings { connect_timeout: NODE_TIMEOUT, request_timeout: NODE_TIMEOUT, ..settings() };
     let status = |shard| {
-        let mut connection = RawConnection::connect_with(address, Some(ShardId(shard)), &settings)?;
+        let mut connection = connect(address, Some(ShardId(shard)), &settings)?;
         let json = connection.call(&StatusRequest {})?.json;
         parse(ShardId(shard), &json).map(|status| (connection.hello().shards, status))
     };

@@ -421,7 +421,12 @@ impl SendQueue {
     }
 
     /// Fails the records of the batches that are late by their creation time.
-    fn fail_oldest(&mut self, is_late: impl Fn(Moment) -> bool, error: impl Fn() -> Error, out: &mut Vec<Finished>) {
+    fn fail_oldest(
+        &mut self,
+        is_late: impl Fn(Moment) -> bool,
+        error: impl Fn() -> Error,
+        out: &mut Vec<Finished>,
+    ) {
         let mut index = 0;
         while let Some(batch) = self.batches.get_mut(index).filter(|batch| is_late(batch.created)) {
             let is_unresolved =

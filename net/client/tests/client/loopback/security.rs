@@ -95,7 +95,8 @@ async fn the_async_api_moves_more_than_the_socket_buffers_hold() {
 fn a_raw_connection_pipelines_batches_while_the_node_writes_single_bytes() {
     let server = server();
     server.listener().write_bytes = Some(1);
-    let mut raw = RawConnection::connect_secure(&server.addr, None, &limited(), &login(&server, "right")).unwrap();
+    let mut raw =
+        RawConnection::connect_secure(&server.addr, None, &limited(), &login(&server, "right")).unwrap();
     let raft_group = server.node().topics["t"].1[0];
     for value in large_values() {
         let mut batch = BatchBuilder::new(1 << 20, Compression::None).unwrap();
@@ -114,7 +115,8 @@ async fn each_handle_reports_a_refusal_and_then_stops_connecting() {
     let server = server();
     for (security, text) in [(login(&server, "wrong"), "wrong user"), (server.tls(), "needs a login")] {
         let client = Client::new(&server.addr, limited()).with_security(security);
-        let (producer, admin) = (client.producer(ProducerSettings::default()).unwrap(), client.admin().unwrap());
+        let (producer, admin) =
+            (client.producer(ProducerSettings::default()).unwrap(), client.admin().unwrap());
         let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
         let mut worker = client.worker("t", WorkerSettings::default()).unwrap();
         subscriber.add_topic("t");
@@ -174,7 +176,11 @@ fn a_node_without_tls_is_final_only_if_no_other_node_serves() {
 fn a_node_at_its_connection_limit_is_not_taken_for_one_without_tls() {
     let server = server();
     server.listener().plaintext_refusal = Some(Code::LimitReached);
-    assert_error(&client(&server.addr, login(&server, "right")).ping().unwrap_err(), Code::Closed, "LimitReached");
+    assert_error(
+        &client(&server.addr, login(&server, "right")).ping().unwrap_err(),
+        Code::Closed,
+        "LimitReached",
+    );
 }
 
 #[test]
@@ -185,7 +191,10 @@ fn an_offline_node_does_not_hide_a_wrong_password() {
     let servers = format!("{},{}", server.addr, restarting.addr);
     let error = send(&mut producer(&servers, login(&server, "wrong")), "v").unwrap_err();
     assert_error(&error, Code::AuthenticationFailed, "wrong user");
-    assert_eq!(client(&servers, login(&server, "wrong")).ping().unwrap_err().code, Code::AuthenticationFailed);
+    assert_eq!(
+        client(&servers, login(&server, "wrong")).ping().unwrap_err().code,
+        Code::AuthenticationFailed
+    );
 }
 
 #[test]

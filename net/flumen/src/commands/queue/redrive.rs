@@ -5,7 +5,7 @@
 //! that finds an unfinished transfer repeats its append, which the partition ignores if it already has the
 //! batch.
 
-use crate::commands::node_client::{NodeClient, connect_for, now, settings};
+use crate::commands::node_client::{NodeClient, connect, connect_for, now, settings};
 use crate::print::{self, OutputFormat, units};
 use bytes::Bytes;
 use flumen_client::Servers;
@@ -280,9 +280,7 @@ impl Redrive {
     fn connection(&mut self, shard: ShardId) -> Result<&mut RawConnection> {
         Ok(match self.connections.entry(shard) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(none) => {
-                none.insert(RawConnection::connect_with(self.node_client.server(), Some(shard), &settings())?)
-            }
+            Entry::Vacant(none) => none.insert(connect(self.node_client.server(), Some(shard), &settings())?),
         })
     }
 }

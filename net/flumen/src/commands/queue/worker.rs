@@ -3,6 +3,7 @@
 
 use super::shell;
 use crate::cli::queue::WorkerArgs;
+use crate::commands::credentials::security;
 use crate::commands::format::Format;
 use crate::commands::node_client::{NodeClient, settings};
 use crate::exit::Exit;
@@ -37,7 +38,7 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
-    let client = Client::with_bootstrap_servers(servers.clone(), settings());
+    let client = Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security());
     runtime.block_on(work(args, &client, format, &stop))
 }
 

@@ -173,7 +173,9 @@ impl SubscriberEngine {
             // No record is at or after the timestamp, so start at the end.
             Ok(None) => part.target = Target::Of(OffsetOf::Latest),
             // The caller is told of a refused login, and the partition continues if a later one succeeds.
-            Err(error) if is_retriable(&error) || is_security_refusal(&error) => return self.retry_later(id, now),
+            Err(error) if is_retriable(&error) || is_security_refusal(&error) => {
+                return self.retry_later(id, now);
+            }
             // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
             Err(error) if error.code == Code::UnknownTopic => {
                 self.session.routes().invalidate();
