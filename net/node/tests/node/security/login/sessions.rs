@@ -1,0 +1,141 @@
+//! Tests of bearer tokens, session lifetimes, re-authentication, and the sessions of deleted users.
+
+use super::*;
+use crate::common::kafka::name;
+use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
+use flumen_kafka::messages::{FetchRequest, FetchResponse};
+use flumen_model::UnixMillis;
+use flumen_model::security::{Operation, ResourceType};
+use flumen_sasl::{OAuthVerifier, TestIssuer};
+use std::sync::Arc;
+
+fn with_lifetime() -> Setup {
+    let login = || LoginConfig { session_lifetime: Some(Duration::from_secs(10)), ..LoginConfig::default() };
+    Setup { login, ..Setup::default() }
+}
+
+fn with_oauth() -> Setup {
+    let login = || LoginConfig { oauth: Some(Arc::new(TestIssuer::new(1).verifier())), ..LoginConfig::default() };
+    Setup { login, ..with_default_deadline() }
+}
+
+/// A token that expires after this many seconds.
+fn token(s: &Secured, key: u8, user: &str, seconds: i64) -> Credentials {
+    Credentials::bearer(TestIssuer::new(key).token(user, UnixMillis(s.backend.wall_ms() + seconds * 1000)))
+}
+
+#[test]
+fn a_session_ends_after_its_lifetime_unless_the_client_reauthenticates() {
+    run(1, with_lifetime(), |s| async move {
+        let (renewing, expiring, idle) = (s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await);
+        let (native_renewing, native_idle) = (s.native(1, 0, ADMIN).await, s.native(1, 1, ADMIN).await);
+        // These clients cannot learn the lifetime, and must not escape it.
+        let (bare, old) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
+        assert!(login_with_bare_messages(&bare, &plain(ADMIN)).await);
+        handshake(&old, 1, "PLAIN").await;
+        assert_eq!(authenticate(&old, 0, ClientExchange::start(&plain(ADMIN), [0; 24]).1).await.error_code, 0);
+        s.backend.sleep(Duration::from_secs(9)).await;
+        let admin = credentials_of(ADMIN);
+        assert_eq!((renewing.login(&admin).await, native_renewing.login(&admin).await), (Ok(10_000), Ok(10_000)));
+        assert!(closing_error(&s, &native_idle).await.message.contains("expired"));
+        s.backend.sleep(Duration::from_secs(3)).await;
+        assert!(is_served(&renewing).await && native_renewing.call(&PingRequest {}).await.is_ok());
+        assert!(!is_served(&expiring).await && !is_served(&bare).await && !is_served(&old).await);
+        // The Java client re-authenticates an idle connection only before its next request.
+        assert!(idle.login(&admin).await.is_ok() && is_served(&idle).await);
+    });
+}
+
+#[test]
+fn a_reauthentication_keeps_the_user_and_the_mechanism_and_is_paced() {
+    on_node(2, |s| async move {
+        s.add_user("app").await;
+        for (credentials, cause) in [(credentials_of(ADMIN), "keep the user"), (plain("app"), "keep the mechanism")] {
+            let (kafka, native) = (s.kafka(1, "app").await, s.native(1, 0, "app").await);
+            assert!(kafka.login(&credentials).await.is_err() && is_closed(&s, &kafka).await);
+            assert!(native.login(&credentials).await.unwrap_err().message.contains(cause));
+        }
+        let (client, credentials, started) = (s.kafka(1, "app").await, credentials_of("app"), s.backend.now());
+        for _ in 0..3 {
+            client.login(&credentials).await.unwrap();
+        }
+        assert_eq!(s.backend.now().since(started).as_secs(), 2);
+    });
+}
+
+#[test]
+fn a_deleted_users_connections_are_closed_even_while_they_wait_or_if_the_name_returns() {
+    on_node(3, |s| async move {
+        s.create_topic("orders", 1).await;
+        s.add_user("app").await;
+        s.allow("*", Operation::Read, ResourceType::Topic, "orders").await;
+        let (waiting, idle, native) = (s.kafka(1, "app").await, s.kafka(1, "app").await, s.native(1, 1, "app").await);
+        let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default().with_topic(name("orders")).with_partitions(vec![partition]);
+        let fetch = FetchRequest::default().with_max_wait_ms(20_000).with_min_bytes(1).with_topics(vec![topic]);
+        let fetch = timeout(&s.backend, CLOSED_WITHIN, waiting.try_call::<FetchResponse>(Api::Fetch, 11, &fetch));
+        let recreate = async {
+            s.delete_user("app").await;
+            s.add_user("app").await;
+        };
+        let (fetched, ()) = join2(fetch, recreate).await;
+        assert!(fetched.is_ok() && is_closed(&s, &waiting).await && is_closed(&s, &idle).await);
+        assert!(closing_error(&s, &native).await.message.contains("deleted"));
+        assert!(is_served(&s.kafka(1, "app").await).await);
+    });
+}
+
+#[test]
+fn a_token_names_the_user_and_its_expiry_ends_the_session() {
+    run(4, with_oauth(), |s| async move {
+        s.kafka(1, ADMIN).await;
+        let (kafka, native) = (s.kafka_anonymous(1).await, s.native_anonymous(1, 0).await);
+        let lifetime_ms = kafka.login(&token(&s, 1, "app", 5)).await.unwrap();
+        assert!((3500..=5000).contains(&lifetime_ms), "{lifetime_ms}");
+        native.login(&token(&s, 1, "app", 5)).await.unwrap();
+        assert!(native.call(&StatusRequest {}).await.is_err());
+        s.allow("app", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
+        assert!(native.login(&token(&s, 1, "app", 1 << 50)).await.unwrap() < (i64::MAX / 1_000_000) as u64);
+        assert!(is_served(&kafka).await);
+        s.backend.sleep(Duration::from_secs(6)).await;
+        assert!(!is_served(&kafka).await && native.call(&StatusRequest {}).await.is_ok());
+    });
+}
+
+#[test]
+fn a_bad_token_gets_a_status_and_then_the_cause() {
+    run(5, with_oauth(), |s| async move {
+        let (kafka, expired) = (s.kafka_anonymous(1).await, token(&s, 1, "app", -60));
+        handshake(&kafka, 1, "OAUTHBEARER").await;
+        let status = authenticate(&kafka, 2, ClientExchange::start(&expired, [0; 24]).1).await;
+        assert_eq!((status.error_code, &status.auth_bytes[..]), (0, &br#"{"status":"invalid_token"}"#[..]));
+        // A valid token in place of the acknowledgement does not help.
+        let refusal = authenticate(&kafka, 2, ClientExchange::start(&token(&s, 1, "app", 60), [0; 24]).1).await;
+        assert!(refusal.error_code == 58 && refusal.error_message.unwrap().contains("expired"));
+        assert!(s.native_anonymous(1, 0).await.login(&expired).await.unwrap_err().message.contains("expired"));
+        assert!(!login_with_bare_messages(&s.kafka_anonymous(1).await, &expired).await);
+    });
+}
+
+#[test]
+fn a_token_of_a_new_key_waits_for_the_refresh_and_a_node_without_keys_lets_clients_retry() {
+    let login = || {
+        let verifier = OAuthVerifier::new(TestIssuer::ISSUER, TestIssuer::AUDIENCE, "sub");
+        LoginConfig { oauth: Some(Arc::new(verifier)), ..LoginConfig::default() }
+    };
+    run(6, Setup { login, ..with_default_deadline() }, |s| async move {
+        let verifier = s.security(1).login.oauth.clone().unwrap();
+        let login = async |key| s.kafka_anonymous(1).await.login(&token(&s, key, "app", 60)).await.map_err(|error| error.code);
+        assert_eq!(login(1).await, Err(Code::Closed));
+        for key in [1, 2] {
+            verifier.take_refresh_request();
+            let refresh = async {
+                s.backend.sleep(Duration::from_secs(1)).await;
+                assert!(verifier.take_refresh_request());
+                verifier.finish_refresh(Some(TestIssuer::new(key).keys()));
+            };
+            assert!(join2(login(key), refresh).await.0.is_ok());
+        }
+        assert_eq!(login(1).await, Err(Code::AuthenticationFailed));
+    });
+}
