@@ -20,7 +20,7 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// How often the thread checks for a requested refresh. The cores only set a flag.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The settings under `security.oauth`.
+/// The `oauth_` settings.
 #[derive(Clone, Debug)]
 pub(crate) struct OAuthSettings {
     /// A path, an `https` URL, or an `http` URL on loopback.
@@ -33,16 +33,10 @@ pub(crate) struct OAuthSettings {
     pub principal_claim: String,
 }
 
-/// Validates the settings and starts the thread, which ends when the verifier is dropped. A file is read at once.
+/// Starts the thread, which ends when the verifier is dropped. A file is read at once,
+/// and an invalid file or URL is an error.
 pub(crate) fn start(settings: &OAuthSettings) -> Result<Arc<OAuthVerifier>> {
     let OAuthSettings { jwks, issuer, audience, ca, principal_claim } = settings;
-    for (key, value) in [("issuer", issuer), ("audience", audience), ("principal_claim", principal_claim)] {
-        if value.is_empty() {
-            return Err(invalid(format!(
-                "security.oauth.{key} is not set; it is required with security.oauth.jwks"
-            )));
-        }
-    }
     let verifier = Arc::new(OAuthVerifier::new(issuer, audience, principal_claim));
     let source = Source::new(jwks, ca.as_deref())?;
     if source.is_file() {

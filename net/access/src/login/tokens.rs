@@ -27,7 +27,7 @@ impl NodeSecurity {
     }
 
     fn verifier(&self) -> Result<&Arc<OAuthVerifier>> {
-        let disabled = || failed("bearer tokens are not enabled; use a password, or set security.oauth.jwks");
+        let disabled = || failed("bearer tokens are not enabled; use a password, or set oauth_jwks");
         self.login.oauth.as_ref().ok_or_else(disabled)
     }
 }

@@ -48,8 +48,7 @@ impl Source {
             return Ok(Source::File(path.into()));
         }
         // The value is not quoted, because a URL may hold a secret.
-        let refuse =
-            |cause: &str| invalid(format!("security.oauth.jwks {cause}; use an https URL or a path"));
+        let refuse = |cause: &str| invalid(format!("oauth_jwks {cause}; use an https URL or a path"));
         let uri: Uri = jwks.parse().map_err(|_| refuse("is not a valid URL"))?;
         let authority = uri.authority().ok_or_else(|| refuse("has no host"))?;
         if authority.as_str().contains('@') {
@@ -78,7 +77,7 @@ impl Source {
     /// Blocks until the keys are loaded.
     pub(super) fn load(&self) -> Result<KeySet> {
         let failed = |cause: &dyn fmt::Display| {
-            invalid(format!("failed to load the JWKS from {self} (security.oauth.jwks): {cause}"))
+            invalid(format!("failed to load the JWKS from {self} (oauth_jwks): {cause}"))
         };
         let document = match self {
             Source::File(path) => read_file(path),
@@ -119,8 +118,8 @@ fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if roots.is_empty() {
-        let message = "the system has no CA certificates to verify security.oauth.jwks with; install \
-                       ca-certificates, or set security.oauth.ca";
+        let message = "the system has no CA certificates to verify oauth_jwks with; install \
+                       ca-certificates, or set oauth_ca";
         return Err(invalid(message.to_owned()));
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
@@ -144,9 +143,8 @@ impl Endpoint {
         let Some(tls) = &self.tls else { return self.get(stream).await };
         let handshake =
             TlsConnector::from(tls.clone()).connect(ServerName::try_from(self.host.clone())?, stream);
-        let stream = handshake
-            .await
-            .map_err(|error| format!("TLS failed: {error}; for a private CA set security.oauth.ca"))?;
+        let stream =
+            handshake.await.map_err(|error| format!("TLS failed: {error}; for a private CA set oauth_ca"))?;
         self.get(stream).await
     }
 

@@ -112,18 +112,16 @@ fn an_https_server_is_verified_against_the_configured_ca() {
         Source::new(&url, Some(ca.path())).unwrap().load()
     };
     assert_eq!(load_with(&own), Ok(TestIssuer::new(1).keys()));
-    assert!(load_with(&other).unwrap_err().message.contains("security.oauth.ca"));
+    assert!(load_with(&other).unwrap_err().message.contains("oauth_ca"));
 }
 
 #[test]
-fn a_start_needs_valid_settings_and_a_readable_file_but_no_provider() {
+fn a_start_needs_a_valid_file_but_no_provider() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     assert!(start(&settings(path)).unwrap_err().message.contains(path));
     std::fs::write(path, TestIssuer::new(1).jwks()).unwrap();
     assert_eq!(verify(&start(&settings(&format!("file://{path}"))).unwrap(), 1), Ok(()));
-    let error = start(&OAuthSettings { audience: String::new(), ..settings(path) }).unwrap_err();
-    assert!(error.message.contains("security.oauth.audience"), "{error}");
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let verifier = start(&settings(&format!("http://{}/", silent.local_addr().unwrap()))).unwrap();
     assert_eq!(verify(&verifier, 1), Err(TokenError::NoKeys));
@@ -137,7 +135,7 @@ fn unsafe_and_malformed_urls_are_refused() {
     for (url, cause) in [
         (format!("http://0.0.0.0:{port}/keys"), "beyond loopback"),
         (format!("https://user:hunter2@127.0.0.1:{port}/keys"), "user name"),
-        (format!("https://127.0.0.1:{port}00000/keys"), "security.oauth.jwks"),
+        (format!("https://127.0.0.1:{port}00000/keys"), "oauth_jwks"),
         (format!("ftp://127.0.0.1:{port}/keys"), "scheme"),
     ] {
         let error = Source::new(&url, None).err().unwrap();

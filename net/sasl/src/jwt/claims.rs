@@ -16,7 +16,7 @@ impl OAuthVerifier {
         let claims: Map<String, Value> = serde_json::from_slice(payload).map_err(not_a_jwt)?;
         if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
             return Err(TokenError::Invalid(format!(
-                "the token's issuer is not `{}`; compare its `iss` with security.oauth.issuer",
+                "the token's issuer is not `{}`; compare its `iss` with oauth_issuer",
                 self.issuer
             )));
         }
@@ -26,7 +26,7 @@ impl OAuthVerifier {
         };
         if !audiences.iter().any(|audience| audience.as_str() == Some(&self.audience)) {
             return Err(TokenError::Invalid(format!(
-                "the token's audience does not include `{}`; compare its `aud` with security.oauth.audience",
+                "the token's audience does not include `{}`; compare its `aud` with oauth_audience",
                 self.audience
             )));
         }
@@ -46,7 +46,7 @@ impl OAuthVerifier {
         match claims.get(&self.principal_claim).and_then(Value::as_str) {
             Some(user) if is_user_name(user) => Ok(VerifiedToken { user: user.to_owned(), lifetime }),
             _ => Err(TokenError::Invalid(format!(
-                "the token's claim `{}` is missing or is not a valid user name; see security.oauth.principal_claim",
+                "the token's claim `{}` is missing or is not a valid user name; see oauth_principal_claim",
                 self.principal_claim
             ))),
         }

@@ -12,8 +12,8 @@ use flumen_io::local::{join2, timeout};
 use flumen_io::mem::Link;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{
-    MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use flumen_model::node::limits::Limits;
 use flumen_model::security::ScramMechanism::{Sha256, Sha512};
@@ -39,7 +39,11 @@ fn plain(user: &str) -> Credentials {
 }
 
 fn set_password(user: &str, password: &str) -> AlterUserRequest {
-    AlterUserRequest { name: user.to_owned(), credentials: simulated::credentials(password), must_be_new: false }
+    AlterUserRequest {
+        name: user.to_owned(),
+        credentials: simulated::credentials(password),
+        must_be_new: false,
+    }
 }
 
 async fn is_served(client: &KafkaClient) -> bool {
@@ -52,7 +56,8 @@ async fn is_closed(s: &Secured, client: &KafkaClient) -> bool {
 
 /// The error with which the node closes a native connection.
 async fn closing_error(s: &Secured, client: &NativeClient) -> Error {
-    let (_, body) = timeout(&s.backend, CLOSED_WITHIN, client.reply()).await.unwrap().expect("an error frame");
+    let (_, body) =
+        timeout(&s.backend, CLOSED_WITHIN, client.reply()).await.unwrap().expect("an error frame");
     assert_eq!(timeout(&s.backend, CLOSED_WITHIN, client.reply()).await, Ok(None));
     decode_reply::<HelloRequest>(&body).unwrap_err()
 }
@@ -85,9 +90,11 @@ fn every_password_mechanism_works_on_both_protocols_and_both_handshake_versions(
     on_node(1, |s| async move {
         // The PLAIN message is shorter than any request header.
         s.change(&set_password("a", "b")).await;
-        for credentials in
-            [Credentials::plain("a", "b"), Credentials::scram(Sha256, "a", "b"), Credentials::scram(Sha512, "a", "b")]
-        {
+        for credentials in [
+            Credentials::plain("a", "b"),
+            Credentials::scram(Sha256, "a", "b"),
+            Credentials::scram(Sha512, "a", "b"),
+        ] {
             let (kafka, old, native) =
                 (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await, s.native_anonymous(1, 1).await);
             assert_eq!((kafka.login(&credentials).await, native.login(&credentials).await), (Ok(0), Ok(0)));
@@ -107,11 +114,16 @@ fn an_unknown_user_is_refused_like_a_wrong_password_and_the_audit_log_has_no_sec
         let mut messages = Vec::new();
         // The second client has swapped its user name and password.
         for (user, password) in [(ADMIN, "hunter2"), ("hunter2", ADMIN)] {
-            for credentials in [Credentials::plain(user, password), Credentials::scram(Sha256, user, password)] {
+            for credentials in
+                [Credentials::plain(user, password), Credentials::scram(Sha256, user, password)]
+            {
                 let (kafka, native) = (s.kafka_anonymous(1).await, s.native_anonymous(1, 0).await);
                 messages.push(kafka.login(&credentials).await.unwrap_err().message);
                 let early_close = timeout(&s.backend, Duration::from_millis(300), kafka.response()).await;
-                assert!(early_close.is_err() && is_closed(&s, &kafka).await, "the close follows after a pause");
+                assert!(
+                    early_close.is_err() && is_closed(&s, &kafka).await,
+                    "the close follows after a pause"
+                );
                 messages.push(format!("58 {}", native.login(&credentials).await.unwrap_err().message));
                 assert_eq!(closing_error(&s, &native).await.code, Code::AuthenticationFailed);
             }
@@ -207,7 +219,9 @@ fn a_new_user_can_log_in_at_once_on_a_node_that_lags() {
         s.add_user("first").await;
         let slow = Link { cut: false, delay: Duration::from_millis(40), ..Link::CUT };
         let mut request = set_password("", "secret");
-        for (lagging, other, is_plain) in (1..=3).flat_map(|id| [(id, id % 3 + 1, true), (id, id % 3 + 1, false)]) {
+        for (lagging, other, is_plain) in
+            (1..=3).flat_map(|id| [(id, id % 3 + 1, true), (id, id % 3 + 1, false)])
+        {
             s.cluster.heal_links();
             for id in (1..=3).filter(|id| *id != lagging) {
                 s.cluster.set_link(s.machine(id), s.machine(lagging), slow);

@@ -9,7 +9,10 @@ use flumen_wire::node::{AuthenticateRequest, encode_request};
 use flumen_wire::{Acks, FrameKind, ProduceRequest};
 
 async fn gets_versions(client: &KafkaClient) -> bool {
-    client.try_call::<ApiVersionsResponse>(Api::ApiVersions, 3, &ApiVersionsRequest::default()).await.is_some()
+    client
+        .try_call::<ApiVersionsResponse>(Api::ApiVersions, 3, &ApiVersionsRequest::default())
+        .await
+        .is_some()
 }
 
 #[test]
@@ -43,7 +46,8 @@ fn a_native_request_may_be_sent_directly_behind_the_login() {
         s.kafka(1, ADMIN).await;
         let (native, mut frames) = (s.native_anonymous(1, 0).await, bytes::BytesMut::new());
         let token = ClientExchange::start(&plain(ADMIN), [0; 24]).1.into();
-        encode_request(1, &AuthenticateRequest { mechanism: "PLAIN".to_owned(), token }, &mut frames).unwrap();
+        encode_request(1, &AuthenticateRequest { mechanism: "PLAIN".to_owned(), token }, &mut frames)
+            .unwrap();
         frames.extend(raw::request(2, &PingRequest {}));
         native.send(frames.freeze()).await;
         let ((login, _), (ping, body)) = (native.reply().await.unwrap(), native.reply().await.unwrap());
@@ -55,7 +59,8 @@ fn a_native_request_may_be_sent_directly_behind_the_login() {
 fn a_large_frame_is_refused_by_its_length_and_so_is_an_endless_series_of_small_ones() {
     run(3, with_default_deadline(), |s| async move {
         let start_of_produce = [&70_000_u32.to_be_bytes()[..], &[0; 2]].concat();
-        let (large, bare, known) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await, s.kafka(1, ADMIN).await);
+        let (large, bare, known) =
+            (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await, s.kafka(1, ADMIN).await);
         handshake(&bare, 0, "PLAIN").await;
         for (client, is_refused) in [(large, true), (bare, true), (known, false)] {
             client.send(start_of_produce.clone()).await;

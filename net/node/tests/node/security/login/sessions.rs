@@ -15,7 +15,8 @@ fn with_lifetime() -> Setup {
 }
 
 fn with_oauth() -> Setup {
-    let login = || LoginConfig { oauth: Some(Arc::new(TestIssuer::new(1).verifier())), ..LoginConfig::default() };
+    let login =
+        || LoginConfig { oauth: Some(Arc::new(TestIssuer::new(1).verifier())), ..LoginConfig::default() };
     Setup { login, ..with_default_deadline() }
 }
 
@@ -27,16 +28,23 @@ fn token(s: &Secured, key: u8, user: &str, seconds: i64) -> Credentials {
 #[test]
 fn a_session_ends_after_its_lifetime_unless_the_client_reauthenticates() {
     run(1, with_lifetime(), |s| async move {
-        let (renewing, expiring, idle) = (s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await);
+        let (renewing, expiring, idle) =
+            (s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await);
         let (native_renewing, native_idle) = (s.native(1, 0, ADMIN).await, s.native(1, 1, ADMIN).await);
         // These clients cannot learn the lifetime, and must not escape it.
         let (bare, old) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
         assert!(login_with_bare_messages(&bare, &plain(ADMIN)).await);
         handshake(&old, 1, "PLAIN").await;
-        assert_eq!(authenticate(&old, 0, ClientExchange::start(&plain(ADMIN), [0; 24]).1).await.error_code, 0);
+        assert_eq!(
+            authenticate(&old, 0, ClientExchange::start(&plain(ADMIN), [0; 24]).1).await.error_code,
+            0
+        );
         s.backend.sleep(Duration::from_secs(9)).await;
         let admin = credentials_of(ADMIN);
-        assert_eq!((renewing.login(&admin).await, native_renewing.login(&admin).await), (Ok(10_000), Ok(10_000)));
+        assert_eq!(
+            (renewing.login(&admin).await, native_renewing.login(&admin).await),
+            (Ok(10_000), Ok(10_000))
+        );
         assert!(closing_error(&s, &native_idle).await.message.contains("expired"));
         s.backend.sleep(Duration::from_secs(3)).await;
         assert!(is_served(&renewing).await && native_renewing.call(&PingRequest {}).await.is_ok());
@@ -50,12 +58,15 @@ fn a_session_ends_after_its_lifetime_unless_the_client_reauthenticates() {
 fn a_reauthentication_keeps_the_user_and_the_mechanism_and_is_paced() {
     on_node(2, |s| async move {
         s.add_user("app").await;
-        for (credentials, cause) in [(credentials_of(ADMIN), "keep the user"), (plain("app"), "keep the mechanism")] {
+        for (credentials, cause) in
+            [(credentials_of(ADMIN), "keep the user"), (plain("app"), "keep the mechanism")]
+        {
             let (kafka, native) = (s.kafka(1, "app").await, s.native(1, 0, "app").await);
             assert!(kafka.login(&credentials).await.is_err() && is_closed(&s, &kafka).await);
             assert!(native.login(&credentials).await.unwrap_err().message.contains(cause));
         }
-        let (client, credentials, started) = (s.kafka(1, "app").await, credentials_of("app"), s.backend.now());
+        let (client, credentials, started) =
+            (s.kafka(1, "app").await, credentials_of("app"), s.backend.now());
         for _ in 0..3 {
             client.login(&credentials).await.unwrap();
         }
@@ -69,11 +80,14 @@ fn a_deleted_users_connections_are_closed_even_while_they_wait_or_if_the_name_re
         s.create_topic("orders", 1).await;
         s.add_user("app").await;
         s.allow("*", Operation::Read, ResourceType::Topic, "orders").await;
-        let (waiting, idle, native) = (s.kafka(1, "app").await, s.kafka(1, "app").await, s.native(1, 1, "app").await);
+        let (waiting, idle, native) =
+            (s.kafka(1, "app").await, s.kafka(1, "app").await, s.native(1, 1, "app").await);
         let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default().with_topic(name("orders")).with_partitions(vec![partition]);
-        let fetch = FetchRequest::default().with_max_wait_ms(20_000).with_min_bytes(1).with_topics(vec![topic]);
-        let fetch = timeout(&s.backend, CLOSED_WITHIN, waiting.try_call::<FetchResponse>(Api::Fetch, 11, &fetch));
+        let fetch =
+            FetchRequest::default().with_max_wait_ms(20_000).with_min_bytes(1).with_topics(vec![topic]);
+        let fetch =
+            timeout(&s.backend, CLOSED_WITHIN, waiting.try_call::<FetchResponse>(Api::Fetch, 11, &fetch));
         let recreate = async {
             s.delete_user("app").await;
             s.add_user("app").await;
@@ -110,9 +124,12 @@ fn a_bad_token_gets_a_status_and_then_the_cause() {
         let status = authenticate(&kafka, 2, ClientExchange::start(&expired, [0; 24]).1).await;
         assert_eq!((status.error_code, &status.auth_bytes[..]), (0, &br#"{"status":"invalid_token"}"#[..]));
         // A valid token in place of the acknowledgement does not help.
-        let refusal = authenticate(&kafka, 2, ClientExchange::start(&token(&s, 1, "app", 60), [0; 24]).1).await;
+        let refusal =
+            authenticate(&kafka, 2, ClientExchange::start(&token(&s, 1, "app", 60), [0; 24]).1).await;
         assert!(refusal.error_code == 58 && refusal.error_message.unwrap().contains("expired"));
-        assert!(s.native_anonymous(1, 0).await.login(&expired).await.unwrap_err().message.contains("expired"));
+        assert!(
+            s.native_anonymous(1, 0).await.login(&expired).await.unwrap_err().message.contains("expired")
+        );
         assert!(!login_with_bare_messages(&s.kafka_anonymous(1).await, &expired).await);
     });
 }
@@ -125,7 +142,9 @@ fn a_token_of_a_new_key_waits_for_the_refresh_and_a_node_without_keys_lets_clien
     };
     run(6, Setup { login, ..with_default_deadline() }, |s| async move {
         let verifier = s.security(1).login.oauth.clone().unwrap();
-        let login = async |key| s.kafka_anonymous(1).await.login(&token(&s, key, "app", 60)).await.map_err(|error| error.code);
+        let login = async |key| {
+            s.kafka_anonymous(1).await.login(&token(&s, key, "app", 60)).await.map_err(|error| error.code)
+        };
         assert_eq!(login(1).await, Err(Code::Closed));
         for key in [1, 2] {
             verifier.take_refresh_request();
