@@ -130,11 +130,12 @@ fn node_text(node: &NodeReport) -> String {
 
 fn client_text(client: &ClientReport) -> String {
     format!(
-        "wrote {}: client settings and a certificate for {}, valid until {}\n\nGrant it rights with `flumen acl`, and \
-         connect with --credentials {}\n",
+        "wrote {}: client settings and a certificate for {}, valid until {}\n\nGrant it rights, and then connect \
+         with --credentials {}:\n  flumen acl add --user CN={} --produce TOPIC --consume TOPIC\n",
         client.directory,
         client.principal,
         flumen_tls::format_time(UnixMillis(client.expires_ms)),
-        shell_word(Path::new(&client.directory))
+        shell_word(Path::new(&client.directory)),
+        client.name
     )
 }

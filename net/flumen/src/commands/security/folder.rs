@@ -1,9 +1,9 @@
 //! The names of the security files, and how a folder of them is written.
 
 use flumen_model::{Code, Error, Result};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 pub(super) const CA: &str = "ca.pem";
@@ -20,13 +20,15 @@ pub(super) const ADMIN: &str = "admin";
 pub(super) type Entry = (&'static str, String);
 
 pub(super) fn is_node_folder(folder: &Path) -> bool {
-    folder.join(PEER_SECRET).exists() && !folder.join(ADMIN).is_dir()
+    folder.join(PEER_SECRET).exists()
 }
 
 /// Creates the folder if necessary, and replaces these files in it. All are written before the first is renamed
 /// into place, so a node that reloads them never reads part of a file, and a full disk changes nothing.
 pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
     create_directory(folder)?;
+    // In a folder such as /tmp, another user could have created the old file in order to own the new one.
+    let is_private = fs::metadata(folder).is_ok_and(|folder| folder.mode() & 0o002 == 0);
     let suffix = random_hex::<4>();
     let paths: Vec<(PathBuf, PathBuf)> = entries
         .iter()
@@ -34,7 +36,7 @@ pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
         .collect();
     let write_all = || {
         for ((temporary, target), entry) in paths.iter().zip(entries) {
-            write_new(temporary, entry, fs::metadata(target).ok()).map_err(|error| failed(target, &error))?;
+            write_new(temporary, entry, fs::metadata(target).ok().filter(|_| is_private)).map_err(|error| failed(target, &error))?;
         }
         for (temporary, target) in &paths {
             fs::rename(temporary, target).map_err(|error| failed(target, &error))?;
@@ -66,7 +68,7 @@ fn write_new(path: &Path, (name, text): &Entry, replaced: Option<fs::Metadata>) 
         if let Some(old) = &replaced
             && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()
         {
-            file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode | (old.mode() & 0o040)))?;
+            file.set_permissions(Permissions::from_mode(mode | (old.mode() & 0o040)))?;
         }
         file.write_all(text.as_bytes())?;
         file.sync_all()
@@ -74,6 +76,7 @@ fn write_new(path: &Path, (name, text): &Entry, replaced: Option<fs::Metadata>) 
     fill().inspect_err(|_| drop(fs::remove_file(path)))
 }
 
+/// The codes select the exit codes for a missing permission and for a disk error.
 fn failed(path: &Path, error: &io::Error) -> Error {
     let (code, remedy) = match error.kind() {
         io::ErrorKind::PermissionDenied => (Code::LimitReached, "check its owner and permissions"),
