@@ -71,6 +71,7 @@ pub static TARGETS: &[Target] = &[
     target("scram_client", flumen_sasl::fuzz_targets::scram_client),
     target("jwt", flumen_sasl::fuzz_targets::jwt),
     target("jwks", flumen_sasl::fuzz_targets::jwks),
+    target("certificate", flumen_tls::fuzz_targets::certificate),
     // Other nodes.
     target("raft_message", flumen_replication::fuzz_targets::raft_message),
     Target {

@@ -1,9 +1,14 @@
-//! Seeds for logins: the messages of each SASL mechanism, tokens and key sets.
+//! Seeds for logins: the messages of each SASL mechanism, tokens, key sets and certificates.
 
 use super::{Seed, seed};
 use flumen_model::UnixMillis;
 use flumen_sasl::TestIssuer;
 use flumen_sasl::fuzz_targets::sample_jwks;
+use flumen_tls::rustls::pki_types::CertificateDer;
+use flumen_tls::rustls::pki_types::pem::PemObject;
+
+/// A fixed certificate, because new ones have random keys and signatures.
+const CERTIFICATE: &[u8] = include_bytes!("certificate.pem");
 
 pub(super) fn seeds() -> Vec<Seed> {
     // The targets use nonces of zeros, and a newline between two messages.
@@ -19,5 +24,7 @@ pub(super) fn seeds() -> Vec<Seed> {
         seed("jwt", "rsa", issuer.sign(r#"{"alg":"RS256","kid":"r"}"#, claims)),
         seed("jwt", "claims", claims),
         seed("jwks", "keys", sample_jwks()),
+        seed("certificate", "pem", CERTIFICATE),
+        seed("certificate", "der", CertificateDer::from_pem_slice(CERTIFICATE).expect("the file is PEM")),
     ]
 }

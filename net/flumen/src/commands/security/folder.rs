@@ -36,7 +36,8 @@ pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
         .collect();
     let write_all = || {
         for ((temporary, target), entry) in paths.iter().zip(entries) {
-            write_new(temporary, entry, fs::metadata(target).ok().filter(|_| is_private)).map_err(|error| failed(target, &error))?;
+            write_new(temporary, entry, fs::metadata(target).ok().filter(|_| is_private))
+                .map_err(|error| failed(target, &error))?;
         }
         for (temporary, target) in &paths {
             fs::rename(temporary, target).map_err(|error| failed(target, &error))?;
