@@ -11,8 +11,9 @@ COPY --from=build /built/bin/flumen /usr/bin/flumen
 RUN useradd --system --user-group flumen && install -d -o flumen -g flumen /var/lib/flumen
 USER flumen
 VOLUME /var/lib/flumen
-HEALTHCHECK --start-period=5m CMD ["flumen", "status"]
+# A node with security writes the credentials that the first command uses.
+HEALTHCHECK --start-period=5m CMD flumen status --credentials /var/lib/flumen/local-admin 2>/dev/null || flumen status
 ENTRYPOINT ["flumen"]
 # The default listens on loopback, for --network host. With published ports, use:
-# start --insecure --native 0.0.0.0:9644 --kafka 0.0.0.0:9092 --set kafka_advertised=HOST
+# start --security FOLDER --native 0.0.0.0:9644 --kafka 0.0.0.0:9092 --set kafka_advertised=HOST
 CMD ["start"]

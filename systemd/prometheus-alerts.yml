@@ -85,3 +85,29 @@ groups:
         for: 0m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is restarting repeatedly: journalctl -u flumen"}
+      - alert: FlumenCertificateExpiring
+        expr: flumen_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days: flumen security cert"}
+      - alert: FlumenCertificateExpiringSoon
+        # Once it has expired, this Prometheus cannot scrape the node either.
+        expr: flumen_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+        for: 0m
+        labels: {severity: critical}
+        annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 3 days, and then nothing can connect: flumen security cert"}
+      - alert: FlumenCertificateReloadFailing
+        expr: flumen_certificate_reload_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot use its new certificate files, and would not restart with them: journalctl -u flumen"}
+      - alert: FlumenSecurityNotEnforced
+        expr: flumen_security_mode{mode="enforce"} == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} serves clients without a login: flumen security status"}
+      - alert: FlumenLoginFailures
+        expr: rate(flumen_login_failures_total[5m]) + rate(flumen_tls_handshake_failures_total[5m]) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} keeps refusing logins or TLS handshakes: its log names the clients"}

@@ -27,3 +27,8 @@ pub fn io_uring_unavailable_reason() -> Option<String> {
     let reason = ring_backend::preflight().err()?;
     glommio_backend::preflight().is_err().then_some(reason)
 }
+
+/// The monotonic clock of the real backends, for other threads that share state with a node's cores.
+pub fn monotonic_now() -> Mono {
+    real::clock::mono()
+}

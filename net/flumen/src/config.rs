@@ -6,6 +6,7 @@ mod file;
 mod keys;
 #[cfg(test)]
 mod reference;
+mod security;
 mod show;
 pub(crate) mod units;
 
@@ -113,8 +114,22 @@ pub(crate) struct Config {
     pub(crate) broker_per_core: bool,
     /// Create a topic when a Kafka client requests one that does not exist.
     pub(crate) auto_create_topics: bool,
-    /// Allow listening on non-loopback addresses.
+    /// Allow listening on non-loopback addresses without security.
     pub(crate) insecure: bool,
+    /// The folder with the node's certificate and secrets; `None` runs without security.
+    pub(crate) security: Option<PathBuf>,
+    /// How long a login lasts; 0 means for as long as its connection.
+    pub(crate) session_lifetime_ms: u64,
+    /// The URL or path of the keys that sign OAuth tokens; `None` accepts no tokens.
+    pub(crate) oauth_jwks: Option<String>,
+    /// The issuer that a token must name.
+    pub(crate) oauth_issuer: String,
+    /// The audience that a token must name.
+    pub(crate) oauth_audience: String,
+    /// The claim that holds a token's user name.
+    pub(crate) oauth_principal_claim: String,
+    /// The CA of the server at `oauth_jwks`; `None` trusts the system's.
+    pub(crate) oauth_ca: Option<PathBuf>,
     /// The CPUs that run the shards.
     pub(crate) cores: Cores,
     /// Number of shards in a new data directory; `None` means one per core.
@@ -159,6 +174,13 @@ impl Default for Config {
             broker_per_core: false,
             auto_create_topics: true,
             insecure: false,
+            security: None,
+            session_lifetime_ms: 0,
+            oauth_jwks: None,
+            oauth_issuer: String::new(),
+            oauth_audience: String::new(),
+            oauth_principal_claim: "sub".to_owned(),
+            oauth_ca: None,
             cores: Cores::Auto,
             shards: None,
             spin_us: 50,
@@ -268,9 +290,8 @@ impl Config {
 
     /// Validates the constraints between values, and the limits of the on-disk formats.
     fn check(&self) -> Result<()> {
-        let mut rules =
-            self.listener_rules().into_iter().chain(self.limit_rules()).chain(self.cluster_rules());
-        match rules.find(|(holds, _)| !holds) {
+        let rules = self.listener_rules().into_iter().chain(self.limit_rules()).chain(self.cluster_rules());
+        match rules.chain(self.security_rules()).find(|(holds, _)| !holds) {
             Some((_, message)) => Err(Error::new(Code::InvalidSetting, message)),
             None => Ok(()),
         }
@@ -280,11 +301,11 @@ impl Config {
     fn listener_rules(&self) -> [(bool, String); 5] {
         let open = |key: &str, address: SocketAddr| {
             let message = format!(
-                "{key} = {address} is reachable from other machines, and encryption and authentication \
-                 are not supported yet; listen on 127.0.0.1, or set insecure = true (--insecure) on a \
-                 trusted network"
+                "{key} = {address} is reachable from other machines, and security is not set up; run \
+                 `flumen security init` and pass --security, or listen on 127.0.0.1, or set insecure = \
+                 true (--insecure) on a trusted network"
             );
-            (self.insecure || address.ip().is_loopback(), message)
+            (self.insecure || self.security.is_some() || address.ip().is_loopback(), message)
         };
         [
             open("native", self.native),

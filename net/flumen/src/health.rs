@@ -7,7 +7,7 @@ pub(crate) mod warnings;
 use crate::print::units::counted;
 use flumen_model::{Code, Error, NodeId, Result};
 use serde::Serialize;
-use snapshot::{Cluster, Node, total, view};
+use snapshot::{Cluster, Connect, Node, total, view};
 
 /// A condition that makes the cluster unhealthy until it passes or is repaired.
 #[derive(Debug)]
@@ -47,9 +47,9 @@ impl Verdict {
 }
 
 /// Runs a check through the node at a native address. Blocks until every node has responded or timed out.
-pub(crate) fn check(address: &str, check_kind: Check) -> Result<Verdict> {
-    let local = snapshot::poll(address)?;
-    Cluster::gather(&local).unwrap_or_else(|| standalone_node(local)).verdict(check_kind)
+pub(crate) fn check(address: &str, check_kind: Check, connect: &Connect<'_>) -> Result<Verdict> {
+    let local = snapshot::poll(address, connect)?;
+    Cluster::gather(&local, connect).unwrap_or_else(|| standalone_node(local)).verdict(check_kind)
 }
 
 /// A standalone node as a cluster of one.

@@ -2,27 +2,35 @@
 //! its own thread and runtime, off the data cores. It never touches records, and only the last two paths wake
 //! a core. docs/metrics.md describes the responses.
 
+mod access;
 mod lag;
 mod late_cores;
 mod metrics;
+mod probe;
 mod scraper;
 
-use crate::health::{self, Check, Verdict};
+use crate::health::{Check, Verdict};
+use crate::start::Security;
+use access::{Client, HttpAccess, Refusal};
 use bytes::Bytes;
+use flumen_engine::security::SecurityTables;
+use flumen_model::security::SecurityMode;
 use flumen_model::{Error, Result};
 use flumen_node::Handle;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use metrics::SecurityReport;
 use scraper::{Health, Node, Scraper};
 use std::convert::Infallible;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -55,6 +63,8 @@ struct HttpState {
     checking: Arc<Mutex<()>>,
     /// Serializes scrapes: a second one waits for the first.
     scraper: Mutex<Scraper>,
+    /// `None` on a node without security.
+    access: Option<HttpAccess>,
 }
 
 impl HttpServer {
@@ -62,7 +72,7 @@ impl HttpServer {
     ///
     /// # Errors
     /// The address is in use or not local, or the thread could not be started.
-    pub(crate) fn open(address: SocketAddr) -> Result<HttpServer> {
+    pub(crate) fn open(address: SocketAddr, security: Option<Arc<Security>>) -> Result<HttpServer> {
         let failed = |error: std::io::Error| {
             let message = format!(
                 "failed to listen on {address} for HTTP: {error}; choose another address with --http"
@@ -73,8 +83,8 @@ impl HttpServer {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let (state, tasks) = (Arc::new(HttpState::default()), runtime.handle().clone());
-        let thread_state = state.clone();
+        let state = Arc::new(HttpState { access: security.map(HttpAccess::new), ..HttpState::default() });
+        let (thread_state, tasks) = (state.clone(), runtime.handle().clone());
         std::thread::Builder::new()
             .name("http".to_owned())
             .spawn(move || runtime.block_on(accept(listener, thread_state)))
@@ -83,12 +93,7 @@ impl HttpServer {
     }
 
     /// Attaches the node once it is ready, so that requests report on it.
-    pub(crate) fn attach(&self, node: Arc<Handle>, mut native: SocketAddr) {
-        match native {
-            _ if !native.ip().is_unspecified() => {}
-            SocketAddr::V4(_) => native.set_ip(Ipv4Addr::LOCALHOST.into()),
-            SocketAddr::V6(_) => native.set_ip(Ipv6Addr::LOCALHOST.into()),
-        }
+    pub(crate) fn attach(&self, node: Arc<Handle>, native: SocketAddr) {
         let _ = self.state.native.set(native);
         let (node, watch) = Node::watched(node);
         drop(self.runtime.spawn(watch));
@@ -103,12 +108,12 @@ async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
     loop {
         let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, peer)) => {
                 is_failing = false;
                 let state = state.clone();
                 drop(tokio::spawn(async move {
                     // A slow or disconnected client is not an error.
-                    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, serve(stream, state)).await;
+                    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, serve(stream, peer, &state)).await;
                     drop(permit);
                 }));
             }
@@ -122,16 +127,29 @@ async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
     }
 }
 
-async fn serve(stream: TcpStream, state: Arc<HttpState>) -> hyper::Result<()> {
-    let service = service_fn(|request| {
-        let state = state.clone();
-        async move { Ok::<_, Infallible>(state.handle(&request).await) }
-    });
+/// Serves a connection. A node with security takes TLS and plaintext on the same port.
+async fn serve(stream: TcpStream, peer: SocketAddr, state: &HttpState) -> hyper::Result<()> {
+    match &state.access {
+        Some(access) if HttpAccess::starts_tls(&stream).await => match access.accept(stream, peer).await {
+            Some((stream, client)) => serve_request(stream, &client, state).await,
+            None => Ok(()),
+        },
+        _ => serve_request(stream, &Client { peer, is_tls: false, subject: None }, state).await,
+    }
+}
+
+async fn serve_request(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    client: &Client,
+    state: &HttpState,
+) -> hyper::Result<()> {
+    let service =
+        service_fn(|request| async move { Ok::<_, Infallible>(state.handle(&request, client).await) });
     http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
 }
 
 impl HttpState {
-    async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn handle(&self, request: &Request<Incoming>, client: &Client) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut refused =
                 response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are supported\n".into());
@@ -140,11 +158,18 @@ impl HttpState {
         }
         match request.uri().path() {
             "/metrics" => {
+                if let Err(refusal) = self.authorize(request, client).await {
+                    return refusal_response(refusal);
+                }
                 let mut scraper = self.scraper.lock().await;
                 if let Some(node) = self.node.get() {
                     scraper.scrape(node).await;
                 }
-                response(StatusCode::OK, metrics::CONTENT_TYPE, scraper.metrics())
+                response(
+                    StatusCode::OK,
+                    metrics::CONTENT_TYPE,
+                    scraper.metrics(self.security_report().as_ref()),
+                )
             }
             // A response only shows that this thread is alive. The watchdog detects stalled cores.
             "/healthz" => response(StatusCode::OK, TEXT, "ok\n".into()),
@@ -154,7 +179,10 @@ impl HttpState {
             }
             path @ ("/clusterz" | "/restartz") => {
                 let check_kind = if path == "/clusterz" { Check::Healthy } else { Check::Restart(None) };
-                let verdict = self.check(check_kind).await.unwrap_or_else(Verdict::failed);
+                let mut verdict = self.check(check_kind).await.unwrap_or_else(Verdict::failed);
+                if !verdict.warnings.is_empty() && !self.may_see_names(request, client).await {
+                    verdict.warnings.clear();
+                }
                 probe_response(verdict.ok, &serde_json::json!(verdict))
             }
             _ => {
@@ -164,14 +192,54 @@ impl HttpState {
         }
     }
 
+    fn security_tables(&self) -> Option<Arc<SecurityTables>> {
+        self.node.get()?.handle.security_tables()
+    }
+
+    /// `None` without security, and while the node starts.
+    fn security_mode(&self) -> Option<SecurityMode> {
+        Some(self.access.as_ref()?.security.config.node.mode(&*self.security_tables()?))
+    }
+
+    fn security_report(&self) -> Option<SecurityReport<'_>> {
+        let Security { config, certificates, .. } = &*self.access.as_ref()?.security;
+        Some(SecurityReport {
+            mode: self.security_mode()?,
+            certificate_expiry: certificates.tls().certificate().not_after,
+            ca_expiry: certificates.tls().ca_expiry(),
+            reload_failures: certificates.reload_failures(),
+            is_reload_failing: certificates.is_reload_failing(),
+            counters: &config.node.counters,
+        })
+    }
+
+    async fn authorize(
+        &self,
+        request: &Request<Incoming>,
+        client: &Client,
+    ) -> std::result::Result<(), Refusal> {
+        let Some(access) = &self.access else { return Ok(()) };
+        access.authorize(self.security_tables(), client, request.headers().get(AUTHORIZATION)).await
+    }
+
+    /// Whether a health check may include its warnings, which name topics. A simple probe is not logged as denied.
+    async fn may_see_names(&self, request: &Request<Incoming>, client: &Client) -> bool {
+        let has_credentials = client.subject.is_some() || request.headers().contains_key(AUTHORIZATION);
+        self.security_mode() != Some(SecurityMode::Enforce)
+            || (has_credentials && self.authorize(request, client).await.is_ok())
+    }
+
     /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
     async fn check(&self, check_kind: Check) -> std::result::Result<Verdict, String> {
         let native = self.native.get().ok_or("the node is starting")?.to_string();
+        let security = self.access.as_ref().map(|access| access.security.clone());
+        let is_enforcing = self.security_mode() == Some(SecurityMode::Enforce);
         let guard = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
             // Held until the check ends, even if its client has disconnected.
             let _guard = guard;
-            health::check(&native, check_kind).map_err(|error| error.message.to_string())
+            probe::check(&native, security.as_deref(), is_enforcing, check_kind)
+                .map_err(|error| error.message.to_string())
         });
         checked.await.map_err(|error| format!("failed to run the check: {error}"))?
     }
@@ -185,6 +253,16 @@ impl HttpState {
             Some(node) => self.scraper.lock().await.scrape(node).await,
         }
     }
+}
+
+fn refusal_response(refusal: Refusal) -> Response<Full<Bytes>> {
+    let mut refused = response(refusal.status(), TEXT, format!("{}\n", refusal.message()));
+    if refusal == Refusal::NotLoggedIn {
+        refused
+            .headers_mut()
+            .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"flumen\", charset=\"UTF-8\""));
+    }
+    refused
 }
 
 fn probe_response(is_ok: bool, body: &serde_json::Value) -> Response<Full<Bytes>> {

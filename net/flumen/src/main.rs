@@ -11,6 +11,7 @@ mod health;
 mod http;
 mod logging;
 mod machine;
+mod oauth;
 mod print;
 mod quickstart;
 mod sizing;

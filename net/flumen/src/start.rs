@@ -4,9 +4,11 @@
 mod dns;
 mod preflight;
 mod progress;
+mod security;
 mod signals;
 mod watchdog;
 
+pub(crate) use security::Security;
 pub(crate) use signals::stop_on_signals;
 
 use crate::config::{Config, LoadedConfig};
@@ -18,10 +20,12 @@ use crate::print;
 use crate::sizing;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_node::{
-    Address, ClusterConfig, Handle, KafkaConfig, Listening, NodeConfig, Observer, Secret, code_of,
+    Address, ClusterConfig, Handle, KafkaConfig, Listening, NodeConfig, Observer, Secret, SecurityConfig,
+    code_of,
 };
 use progress::{Progress, StartupWork};
 use sd_notify::NotifyState;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -35,6 +39,8 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An event from a running node.
 pub(crate) enum NodeEvent {
+    /// The native port is open, which may be long before the node is ready.
+    NativeOpened(SocketAddr),
     /// The node is ready for clients.
     Ready(Listening),
     /// The node has failed.
@@ -69,6 +75,10 @@ impl Observer for EventSender {
         self.work.waiting_for_peers();
     }
 
+    fn native_opened(&self, address: SocketAddr) {
+        let _ = self.events.send(NodeEvent::NativeOpened(address));
+    }
+
     fn ready(&self, listening: Listening) {
         let _ = self.events.send(NodeEvent::Ready(listening));
     }
@@ -83,7 +93,7 @@ impl Observer for EventSender {
 }
 
 /// Starts a node on its own threads.
-pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
+pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
     let config = &sizing::for_this_machine(config)?;
     // An unavailable backend is a matter of permissions; a newer version of the program would not help.
     let host =
@@ -110,7 +120,7 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
             default_partitions: config.limits.default_partitions,
         }),
         cluster: cluster_of(config)?,
-        security: None,
+        security,
         shards,
         limits: config.limits.clone(),
         topic_defaults: config.topic.clone(),
@@ -174,14 +184,15 @@ impl RunningNode {
     /// Waits until the node is ready.
     pub(crate) fn ready(&self) -> Result<Listening> {
         let never = AtomicBool::new(false);
-        self.ready_unless(&never).map(|listening| listening.expect("the stop flag is never set"))
+        self.ready_unless(&never, |_| {}).map(|listening| listening.expect("the stop flag is never set"))
     }
 
     /// Waits until the node is ready, and shows its progress. Returns `None` if `stop` is set first.
-    fn ready_unless(&self, stop: &AtomicBool) -> Result<Option<Listening>> {
+    fn ready_unless(&self, stop: &AtomicBool, on_native: impl Fn(SocketAddr)) -> Result<Option<Listening>> {
         let mut progress = Progress::new();
         loop {
             match self.events.recv_timeout(STARTUP_POLL_INTERVAL) {
+                Ok(NodeEvent::NativeOpened(address)) => on_native(address),
                 Ok(NodeEvent::Ready(listening)) => return Ok(Some(listening)),
                 Ok(NodeEvent::Failed(error)) => return Err(error),
                 Err(RecvTimeoutError::Disconnected) => {
@@ -220,7 +231,7 @@ impl RunningNode {
                 // After a failure the node's storage is poisoned and some tasks may never finish, so exit
                 // immediately.
                 Ok(NodeEvent::Failed(error)) => return Exit::of(&error),
-                Ok(NodeEvent::Ready(_)) => {}
+                Ok(NodeEvent::NativeOpened(_) | NodeEvent::Ready(_)) => {}
                 Err(_) if stop.load(Ordering::Acquire) => break,
                 Err(_) if self.thread.is_finished() => break,
                 Err(_) => {}
@@ -249,6 +260,16 @@ impl RunningNode {
     }
 }
 
+/// The address at which this machine reaches a listener.
+fn reachable_locally(mut address: SocketAddr) -> SocketAddr {
+    match address {
+        _ if !address.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    address
+}
+
 fn notify(state: &[NotifyState<'_>]) {
     // Without systemd there is no receiver, which is not an error.
     let _ = sd_notify::notify(state);
@@ -268,11 +289,17 @@ pub(crate) fn start(loaded: &LoadedConfig) -> Exit {
 
 fn run(config: &Config) -> Result<Exit> {
     let stop = stop_on_signals()?;
-    signals::ignore_routine_signals()?;
+    let reload = signals::handle_routine_signals(config.security.is_some())?;
+    let security = Security::load(config)?;
+    if let Some(security) = &security {
+        security.certificates.watch(reload)?;
+    }
     // Started before the node, so that probes report that it is starting.
-    let http = config.http.map(HttpServer::open).transpose()?;
-    let running = launch(config)?;
-    let Some(Listening { native, kafka }) = running.ready_unless(&stop)? else {
+    let http = config.http.map(|address| HttpServer::open(address, security.clone())).transpose()?;
+    let running = launch(config, security.as_ref().map(|security| security.config.clone()))?;
+    let on_native =
+        |native| security.iter().for_each(|security| security.write_local_admin(&config.data, native));
+    let Some(Listening { native, kafka }) = running.ready_unless(&stop, on_native)? else {
         // No client has been served, and the next start resumes as it would after a crash, so the cores are
         // not waited for.
         notify(&[NotifyState::Stopping]);
@@ -280,7 +307,7 @@ fn run(config: &Config) -> Result<Exit> {
         return Ok(Exit::Ok);
     };
     if let Some(server) = &http {
-        server.attach(running.handle.clone(), native);
+        server.attach(running.handle.clone(), reachable_locally(native));
     }
     let kafka: Vec<String> = kafka.iter().map(ToString::to_string).collect();
     let kafka = if kafka.is_empty() { String::new() } else { format!(" kafka={}", kafka.join(",")) };

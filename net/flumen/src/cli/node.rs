@@ -46,7 +46,10 @@ pub(crate) struct ConfigArgs {
     // The global --server already has the clap id `node`.
     #[arg(id = "node_number", long = "node", value_name = "N")]
     pub(crate) node: Option<String>,
-    /// The file that holds the cluster's shared secret [key: peer_secret_file].
+    /// This node's folder from `flumen security init`: enables TLS, logins and ACLs [key: security].
+    #[arg(long, value_name = "FOLDER")]
+    pub(crate) security: Option<String>,
+    /// The file that holds the cluster's shared secret, for peers without TLS [key: peer_secret_file].
     #[arg(long, value_name = "FILE")]
     pub(crate) peer_secret_file: Option<String>,
     /// Create a topic when a Kafka client requests one that does not exist [key: auto_create_topics].
@@ -115,6 +118,7 @@ impl ConfigArgs {
         add("join", self.join.as_deref());
         add("rack", self.rack.as_deref());
         add("node", self.node.as_deref());
+        add("security", self.security.as_deref());
         add("peer_secret_file", self.peer_secret_file.as_deref());
         add("auto_create_topics", self.auto_create_topics.as_deref());
         add("default_partitions", self.default_partitions.as_deref());
@@ -134,14 +138,14 @@ impl ConfigArgs {
 /// `flumen start`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Runs until SIGTERM or SIGINT, then shuts down cleanly.
+Runs until SIGTERM or SIGINT, then shuts down cleanly. With --security, SIGHUP reloads the certificates.
 
 Examples:
   flumen start --data ./data
   flumen start --config /etc/flumen/flumen.toml
   flumen start --data ./data --http 127.0.0.1:9645
   flumen start --data ./data --peer 10.0.0.1:9300 --initial-cluster 1=10.0.0.1:9300,2=10.0.0.2:9300,3=10.0.0.3:9300 \
-      --peer-secret-file /etc/flumen/secret --native 10.0.0.1:9644 --kafka 10.0.0.1:9092 --insecure
+      --security /etc/flumen/security --native 10.0.0.1:9644 --kafka 10.0.0.1:9092
   flumen start --data ./two --peer 127.0.0.1:9301 --join 127.0.0.1:9300 --native 127.0.0.1:9654 --kafka off
   flumen start --data ./data --cores 0-1 --set limits.connections_max=100")]
 pub(crate) struct StartArgs {

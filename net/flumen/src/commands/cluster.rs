@@ -1,7 +1,7 @@
 //! `flumen cluster status` and `flumen cluster check`: the nodes of a cluster, their leaderships and lag, and
 //! the effect of one more node failure.
 
-use super::node_client::NodeClient;
+use super::node_client::{NodeClient, connect};
 use super::status::{of_shard, of_shards};
 use crate::cli::cluster::ClusterCheckArgs;
 use crate::exit::Exit;
@@ -24,7 +24,7 @@ struct Status {
 
 /// `flumen cluster status`
 pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
-    let Some(cluster) = Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?) else {
+    let Some(cluster) = Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?, &connect) else {
         let message = "this is a standalone node; use `flumen status`, or create a cluster by starting it with \
              --peer and other nodes with --join";
         return Err(Error::new(Code::InvalidRequest, message));
@@ -40,7 +40,7 @@ pub(crate) fn check(args: ClusterCheckArgs, servers: &Servers, output: OutputFor
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let kind = args.restart.map_or(Check::Healthy, Check::Restart);
-    let verdict = health::check(NodeClient::connect(servers)?.server(), kind)?;
+    let verdict = health::check(NodeClient::connect(servers)?.server(), kind, &connect)?;
     output.print(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
         let head = match (node, ok) {
             (None, true) => "the cluster is healthy".to_owned(),

@@ -175,11 +175,13 @@ impl Config {
                 ),
             ),
             (
-                self.peer.is_none_or(|peer| peer.ip().is_loopback()) || self.peer_secret_file.is_some(),
+                self.peer.is_none_or(|peer| peer.ip().is_loopback())
+                    || self.peer_secret_file.is_some()
+                    || self.security.is_some(),
                 format!(
                     "peer = {peer} is reachable from other machines, and any host that connects to it \
-                     could vote; give all nodes the same secret with peer_secret_file \
-                     (--peer-secret-file)"
+                     could vote; run `flumen security init` and pass --security, or give all nodes the \
+                     same secret with peer_secret_file (--peer-secret-file)"
                 ),
             ),
             (

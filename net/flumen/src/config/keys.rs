@@ -3,6 +3,7 @@
 //! [`Config::default`].
 
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
+use super::security::{LocationOrOff, PathOrOff, Text};
 use super::units::{
     Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directory, Duration,
     Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
@@ -134,6 +135,7 @@ fn kind_name<T, K: ValueType<T>>(_field: fn(&Config) -> &T, _kind: fn(K)) -> &'s
 /// All keys, in the order of the sample file.
 pub(crate) fn keys() -> Vec<Key> {
     let mut keys = node();
+    keys.extend(security());
     keys.extend(machine());
     keys.extend(topic());
     keys.extend(limits());
@@ -165,7 +167,7 @@ fn node() -> Vec<Key> {
              clients for this node. auto advertises the listen address."),
         key!("" "peer", AddressOrOff, peer,
             "Listen address for the other nodes of a cluster, such as \"10.0.0.1:9300\". off runs a \
-             standalone node. Peer traffic is not encrypted, so keep it on a trusted network."),
+             standalone node. Without security, peer traffic is not encrypted."),
         key!("" "initial_cluster", InitialCluster, initial_cluster,
             "The ids and peer addresses of the three initial cluster members, such as \
              \"1=node1:9300,2=node2:9300,3=node3:9300\". Use the same value on all three, at every \
@@ -190,8 +192,8 @@ fn node() -> Vec<Key> {
             "Reassign partitions automatically to a node that joins or returns with an empty disk, \
              without `flumen cluster balance`."),
         key!("" "peer_secret_file", PathOrAuto, peer_secret_file,
-            "A file with the cluster's shared secret, of at least 16 bytes. auto means no secret, \
-             which restricts peer to loopback addresses."),
+            "A file with the cluster's shared secret for peers without TLS, of at least 16 bytes. auto \
+             means no secret, which restricts such peers to loopback addresses."),
         key!("" "peer_advertised", AdvertisedOrAuto, peer_advertised,
             "The address advertised to the other nodes, if it differs from the one in initial_cluster."),
         key!("" "broker_per_core", Switch, broker_per_core,
@@ -202,8 +204,30 @@ fn node() -> Vec<Key> {
         key!("" "default_partitions", Count, limits.default_partitions,
             "Default number of partitions for new topics."),
         key!("" "insecure", Switch, insecure,
-            "Allow listening on addresses that other machines can reach. Encryption and authentication \
-             are not supported yet, so use it only on a trusted network."),
+            "Allow listening on addresses that other machines can reach, without security. Any client \
+             can then read and delete all data, so use it only on a trusted network."),
+    ]
+}
+
+fn security() -> Vec<Key> {
+    vec![
+        key!("" "security", PathOrOff, security,
+            "This node's folder from `flumen security init`. It enables TLS, logins, ACLs and quotas \
+             on all ports. The certificates in it are reloaded when they change."),
+        key!("" "session_lifetime_ms", Duration, session_lifetime_ms,
+            "How long a SASL login lasts before the client must repeat it on its connection (Kafka's \
+             connections.max.reauth.ms). 0 sets no limit. A login with a token also ends with the token."),
+        key!("" "oauth_jwks", LocationOrOff, oauth_jwks,
+            "The https URL or the file of the keys (JWKS) that sign OAuth tokens. It enables the SASL \
+             mechanism OAUTHBEARER, and requires the next two keys."),
+        key!("" "oauth_issuer", Text, oauth_issuer,
+            "The issuer (iss) that a token must name."),
+        key!("" "oauth_audience", Text, oauth_audience,
+            "The audience (aud) that a token must name."),
+        key!("" "oauth_principal_claim", Text, oauth_principal_claim,
+            "The claim that holds a token's user name."),
+        key!("" "oauth_ca", PathOrAuto, oauth_ca,
+            "A PEM file with the CA of the server at oauth_jwks. auto trusts the system's CAs."),
     ]
 }
 

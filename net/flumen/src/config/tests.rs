@@ -179,6 +179,29 @@ fn inconsistent_values_are_refused() {
 }
 
 #[test]
+fn security_replaces_insecure_and_the_peer_secret() {
+    let open = "native = \"10.0.0.1:9644\"\npeer = \"10.0.0.1:9300\"\nkafka = [\"0.0.0.0:1\", \"[::1]:2\"]\n\
+                kafka_advertised = \"one.example:9092\"\n";
+    assert!(refused(open).contains("`flumen security init`"));
+    assert!(refused(&format!("{open}security = \"off\"")).contains("`flumen security init`"));
+    let config = read(&format!("{open}security = \"/etc/flumen/security\"")).unwrap().config;
+    assert_eq!(config.advertised_hosts(), ["10.0.0.1", "::1", "one.example"]);
+}
+
+#[test]
+fn incomplete_login_settings_are_refused_and_a_password_in_a_url_is_not_printed() {
+    for (text, expected) in [
+        ("oauth_jwks = \"keys.json\"", "without security"),
+        ("security = \"s\"\noauth_jwks = \"keys.json\"\noauth_issuer = \"i\"", "requires oauth_issuer"),
+        ("security = \"s\"\nsession_lifetime_ms = 60", "at least 2 s"),
+        ("security = \"s\"\noauth_jwks = \"https://me:hunter2@id.example/keys\"", "user name or password"),
+    ] {
+        let message = refused(text);
+        assert!(message.contains(expected) && !message.contains("hunter2"), "{message}");
+    }
+}
+
+#[test]
 fn a_non_loopback_address_needs_insecure() {
     for open in ["0.0.0.0:9644", "[::]:9644", "192.168.1.5:9644"] {
         let message = refused(&format!("native = \"{open}\""));

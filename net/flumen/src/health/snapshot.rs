@@ -1,10 +1,11 @@
 //! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing
 //! is cached. Nodes of earlier releases contribute the keys that they report.
 
-use crate::commands::node_client::{connect, settings};
+use crate::commands::node_client::settings;
 use crate::commands::status::parse;
 use crate::print::json_keys;
 use flumen_client::Settings;
+use flumen_client::blocking::RawConnection;
 use flumen_model::{Result, ShardId};
 use flumen_wire::StatusRequest;
 use serde::Serialize;
@@ -16,6 +17,9 @@ use std::time::Duration;
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Leaders of release 0.1.0 do not report their ISR. Their followers count as out of sync beyond this lag.
 const IN_FLIGHT_ENTRIES_MAX: u64 = 100;
+
+/// Connects to a shard of the node at a native address, with the caller's credentials.
+pub(crate) type Connect<'a> = dyn Fn(&str, Option<ShardId>, &Settings) -> Result<RawConnection> + Sync + 'a;
 
 /// A cluster as its nodes report it. The serialized fields are those of `cluster status --json`.
 #[derive(Serialize, Default)]
@@ -85,7 +89,7 @@ pub(crate) struct Node {
 }
 
 /// The status of every shard of the node at a native address.
-pub(crate) fn poll(address: &str) -> Result<Vec<Value>> {
+pub(crate) fn poll(address: &str, connect: &Connect<'_>) -> Result<Vec<Value>> {
     let settings = Settings { connect_timeout: NODE_TIMEOUT, request_timeout: NODE_TIMEOUT, ..settings() };
     let status = |shard| {
         let mut connection = connect(address, Some(ShardId(shard)), &settings)?;
@@ -138,14 +142,15 @@ pub(crate) fn node_id(shards: &[Value]) -> Option<u64> {
 impl Cluster {
     /// Polls the other members in parallel, given the status of one node. `None` if that is a standalone
     /// node.
-    pub(crate) fn gather(local: &[Value]) -> Option<Cluster> {
+    pub(crate) fn gather(local: &[Value], connect: &Connect<'_>) -> Option<Cluster> {
         let known = Cluster::of(Some(view(local)).filter(|view| !view.is_null())?);
         // Without a controller, this node's record of the offline nodes may be stale.
         let others = known.nodes.iter().filter(|node| !node.offline || known.controller.is_none());
         let others = others.filter(|node| Some(node.node) != node_id(local));
         let responses = std::thread::scope(|scope| {
-            let polls: Vec<_> =
-                others.map(|node| (node.node, scope.spawn(|| poll(node.native.as_deref()?).ok()))).collect();
+            let polls: Vec<_> = others
+                .map(|node| (node.node, scope.spawn(|| poll(node.native.as_deref()?, connect).ok())))
+                .collect();
             polls.into_iter().filter_map(|(node, poll)| Some((node, poll.join().ok()??))).collect()
         });
         Some(Cluster::merge(local, responses))

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod process;
+mod security;
 
 use super::lag::Lag;
 use flumen_engine::HoldReason;
@@ -19,6 +20,7 @@ use std::fmt;
 pub(super) use process::{Process, Usage};
 /// The content type of [`text`].
 pub(super) use prometheus_text::CONTENT_TYPE;
+pub(super) use security::SecurityReport;
 
 /// Families that release 0.1.0 exported under another name: the documented name, the former one, and the former one's help text.
 const RENAMED: [(&str, &str, &str); 3] = [
@@ -102,7 +104,13 @@ pub(super) struct Build {
 }
 
 /// Renders all metrics of a node.
-pub(super) fn text(build: Build, usage: &Usage, cores: &[CoreReport], lags: &[Lag]) -> String {
+pub(super) fn text(
+    build: Build,
+    usage: &Usage,
+    cores: &[CoreReport],
+    lags: &[Lag],
+    security: Option<&SecurityReport<'_>>,
+) -> String {
     let mut families = of_node(build, cores);
     families.extend(of_clients(cores));
     families.extend(of_groups(cores, lags));
@@ -110,6 +118,7 @@ pub(super) fn text(build: Build, usage: &Usage, cores: &[CoreReport], lags: &[La
     families.extend(of_retention(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));
+    families.extend(security.into_iter().flat_map(security::families));
     families.extend(former_names(&families));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(process::families(usage))));

@@ -3,7 +3,7 @@
 
 use super::lag::{Lag, LagTracker};
 use super::late_cores::LateCores;
-use super::metrics::{self, Build, Process};
+use super::metrics::{self, Build, Process, SecurityReport};
 use flumen_node::{CoreReport, Handle};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -121,13 +121,14 @@ impl Scraper {
     }
 
     /// The latest reports in Prometheus format.
-    pub(super) fn metrics(&self) -> String {
+    pub(super) fn metrics(&self, security: Option<&SecurityReport<'_>>) -> String {
         let usage = self.process.as_ref().map(Process::usage).unwrap_or_default();
         metrics::text(
             Build { version: env!("CARGO_PKG_VERSION"), commit: env!("FLUMEN_COMMIT") },
             &usage,
             &self.reports,
             &self.group_lags,
+            security,
         )
     }
 }

@@ -89,7 +89,7 @@ impl Node {
 }
 
 fn serve(config: &Config) -> Result<(RunningNode, SocketAddr)> {
-    let running = launch(config)?;
+    let running = launch(config, None)?;
     match running.ready() {
         Ok(listening) => Ok((running, listening.native)),
         Err(error) => {

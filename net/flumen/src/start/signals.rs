@@ -1,5 +1,6 @@
-//! Signal handling. SIGTERM and SIGINT request a shutdown. Signals that are sent routinely (log rotation, a
-//! closed terminal, timers) are ignored. The rest keep their default action: SIGQUIT and SIGABRT dump core.
+//! Signal handling. SIGTERM and SIGINT request a shutdown, and SIGHUP reloads the certificates of a node that
+//! has any. Other signals that are sent routinely (log rotation, a closed terminal, timers) are ignored. The
+//! rest keep their default action: SIGQUIT and SIGABRT dump core.
 
 use flumen_model::{Code, Error, Result};
 use signal_hook::consts::{
@@ -27,12 +28,18 @@ pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>> {
     Ok(stop)
 }
 
-/// Installs handlers so that the ignored signals do not terminate the process.
-pub(super) fn ignore_routine_signals() -> Result<()> {
+/// Installs handlers so that the ignored signals do not terminate the process. Returns a flag that SIGHUP sets
+/// if the node `reloads`.
+pub(super) fn handle_routine_signals(reloads: bool) -> Result<Arc<AtomicBool>> {
+    let reload = Arc::new(AtomicBool::new(false));
     for signal in IGNORED_SIGNALS {
-        flag::register_usize(signal, &LAST_IGNORED, signal as usize).map_err(unhandled)?;
+        match signal {
+            SIGHUP if reloads => flag::register(signal, reload.clone()),
+            _ => flag::register_usize(signal, &LAST_IGNORED, signal as usize),
+        }
+        .map_err(unhandled)?;
     }
-    Ok(())
+    Ok(reload)
 }
 
 /// Logs the first ignored signal, because its sender may have expected an effect.

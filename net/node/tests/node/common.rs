@@ -243,8 +243,8 @@ impl<B: IoBackend> NativeClient<B> {
         encode(correlation, &mut out).unwrap();
         self.send(out.freeze()).await;
         let (received, body) = self.reply().await?;
-        // Correlation 0 is the error with which the node closes a connection.
-        assert!([correlation, 0].contains(&received), "replies come in the order of requests");
+        // The highest correlation marks the error with which the node closes a connection.
+        assert!([correlation, u32::MAX].contains(&received), "replies come in the order of requests");
         Some(body)
     }
 

@@ -5,7 +5,8 @@ use super::*;
 use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
-use flumen_model::{Code, Error, NodeId, ShardId};
+use flumen_model::security::SecurityMode;
+use flumen_model::{Code, Error, NodeId, ShardId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -90,7 +91,18 @@ fn example() -> String {
         start_seconds: Some(1.75e9),
         threads: Some(7),
     };
-    text(BUILD, &usage, &[core(0), core(1)], &[lag])
+    let counters = flumen_access::Counters::default();
+    counters.login_failures.add(3);
+    counters.throttle_ms.add(2500);
+    let security = SecurityReport {
+        mode: SecurityMode::Observe,
+        certificate_expiry: UnixMillis(1_800_000_000_000),
+        ca_expiry: UnixMillis(1_900_000_000_000),
+        reload_failures: 2,
+        is_reload_failing: true,
+        counters: &counters,
+    };
+    text(BUILD, &usage, &[core(0), core(1)], &[lag], Some(&security))
 }
 
 fn is_metric(word: &&str) -> bool {
@@ -109,7 +121,7 @@ fn the_exposition_matches_the_golden_file() {
 
 #[test]
 fn a_starting_node_exports_only_its_build_info() {
-    let text = text(BUILD, &Usage::default(), &[], &[]);
+    let text = text(BUILD, &Usage::default(), &[], &[], None);
     assert_eq!(names(&text), BTreeSet::from(["flumen_build_info"]), "{text}");
 }
 

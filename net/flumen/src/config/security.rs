@@ -1,0 +1,109 @@
+//! Security settings: their value types and the constraints between them. No I/O. Secrets are in the files that
+//! these settings name, never in a setting.
+
+use super::Config;
+use super::units::{Directory, ValueType, invalid_value, quoted};
+use crate::oauth::OAuthSettings;
+use flumen_node::Advertised;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// Clients renew a session at most once a second, shortly before it ends.
+const SESSION_LIFETIME_MS_MIN: u64 = 2_000;
+
+/// A path, or `off`.
+pub(super) struct PathOrOff;
+
+impl ValueType<Option<PathBuf>> for PathOrOff {
+    const NAME: &'static str = "path or \"off\"";
+    fn parse(text: &str) -> Result<Option<PathBuf>, String> {
+        if text == "off" { Ok(None) } else { Directory::parse(text).map(Some) }
+    }
+    fn literal(value: &Option<PathBuf>) -> String {
+        value.as_ref().map_or_else(|| quoted("off"), Directory::literal)
+    }
+}
+
+/// One line of text.
+pub(super) struct Text;
+
+impl ValueType<String> for Text {
+    const NAME: &'static str = "text";
+    fn parse(text: &str) -> Result<String, String> {
+        match text.trim() {
+            line if line.contains(char::is_control) => Err(invalid_value(text, "one line of text")),
+            line => Ok(line.to_owned()),
+        }
+    }
+    fn literal(value: &String) -> String {
+        quoted(value)
+    }
+}
+
+/// A URL or a path, or `off`.
+pub(super) struct LocationOrOff;
+
+impl ValueType<Option<String>> for LocationOrOff {
+    const NAME: &'static str = "URL, path or \"off\"";
+    fn parse(text: &str) -> Result<Option<String>, String> {
+        let authority = text.split_once("://").and_then(|(_, rest)| rest.split('/').next());
+        if authority.is_some_and(|authority| authority.contains('@')) {
+            // The value is not repeated, since it holds a password.
+            return Err("cannot contain a user name or password; signing keys are public".to_owned());
+        }
+        Text::parse(text).map(|location| Some(location).filter(|location| location != "off"))
+    }
+    fn literal(value: &Option<String>) -> String {
+        quoted(value.as_deref().unwrap_or("off"))
+    }
+}
+
+impl Config {
+    /// The settings for OAuth tokens, if they are accepted.
+    pub(crate) fn oauth(&self) -> Option<OAuthSettings> {
+        self.oauth_jwks.clone().map(|jwks| OAuthSettings {
+            jwks,
+            issuer: self.oauth_issuer.clone(),
+            audience: self.oauth_audience.clone(),
+            ca: self.oauth_ca.clone(),
+            principal_claim: self.oauth_principal_claim.clone(),
+        })
+    }
+
+    /// The hosts that clients are told to connect to, and therefore expect in the node's certificate.
+    pub(crate) fn advertised_hosts(&self) -> Vec<String> {
+        let host = |advertised: Option<Advertised>, listen: SocketAddr| {
+            advertised.map_or_else(|| listen.ip().to_string(), |advertised| advertised.host)
+        };
+        let kafka =
+            self.kafka_listeners().into_iter().map(|listener| host(listener.advertised, listener.listen));
+        let native = self.peer.map(|_| host(self.native_advertised.clone(), self.native));
+        let mut hosts: Vec<String> = kafka.chain(native).collect();
+        hosts.sort_unstable();
+        hosts.dedup();
+        hosts
+    }
+
+    /// The constraints on the security settings: for each, whether it holds and the error message if not.
+    pub(super) fn security_rules(&self) -> [(bool, String); 3] {
+        let required = [&self.oauth_issuer, &self.oauth_audience, &self.oauth_principal_claim];
+        [
+            (
+                self.security.is_some() || (self.oauth_jwks.is_none() && self.session_lifetime_ms == 0),
+                "oauth_jwks and session_lifetime_ms have no effect without security; set security (--security \
+                 FOLDER), or remove them"
+                    .to_owned(),
+            ),
+            (
+                self.oauth_jwks.is_none() || required.iter().all(|value| !value.is_empty()),
+                "oauth_jwks requires oauth_issuer, oauth_audience and oauth_principal_claim; otherwise a token \
+                 for any other service could log in"
+                    .to_owned(),
+            ),
+            (
+                self.session_lifetime_ms == 0 || self.session_lifetime_ms >= SESSION_LIFETIME_MS_MIN,
+                format!("session_lifetime_ms must be 0, or at least {} s", SESSION_LIFETIME_MS_MIN / 1000),
+            ),
+        ]
+    }
+}

@@ -1,0 +1,241 @@
+//! TLS and logins on the HTTP port of a node with security. The rules are those of the other ports, except that
+//! health checks need neither TLS nor a login.
+
+use crate::start::Security;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use flumen_access::LogLimiter;
+use flumen_engine::security::SecurityTables;
+use flumen_model::security::{ANONYMOUS, CLUSTER_NAME, Operation, ResourceType, SecurityMode, principal_of};
+use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_tls::{Side, explain, rustls, subject_of};
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// The first byte of a TLS handshake, which starts no HTTP request.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// The log target of the audit log.
+const AUDIT: &str = "flumen_access::audit";
+/// At most this many refusals are logged in ten seconds.
+const LOG_LINES_MAX: u64 = 5;
+
+/// The other end of a connection.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) peer: SocketAddr,
+    pub(super) is_tls: bool,
+    /// The subject of its verified certificate.
+    pub(super) subject: Option<String>,
+}
+
+/// Why a client may not see the names of topics and groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    Starting,
+    Plaintext,
+    NotLoggedIn,
+    Denied,
+}
+
+impl Refusal {
+    pub(super) fn status(self) -> StatusCode {
+        match self {
+            Refusal::Starting => StatusCode::SERVICE_UNAVAILABLE,
+            Refusal::NotLoggedIn => StatusCode::UNAUTHORIZED,
+            Refusal::Plaintext | Refusal::Denied => StatusCode::FORBIDDEN,
+        }
+    }
+
+    pub(super) fn message(self) -> &'static str {
+        match self {
+            Refusal::Starting => "the node is starting and does not know its users yet",
+            Refusal::Plaintext => "this path needs TLS; use https on the same port",
+            Refusal::NotLoggedIn => {
+                "this path needs a valid login: a client certificate, a user and password (Basic) or a token (Bearer)"
+            }
+            Refusal::Denied => "this path needs Describe on the cluster; grant it with `flumen acl add`",
+        }
+    }
+}
+
+/// The contents of an Authorization header.
+#[cfg_attr(test, derive(Debug, PartialEq))]
+enum Login {
+    Basic { user: String, password: Vec<u8> },
+    Bearer(String),
+}
+
+impl Login {
+    fn parse(header: &HeaderValue) -> Option<Login> {
+        let (scheme, value) = header.to_str().ok()?.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Login::Bearer(value.trim().to_owned()));
+        }
+        let pair = STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        let colon = pair.iter().position(|byte| *byte == b':')?;
+        let user = String::from_utf8(pair[..colon].to_vec()).ok()?;
+        Some(Login::Basic { user, password: pair[colon + 1..].to_vec() })
+    }
+}
+
+/// Decides what HTTP clients may see.
+pub(super) struct HttpAccess {
+    pub(super) security: Arc<Security>,
+    /// Held while a login is verified, so that wrong passwords occupy at most one thread.
+    verifying: Arc<Mutex<()>>,
+    log: LogLimiter,
+}
+
+impl HttpAccess {
+    pub(super) fn new(security: Arc<Security>) -> HttpAccess {
+        HttpAccess { security, verifying: Arc::default(), log: LogLimiter::default() }
+    }
+
+    /// Whether the client begins with a TLS handshake.
+    pub(super) async fn starts_tls(stream: &TcpStream) -> bool {
+        let mut first = [0];
+        stream.peek(&mut first).await.is_ok_and(|read| read == 1 && first == [TLS_HANDSHAKE])
+    }
+
+    /// Runs the handshake. A failure is counted and logged.
+    pub(super) async fn accept(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+    ) -> Option<(TlsStream<TcpStream>, Client)> {
+        let handshake = async {
+            let acceptor = TlsAcceptor::from(self.security.certificates.tls().server_config());
+            let stream = acceptor.accept(stream).await.map_err(|error| {
+                match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+                    Some(error) => explain(error, Side::Server),
+                    None => Error::new(Code::Tls, error.to_string()),
+                }
+            })?;
+            let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            let subject = certificate.map(subject_of).transpose()?;
+            Ok::<_, Error>((stream, Client { peer, is_tls: true, subject }))
+        };
+        let (result, counters) = (handshake.await, &self.security.config.node.counters);
+        match &result {
+            Ok(_) => counters.handshakes.add(1),
+            Err(error) => {
+                counters.handshake_failures.add(1);
+                if self.log.admit(LOG_LINES_MAX, flumen_io::monotonic_now()).is_some() {
+                    tracing::info!(%peer, %error, "failed to complete a TLS handshake on the HTTP port");
+                }
+            }
+        }
+        result.ok()
+    }
+
+    /// Checks that the client may describe the cluster. `tables` is `None` while the node starts.
+    pub(super) async fn authorize(
+        &self,
+        tables: Option<Arc<SecurityTables>>,
+        client: &Client,
+        authorization: Option<&HeaderValue>,
+    ) -> std::result::Result<(), Refusal> {
+        let node = &self.security.config.node;
+        let Some(tables) = tables else { return Err(Refusal::Starting) };
+        let mode = node.mode(&tables);
+        if mode == SecurityMode::Off {
+            return Ok(());
+        }
+        let principal = match client.is_tls {
+            true => self.authenticate(&tables, client, authorization).await,
+            false => None,
+        };
+        let host = client.peer.ip().to_canonical();
+        let refusal = match &principal {
+            None if !client.is_tls => Refusal::Plaintext,
+            None => Refusal::NotLoggedIn,
+            Some(principal)
+                if tables.allows(
+                    principal,
+                    host,
+                    Operation::Describe,
+                    ResourceType::Cluster,
+                    CLUSTER_NAME,
+                ) =>
+            {
+                return Ok(());
+            }
+            Some(_) => Refusal::Denied,
+        };
+        let is_enforcing = mode == SecurityMode::Enforce;
+        if is_enforcing && refusal == Refusal::Denied {
+            node.counters.denials.add(1);
+        }
+        if self.log.admit(LOG_LINES_MAX, flumen_io::monotonic_now()).is_some() {
+            let (principal, peer, reason) =
+                (principal.as_deref().unwrap_or(ANONYMOUS), client.peer, refusal.message());
+            match is_enforcing {
+                true => tracing::info!(target: AUDIT, principal, %peer, reason, "denied an HTTP request"),
+                false => {
+                    tracing::info!(target: AUDIT, principal, %peer, reason, "enforce would deny an HTTP request")
+                }
+            }
+        }
+        if is_enforcing { Err(refusal) } else { Ok(()) }
+    }
+
+    /// The client's principal. As with SASL, a login takes precedence over a certificate.
+    async fn authenticate(
+        &self,
+        tables: &Arc<SecurityTables>,
+        client: &Client,
+        authorization: Option<&HeaderValue>,
+    ) -> Option<String> {
+        let Some(header) = authorization else { return client.subject.as_deref().map(principal_of) };
+        let login = Login::parse(header)?;
+        let mechanism = if matches!(login, Login::Basic { .. }) { "HTTP Basic" } else { "HTTP Bearer" };
+        let node = self.security.config.node.clone();
+        let (guard, verifier, tables) =
+            (self.verifying.clone().lock_owned().await, node.clone(), tables.clone());
+        let verify = move || -> Result<String> {
+            // Held until the work ends, even if the client has disconnected.
+            let _guard = guard;
+            match login {
+                Login::Basic { user, password } => verifier.verify_password(&tables, &user, &password),
+                Login::Bearer(token) => {
+                    verifier.verify_token(&token, UnixMillis(jiff::Timestamp::now().as_millisecond()))
+                }
+            }
+        };
+        match tokio::task::spawn_blocking(verify).await.ok()? {
+            Ok(principal) => Some(principal),
+            Err(error) => {
+                tokio::time::sleep(node.record_failed_login(
+                    client.peer,
+                    mechanism,
+                    &error,
+                    flumen_io::monotonic_now(),
+                ))
+                .await;
+                None
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_may_contain_colons_and_a_malformed_header_is_no_login() {
+        let parse = |text: &str| Login::parse(&HeaderValue::from_str(text).unwrap());
+        let basic = Login::Basic { user: "app".to_owned(), password: "a:ü".into() };
+        assert_eq!(parse(&format!("bAsIc  {}", STANDARD.encode("app:a:ü"))), Some(basic));
+        assert_eq!(parse("Bearer a.b.c"), Some(Login::Bearer("a.b.c".to_owned())));
+        for malformed in ["", "Basic", "Basic ", "Basic !", "Basic YXBw", "Digest YTpi", "Basic /zpi"] {
+            assert_eq!(parse(malformed), None, "{malformed}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The security of `flumen start --security`: the node's folder, the settings for logins, and the tokens that the
+//! process creates for itself.
+
+mod certificates;
+mod local_admin;
+
+pub(crate) use certificates::Certificates;
+
+use crate::config::Config;
+use crate::oauth;
+use flumen_access::{LoginConfig, NodeSecurity};
+use flumen_model::security::ScramCredential;
+use flumen_model::{Code, Error, Result};
+use flumen_node::{Secret, SecurityConfig};
+use flumen_tls::random_bytes;
+use ring::hmac;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PEER_SECRET: &str = "peer-secret";
+const ADMIN_VERIFIERS: &str = "admin-verifiers";
+/// The message that the peer secret signs to give the probe token.
+const PROBE_LABEL: &[u8] = b"flumen health probe";
+
+/// The security of a running node.
+pub(crate) struct Security {
+    /// What the node's cores need.
+    pub(crate) config: SecurityConfig,
+    pub(crate) certificates: Arc<Certificates>,
+    /// A super user on this node, for as long as the process runs.
+    pub(crate) local_token: String,
+    /// Lets the HTTP health checks read the status of the other nodes.
+    pub(crate) probe_token: String,
+}
+
+impl Security {
+    /// Reads and checks the node's folder. Without one, checks that the data directory needs none.
+    pub(super) fn load(config: &Config) -> Result<Option<Arc<Security>>> {
+        let Some(folder) = &config.security else { return refuse_secured(&config.data).map(|()| None) };
+        // A restart does not repair any of these files.
+        let security = Security::read(config, folder).map_err(|error| invalid(error.message))?;
+        Ok(Some(Arc::new(security)))
+    }
+
+    fn read(config: &Config, folder: &Path) -> Result<Security> {
+        check_is_node_folder(folder)?;
+        let certificates = Certificates::load(folder, config.advertised_hosts(), config.peer.is_some())?;
+        let secret = read_text(&folder.join(PEER_SECRET))?;
+        let peer_secret = Secret::from_file(secret.as_bytes())
+            .map_err(|error| invalid(format!("{}: {}", folder.join(PEER_SECRET).display(), error.message)))?;
+        let admin_credentials = read_verifiers(&folder.join(ADMIN_VERIFIERS))?;
+        for name in [certificates::KEY, PEER_SECRET, ADMIN_VERIFIERS] {
+            warn_if_public(&folder.join(name));
+        }
+        let local_token = hex(&random_bytes::<32>());
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+        let probe_token = hex(hmac::sign(&key, PROBE_LABEL).as_ref());
+        let login = LoginConfig {
+            local_token: Some(local_token.clone()),
+            probe_token: Some(probe_token.clone()),
+            local_addresses: vec![config.native.ip()],
+            oauth: config.oauth().as_ref().map(oauth::start).transpose()?,
+            session_lifetime: Some(config.session_lifetime_ms)
+                .filter(|ms| *ms > 0)
+                .map(Duration::from_millis),
+        };
+        let node = Arc::new(NodeSecurity::new(Some(certificates.tls().clone()), login));
+        let config = SecurityConfig { node, peer_secret, admin_credentials, initial_secret: random_bytes() };
+        Ok(Security { config, certificates, local_token, probe_token })
+    }
+
+    /// Writes `DATA/local-admin`. The node must hold the directory's lock, or this would replace the token of
+    /// another process.
+    pub(super) fn write_local_admin(&self, data: &Path, native: SocketAddr) {
+        let folder = data.join(local_admin::FOLDER);
+        // A node with a full disk must still start, so that space can be freed.
+        if let Err(error) = local_admin::write(&folder, super::reachable_locally(native), &self.local_token) {
+            tracing::error!(folder = %folder.display(), %error,
+                "failed to write the local admin's credentials; fix the cause, and restart the node if you need them");
+        }
+    }
+}
+
+/// The node repeats this check under its lock; here it precedes the HTTP port.
+fn refuse_secured(data: &Path) -> Result<()> {
+    let entries = std::fs::read_dir(data).into_iter().flatten().flatten();
+    let names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    flumen_node::refuse_without_security(data, &names)
+}
+
+fn check_is_node_folder(folder: &Path) -> Result<()> {
+    let name = folder.display();
+    if let Err(error) = std::fs::read_dir(folder) {
+        return Err(invalid(format!(
+            "failed to read the security folder {name}: {error}; pass DIR/HOST, which `flumen security init \
+             DIR --hosts HOST` creates, and let the node's user read it"
+        )));
+    }
+    let has = |file: &str| folder.join(file).exists();
+    let kind = match () {
+        () if has("client.toml") && !has(PEER_SECRET) => "a client's credentials",
+        () if has("admin") && !has(certificates::CERTIFICATE) => "the folders of all nodes",
+        () => return Ok(()),
+    };
+    Err(invalid(format!("{name} holds {kind}; pass this node's own folder, DIR/HOST, to --security")))
+}
+
+/// The text of a file, without a byte order mark and surrounding white space.
+fn read_text(path: &Path) -> Result<String> {
+    let text = std::fs::read_to_string(path).map_err(|error| {
+        invalid(format!(
+            "failed to read {}: {error}; copy the whole folder that `flumen security init` wrote for this \
+             node, and let the node's user read it",
+            path.display()
+        ))
+    })?;
+    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+}
+
+fn read_verifiers(path: &Path) -> Result<Vec<ScramCredential>> {
+    let text = read_text(path)?;
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let parsed: Option<Vec<_>> = lines.map(|line| ScramCredential::from_text(line).ok()).collect();
+    // The metadata would reject anything else, and a new cluster would then never become ready.
+    let is_usable = |all: &Vec<ScramCredential>| match &all[..] {
+        [_] => true,
+        [first, second] => first.mechanism != second.mechanism,
+        _ => false,
+    };
+    parsed.filter(is_usable).ok_or_else(|| {
+        invalid(format!(
+            "{} does not hold the admin's password verifiers; copy it again from the folder that `flumen \
+             security init` wrote",
+            path.display()
+        ))
+    })
+}
+
+/// A group may read secrets, since that is how a service user gets files that it must not change.
+fn warn_if_public(path: &Path) {
+    if std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o006 != 0) {
+        tracing::warn!(file = %path.display(), "a secret file is open to all users of this machine; run chmod o-rw on it");
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(Code::InvalidSetting, message)
+}

@@ -1,0 +1,256 @@
+//! A node's certificate files, and the thread that reloads them. It compares their contents, because neither
+//! modification times nor file events are reliable where a renewal swaps symbolic links.
+
+use arc_swap::ArcSwap;
+use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_tls::{NodeTls, Pem, format_time};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const CA: &str = "ca.pem";
+pub(super) const CERTIFICATE: &str = "cert.pem";
+pub(super) const KEY: &str = "key.pem";
+
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The log warns daily from this long before a certificate expires.
+const EXPIRY_WARNING_MS: i64 = 30 * DAY.as_millis() as i64;
+
+/// The certificates in use, and the outcome of their reloads.
+pub(crate) struct Certificates {
+    tls: Arc<NodeTls>,
+    source: Source,
+    in_use: ArcSwap<Files>,
+    reload_failures: AtomicU64,
+    is_reload_failing: AtomicBool,
+}
+
+/// Where the files are, and what they must be good for.
+struct Source {
+    folder: PathBuf,
+    advertised_hosts: Vec<String>,
+    has_peers: bool,
+}
+
+#[derive(PartialEq)]
+struct Files {
+    ca: Pem,
+    certificate: Pem,
+    key: Pem,
+}
+
+impl Source {
+    fn read(&self) -> Result<Files> {
+        let read = |name| Pem::read(&self.folder.join(name));
+        Ok(Files { ca: read(CA)?, certificate: read(CERTIFICATE)?, key: read(KEY)? })
+    }
+
+    fn check(&self, files: &Files) -> Result<NodeTls> {
+        let tls = NodeTls::new(&files.ca, &files.certificate, &files.key, now())?;
+        tls.check_names(&self.advertised_hosts.iter().map(String::as_str).collect::<Vec<_>>())?;
+        if self.has_peers {
+            tls.check_peer_use()?;
+        }
+        Ok(tls)
+    }
+}
+
+impl Certificates {
+    pub(super) fn load(
+        folder: &Path,
+        advertised_hosts: Vec<String>,
+        has_peers: bool,
+    ) -> Result<Arc<Certificates>> {
+        let source = Source { folder: folder.to_owned(), advertised_hosts, has_peers };
+        let files = source.read()?;
+        let (tls, in_use) = (Arc::new(source.check(&files)?), ArcSwap::from_pointee(files));
+        let (reload_failures, is_reload_failing) = Default::default();
+        Ok(Arc::new(Certificates { tls, source, in_use, reload_failures, is_reload_failing }))
+    }
+
+    pub(crate) fn tls(&self) -> &Arc<NodeTls> {
+        &self.tls
+    }
+
+    /// The CA file that is in use.
+    pub(crate) fn ca(&self) -> Pem {
+        self.in_use.load().ca.clone()
+    }
+
+    pub(crate) fn reload_failures(&self) -> u64 {
+        self.reload_failures.load(Ordering::Relaxed)
+    }
+
+    /// Whether the files differ from those in use, and were rejected.
+    pub(crate) fn is_reload_failing(&self) -> bool {
+        self.is_reload_failing.load(Ordering::Relaxed)
+    }
+
+    /// Reloads on a new thread, periodically and whenever `requested` is set, until the process exits.
+    pub(in crate::start) fn watch(self: &Arc<Self>, requested: Arc<AtomicBool>) -> Result<()> {
+        let mut reloader = Reloader { certificates: self.clone(), last_error: None };
+        self.warn_of_expiry();
+        let run = move || {
+            let (mut compared, mut warned) = (Instant::now(), Instant::now());
+            loop {
+                std::thread::sleep(SIGNAL_POLL_INTERVAL);
+                let is_requested = requested.swap(false, Ordering::AcqRel);
+                if is_requested || compared.elapsed() >= COMPARE_INTERVAL {
+                    reloader.reload(is_requested);
+                    compared = Instant::now();
+                }
+                if warned.elapsed() >= DAY {
+                    reloader.certificates.warn_of_expiry();
+                    warned = Instant::now();
+                }
+            }
+        };
+        std::thread::Builder::new().name("certificates".to_owned()).spawn(run).map(drop).map_err(|error| {
+            Error::new(
+                Code::LimitReached,
+                format!("failed to start the thread that reloads certificates: {error}"),
+            )
+        })
+    }
+
+    fn warn_of_expiry(&self) {
+        for (name, expiry) in [(CERTIFICATE, self.tls.certificate().not_after), (CA, self.tls.ca_expiry())] {
+            if expiry.0.saturating_sub(now().0) < EXPIRY_WARNING_MS {
+                tracing::warn!(file = %self.source.folder.join(name).display(), expires = %format_time(expiry),
+                    "a certificate is about to expire, or has; renew it, or clients and nodes cannot connect");
+            }
+        }
+    }
+}
+
+struct Reloader {
+    certificates: Arc<Certificates>,
+    last_error: Option<Error>,
+}
+
+impl Reloader {
+    /// Rejected files are tried again each time, since a certificate may only be ahead of this machine's clock.
+    fn reload(&mut self, is_requested: bool) {
+        let result = self.replace_if_changed();
+        let certificates = &self.certificates;
+        match &result {
+            Ok(true) => {
+                let expires = format_time(certificates.tls.certificate().not_after);
+                tracing::info!(%expires, "reloaded the certificates");
+                certificates.warn_of_expiry();
+            }
+            Ok(false) if is_requested => tracing::info!("the certificates have not changed"),
+            Ok(false) => {}
+            Err(error) => {
+                certificates.reload_failures.fetch_add(1, Ordering::Relaxed);
+                if is_requested || self.last_error.as_ref() != Some(error) {
+                    tracing::error!(%error, "failed to reload the certificates; the previous ones stay in use");
+                }
+            }
+        }
+        certificates.is_reload_failing.store(result.is_err(), Ordering::Relaxed);
+        self.last_error = result.err();
+    }
+
+    fn replace_if_changed(&self) -> Result<bool> {
+        let Certificates { source, tls, in_use, .. } = &*self.certificates;
+        let files = source.read()?;
+        if files == **in_use.load() {
+            return Ok(false);
+        }
+        source.check(&files)?;
+        tls.reload(&files.ca, &files.certificate, &files.key, now())?;
+        in_use.store(Arc::new(files));
+        Ok(true)
+    }
+}
+
+fn now() -> UnixMillis {
+    UnixMillis(jiff::Timestamp::now().as_millisecond())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flumen_tls::issue::{Authority, Issued};
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    const HOST: &str = "node1.example";
+
+    /// A folder whose files are links through `..data`, as Kubernetes mounts a secret.
+    struct Mount {
+        folder: tempfile::TempDir,
+        authority: Authority,
+    }
+
+    impl Mount {
+        fn new() -> (Mount, Reloader) {
+            let mount = Mount {
+                folder: tempfile::tempdir().unwrap(),
+                authority: Authority::generate(now()).unwrap(),
+            };
+            for name in [CA, CERTIFICATE, KEY] {
+                symlink(Path::new("..data").join(name), mount.folder.path().join(name)).unwrap();
+            }
+            mount.swap(&mount.issue(&[HOST]));
+            let certificates = Certificates::load(mount.folder.path(), vec![HOST.to_owned()], true).unwrap();
+            (mount, Reloader { certificates, last_error: None })
+        }
+
+        fn issue(&self, names: &[&str]) -> Issued {
+            self.authority.node(names, now()).unwrap()
+        }
+
+        fn swap(&self, issued: &Issued) {
+            let version = tempfile::tempdir_in(&self.folder).unwrap().keep();
+            fs::write(version.join(CA), self.authority.certificate_pem()).unwrap();
+            fs::write(version.join(CERTIFICATE), &issued.certificate).unwrap();
+            fs::write(version.join(KEY), &issued.key).unwrap();
+            symlink(version, self.folder.path().join("..next")).unwrap();
+            fs::rename(self.folder.path().join("..next"), self.folder.path().join("..data")).unwrap();
+        }
+    }
+
+    fn serves(reloader: &Reloader, name: &str) -> bool {
+        reloader.certificates.tls.check_names(&[name]).is_ok()
+    }
+
+    #[test]
+    fn every_swap_of_symbolic_links_is_reloaded() {
+        let (mount, mut reloader) = Mount::new();
+        for name in ["second.example", "third.example"] {
+            mount.swap(&mount.issue(&[HOST, name]));
+            assert!(!serves(&reloader, name));
+            reloader.reload(false);
+            assert!(serves(&reloader, name));
+        }
+        assert_eq!(reloader.replace_if_changed(), Ok(false));
+    }
+
+    #[test]
+    fn a_bad_or_half_written_set_leaves_the_old_one_until_it_is_complete() {
+        let (mount, mut reloader) = Mount::new();
+        let new = || mount.issue(&[HOST, "new.example"]);
+        let bad_sets = [
+            Issued { key: new().key, ..new() },
+            Issued { key: String::new(), ..new() },
+            Issued { certificate: new().certificate[..200].to_owned(), ..new() },
+            mount.issue(&["new.example"]),
+            Authority::generate(now()).unwrap().node(&[HOST, "new.example"], now()).unwrap(),
+        ];
+        for (failures, bad) in (1..).zip(&bad_sets) {
+            mount.swap(bad);
+            reloader.reload(false);
+            assert!(serves(&reloader, HOST) && !serves(&reloader, "new.example"), "set {failures}");
+            assert!(reloader.certificates.is_reload_failing());
+            assert_eq!(reloader.certificates.reload_failures(), failures);
+        }
+        mount.swap(&new());
+        reloader.reload(false);
+        assert!(serves(&reloader, "new.example") && !reloader.certificates.is_reload_failing());
+    }
+}

@@ -1,0 +1,130 @@
+//! Tests of the HTTP port of a node with security, and of certificate renewal, which its metrics show.
+
+use super::migration::Load;
+use crate::common::security::{SecuredNode, SecurityFiles};
+use crate::common::{numbers, send_signal, sorted, until};
+use base64::Engine;
+use flumen_client::blocking::RawConnection;
+use flumen_client::{Security, Settings};
+use flumen_tls::rustls::{ClientConnection, StreamOwned};
+use flumen_tls::{Pem, client_config};
+use flumen_wire::StatusRequest;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+
+const HTTP: &str = "http=127.0.0.1:0";
+const NODE_EXPIRY: &str = "flumen_certificate_expiry_timestamp_seconds{certificate=\"node\"}";
+
+fn exchange(mut stream: impl Read + Write, path: &str, headers: &str) -> (u16, String) {
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: node\r\n{headers}\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    (response.split(' ').nth(1).unwrap().parse().unwrap(), response)
+}
+
+/// The status and the whole response.
+pub(super) fn get_plain(address: &str, path: &str, headers: &str) -> (u16, String) {
+    exchange(TcpStream::connect(address).unwrap(), path, headers)
+}
+
+fn basic(user: &str, password: &str) -> String {
+    let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{}", password.trim()));
+    format!("Authorization: Basic {pair}\r\n")
+}
+
+struct Https<'a> {
+    address: &'a str,
+    files: &'a SecurityFiles,
+}
+
+impl Https<'_> {
+    fn of(secured: &SecuredNode) -> Https<'_> {
+        let address = secured.node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap();
+        Https { address, files: &secured.files }
+    }
+
+    /// A request with the certificate in a client's folder, or with none.
+    fn get(&self, folder: Option<&Path>, path: &str, headers: &str) -> (u16, String) {
+        let identity =
+            folder.map(|folder| ["cert.pem", "key.pem"].map(|name| Pem::read(&folder.join(name)).unwrap()));
+        let identity = identity.as_ref().map(|[certificate, key]| (certificate, key));
+        let config = client_config(&Pem::read(&self.files.ca()).unwrap(), identity).unwrap();
+        let connection = ClientConnection::new(config, "127.0.0.1".try_into().unwrap()).unwrap();
+        exchange(StreamOwned::new(connection, TcpStream::connect(self.address).unwrap()), path, headers)
+    }
+
+    fn metric(&self, sample: &str) -> f64 {
+        let (_, metrics) = self.get(None, "/metrics", &basic("admin", &self.files.admin_password()));
+        let found = metrics.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
+        found.unwrap_or_else(|| panic!("no {sample} in\n{metrics}")).parse().unwrap()
+    }
+}
+
+#[test]
+fn probes_need_no_login_and_metrics_need_tls_and_describe_on_the_cluster() {
+    let secured = SecuredNode::start_with(&[HTTP]);
+    let (SecuredNode { node, files }, https) = (&secured, Https::of(&secured));
+    let admin = basic("admin", &files.admin_password());
+    for path in ["/healthz", "/readyz", "/clusterz", "/restartz"] {
+        until(path, || (get_plain(https.address, path, "").0, https.get(None, path, "").0) == (200, 200));
+    }
+    assert!(https.get(None, "/restartz", "").1.contains("\"warnings\":[]"), "warnings may name topics");
+    assert!(https.get(None, "/restartz", &admin).1.contains("while node 1 is down"));
+
+    let status = |folder, headers: &str| https.get(folder, "/metrics", headers).0;
+    assert_eq!(get_plain(https.address, "/metrics", &admin).0, 403);
+    let (anonymous, response) = https.get(None, "/metrics", "");
+    assert!(anonymous == 401 && response.contains("www-authenticate: Basic"), "{response}");
+    for wrong in [basic("admin", "wrong"), basic("none", ""), "Authorization: Bearer a.b.c\r\n".to_owned()] {
+        assert_eq!(status(None, &wrong), 401);
+    }
+    assert_eq!(https.metric("flumen_login_failures_total"), 3.0);
+    assert_eq!(https.metric("flumen_security_mode{mode=\"enforce\"}"), 1.0);
+
+    node.ok(&["user", "add", "prometheus"]);
+    files.run("cert", &["--client", "agent"]);
+    let password = std::fs::read_to_string(files.client("prometheus").join("password")).unwrap();
+    let (prometheus, agent) = (basic("prometheus", &password), files.client("agent"));
+    let statuses = || (status(None, &prometheus), status(Some(&agent), ""));
+    until("both are known and denied", || statuses() == (403, 403));
+    for user in ["prometheus", "CN=agent"] {
+        node.ok(&["acl", "add", "--user", user, "--cluster", "--operation", "Describe"]);
+    }
+    until("both may scrape", || statuses() == (200, 200));
+    node.ok(&["user", "delete", "prometheus"]);
+    until("the deleted user is refused", || statuses() == (401, 200));
+    node.ok(&["security", "observe"]);
+    until("plaintext is served again", || get_plain(https.address, "/metrics", "").0 == 200);
+}
+
+#[test]
+fn a_renewal_under_load_drops_no_connection_and_a_bad_key_changes_nothing() {
+    let secured = SecuredNode::start_with(&[HTTP]);
+    let (SecuredNode { node, files }, https) = (&secured, Https::of(&secured));
+    node.ok(&["topic", "create", "orders"]);
+    let load = Load::start(&node.addr.to_string(), Some(&files.admin()), 1);
+    // Unlike the producer, it would not reconnect.
+    let security = Security::from_file(files.admin()).unwrap();
+    let mut connection =
+        RawConnection::connect_secure(&node.addr.to_string(), None, &Settings::default(), &security).unwrap();
+
+    let first_expiry = https.metric(NODE_EXPIRY);
+    files.run("cert", &["--host", "127.0.0.1", "--days", "5"]);
+    send_signal(node.pid(), "HUP");
+    until("the metric shows the new certificate", || https.metric(NODE_EXPIRY) < first_expiry);
+    connection.call(&StatusRequest {}).unwrap();
+
+    std::fs::write(files.node().join("key.pem"), "").unwrap();
+    send_signal(node.pid(), "HUP");
+    until("the metric shows the failure", || https.metric("flumen_certificate_reload_failing") == 1.0);
+    connection.call(&StatusRequest {}).unwrap();
+
+    let last = load.finish();
+    let consumed = node.ok(&["consume", "orders", "--from", "start", "--to-end"]);
+    assert_eq!(sorted(&consumed), sorted(&numbers(1, last)));
+    let log = secured.node.terminate().2;
+    for expected in ["reloaded the certificates", "is about to expire", "the previous ones stay in use"] {
+        assert!(log.contains(expected), "{log}");
+    }
+}
