@@ -87,16 +87,29 @@ fn the_single_node_examples_run_as_written() {
     }
 }
 
+/// Runs a script that leaves nodes running, and stops them.
+fn run_with_nodes(block: &str) -> Output {
+    const BOUNDED: &str = "sleep() { [ $SECONDS -lt 120 ] || exit 1; command sleep $1; }";
+    let directory = tempfile::tempdir().unwrap();
+    let script = format!("trap 'kill $(jobs -rp); wait' EXIT\n{BOUNDED}\n{block}");
+    shell(&script, directory.path()).output().unwrap()
+}
+
 #[test]
 fn the_cluster_example_loses_no_record_to_a_kill() {
-    let directory = tempfile::tempdir().unwrap();
-    const BOUNDED: &str = "sleep() { [ $SECONDS -lt 120 ] || exit 1; command sleep $1; }";
     // Use a private loopback address, on which the fixed ports are free.
     let [.., high, low] = std::process::id().to_be_bytes();
     let block =
         blocks("docs/cluster.md", "sh")[0].replace("127.0.0.1", &format!("127.77.{high}.{}", low | 1));
-    let script = format!("trap 'kill $(jobs -rp); wait' EXIT\n{BOUNDED}\n{block}");
-    assert_output(&shell(&script, directory.path()).output().unwrap(), 0, "\n2000\n");
+    assert_output(&run_with_nodes(&block), 0, "\n2000\n");
+}
+
+#[test]
+fn the_security_example_lets_a_user_do_only_what_it_was_granted() {
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let block =
+        blocks("docs/security.md", "sh")[0].replace("127.0.0.", &format!("127.{}.{low}.", high | 128));
+    assert_output(&run_with_nodes(&block), 0, "\nhello\nrefused with 77\n");
 }
 
 #[test]
