@@ -1,14 +1,18 @@
 //! Command-line definition: every subcommand and flag, with its help text and examples. Parsing only; nothing
 //! is run here.
 
+pub(crate) mod acl;
 pub(crate) mod cluster;
 mod hints;
 pub(crate) mod manual;
 pub(crate) mod node;
 pub(crate) mod queue;
+pub(crate) mod quota;
 pub(crate) mod records;
 pub(crate) mod security;
+pub(crate) mod security_mode;
 pub(crate) mod topic;
+pub(crate) mod user;
 pub(crate) mod values;
 
 #[cfg(test)]
@@ -16,6 +20,9 @@ mod tests;
 
 use crate::config::NATIVE_PORT;
 use crate::exit;
+use acl::AclCommand;
+use quota::QuotaCommand;
+use user::UserCommand;
 use clap::{Args, Parser, Subcommand};
 use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
@@ -102,6 +109,15 @@ pub(crate) enum Command {
     /// Set up TLS and logins, issue certificates, and change the security mode.
     #[command(subcommand)]
     Security(SecurityCommand),
+    /// Add, list and delete users, change their passwords, and make them super users.
+    #[command(subcommand, alias = "users")]
+    User(UserCommand),
+    /// Add, list and delete ACLs, which say what each user may do.
+    #[command(subcommand, alias = "acls")]
+    Acl(AclCommand),
+    /// Limit the produce and consume rates of users and client ids.
+    #[command(subcommand, alias = "quotas")]
+    Quota(QuotaCommand),
     /// Copy a running node or cluster into a directory that a node can start from.
     Backup(BackupArgs),
     /// Check a stopped node's data directory for corruption.

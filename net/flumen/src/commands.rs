@@ -1,6 +1,7 @@
 //! The subcommands. Each turns its arguments into calls to the client or the node, and prints the result as
 //! text or JSON. None makes decisions about records.
 
+mod acl;
 mod admin_operations;
 mod backup;
 mod bench;
@@ -15,10 +16,12 @@ pub(crate) mod lines;
 pub(crate) mod node_client;
 mod produce;
 mod queue;
+mod quota;
 mod recover;
 pub(crate) mod security;
 pub(crate) mod status;
 mod topic;
+mod user;
 
 pub(crate) use bench::run as bench;
 
@@ -39,7 +42,10 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
         Command::Queue(command) => return queue::run(command, &servers()?, output),
         Command::Group(command) => group::run(command, &servers()?, output)?,
-        Command::Security(command) => security::run(command, output)?,
+        Command::Security(command) => security::run(command, servers, output)?,
+        Command::User(command) => user::run(command, &servers()?, credentials::path(cli).as_deref(), output)?,
+        Command::Acl(command) => acl::run(command, &servers()?, output)?,
+        Command::Quota(command) => quota::run(command, &servers()?, output)?,
         Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,

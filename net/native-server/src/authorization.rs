@@ -129,12 +129,10 @@ impl<B: IoBackend> Connection<B> {
 
     /// The node writes a queue's dead-letter topic on behalf of the client that made the queue.
     fn authorize_dead_letters(&self, topic: &str, settings: &[(String, String)]) -> Result<()> {
-        // Each setting alone, since the handler reports the invalid and repeated ones.
-        let makes_queue = |(key, value): &(String, String)| {
-            let mut parsed = TopicSettings::default();
-            parsed.set(key, value).is_ok() && parsed.is_queue()
-        };
-        if !self.access.is_enabled() || !settings.iter().any(makes_queue) {
+        let mut parsed = TopicSettings::default();
+        // The handler refuses a request with an invalid or repeated setting.
+        settings.iter().for_each(|(key, value)| drop(parsed.set(key, value)));
+        if !self.access.is_enabled() || !parsed.over(self.shard.topic_defaults()).is_queue() {
             return Ok(());
         }
         self.access.authorize(Write, Topic(&format!("{DEAD_LETTER_PREFIX}{topic}"))).map_err(|error| {

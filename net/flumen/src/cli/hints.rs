@@ -36,6 +36,7 @@ const HINTS: &[(&[&str], &str)] = &[
         "`flumen group describe NAME` shows the committed offsets; set one with --partition P --to OFFSET",
     ),
     (&["--all-topics"], "without --topic, a reset applies to all topics that the group has consumed"),
+    (&["--password"], "other users can read a process's arguments; use --password-file or --credentials"),
     (&["--follow"], "consume follows the topic by default"),
     (&["--zookeeper", "-X"], "use --server to name a node"),
 ];

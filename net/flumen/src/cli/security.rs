@@ -1,5 +1,6 @@
 //! Arguments of `flumen security`.
 
+use super::security_mode::ModeCommand;
 use crate::config::units::path;
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
@@ -11,6 +12,8 @@ pub(crate) enum SecurityCommand {
     Init(InitArgs),
     /// Issue or renew the certificate of a node or a client.
     Cert(CertArgs),
+    #[command(flatten)]
+    Mode(ModeCommand),
 }
 
 /// `flumen security init`

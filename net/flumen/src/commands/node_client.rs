@@ -117,7 +117,6 @@ impl NodeClient {
     }
 
     /// Sends a request of a kind that is newer than release 0.1.0 to shard 0.
-    #[allow(dead_code)]
     pub(crate) fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
         let outdated = too_old(&self.server);
         let connection = self.latest_protocol()?;

@@ -4,17 +4,22 @@ mod cert;
 pub(crate) mod client_files;
 mod folder;
 mod init;
+mod mode;
 pub(crate) mod names;
 mod node_files;
+mod report;
 
 use crate::cli::security::SecurityCommand;
 use crate::print::OutputFormat;
+use flumen_client::Servers;
 use flumen_model::{Result, UnixMillis};
 
-pub(crate) fn run(command: &SecurityCommand, output: OutputFormat) -> Result<()> {
+/// `servers` is called only by the subcommands that connect to a node.
+pub(crate) fn run(command: &SecurityCommand, servers: impl FnOnce() -> Result<Servers>, output: OutputFormat) -> Result<()> {
     let now = UnixMillis(jiff::Timestamp::now().as_millisecond());
     match command {
         SecurityCommand::Init(args) => init::run(args, now, output),
         SecurityCommand::Cert(args) => cert::run(args, now, output),
+        SecurityCommand::Mode(command) => mode::run(*command, &servers()?, output),
     }
 }

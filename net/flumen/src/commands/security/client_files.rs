@@ -8,7 +8,11 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 /// The settings of Flumen's own client.
-pub(super) const PROFILE: &str = "client.toml";
+pub(crate) const PROFILE: &str = "client.toml";
+const JAVA: &str = "java.properties";
+const LIBRDKAFKA: &str = "librdkafka.properties";
+/// The files of a client that logs in with a password.
+pub(crate) const PASSWORD_FILES: [&str; 5] = [PASSWORD, PROFILE, JAVA, LIBRDKAFKA, CA];
 const MECHANISM: &str = "SCRAM-SHA-256";
 
 /// How a client connects.
@@ -50,8 +54,8 @@ pub(crate) fn write(path: &Path, profile: &ClientProfile<'_>) -> Result<()> {
     let ca = profile.ca.map(Pem::certificates_only).transpose()?;
     let mut entries: Vec<Entry> = vec![
         (PROFILE, flumen_settings(profile)),
-        ("java.properties", java_settings(profile.login, ca.as_deref(), absolute)),
-        ("librdkafka.properties", librdkafka_settings(profile.login, absolute)),
+        (JAVA, java_settings(profile.login, ca.as_deref(), absolute)),
+        (LIBRDKAFKA, librdkafka_settings(profile.login, absolute)),
     ];
     entries.extend(ca.map(|ca| (CA, ca)));
     match profile.login {

@@ -1,0 +1,59 @@
+//! The ACLs that `--produce` and `--consume` stand for.
+
+use crate::cli::acl::{GrantArgs, NamePattern};
+use flumen_model::security::{Acl, Operation, ResourceType, WILDCARD};
+use std::collections::BTreeSet;
+
+/// Write on any topic also allows an idempotent producer. Create is for producers that rely on auto-creation, as
+/// with `kafka-acls --producer`.
+const PRODUCER: &[Operation] = &[Operation::Write, Operation::Create, Operation::DescribeConfigs];
+const CONSUMER: &[Operation] = &[Operation::Read, Operation::DescribeConfigs];
+
+/// The ACLs of a principal that produces and consumes. Without `groups` it may use any group, since many clients
+/// generate their group id.
+pub(crate) fn acls(principal: &str, grants: &GrantArgs, groups: &[NamePattern]) -> Vec<Acl> {
+    let groups = match groups {
+        _ if grants.consume.is_empty() => Vec::new(),
+        [] => vec![NamePattern::literal(WILDCARD)],
+        // A queue's workers belong to the group with its name. The wildcard would undo the restriction.
+        _ => grants.consume.iter().filter(|topic| topic.name != WILDCARD).chain(groups).cloned().collect(),
+    };
+    let all = allow(principal, PRODUCER, ResourceType::Topic, &grants.produce)
+        .chain(allow(principal, CONSUMER, ResourceType::Topic, &grants.consume))
+        .chain(allow(principal, &[Operation::Read], ResourceType::Group, &groups));
+    all.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// One ACL for each name and operation.
+pub(super) fn allow(
+    principal: &str,
+    operations: &[Operation],
+    resource_type: ResourceType,
+    names: &[NamePattern],
+) -> impl Iterator<Item = Acl> {
+    names.iter().flat_map(move |pattern| {
+        operations.iter().map(move |operation| Acl {
+            pattern_type: pattern.pattern_type,
+            ..Acl::allow(principal, *operation, resource_type, &pattern.name)
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_may_use_any_group_unless_groups_are_given() {
+        let groups = |produce: &[&str], consume: &[&str], groups: &[&str]| -> Vec<String> {
+            let [produce, consume, groups]: [Vec<_>; 3] = [produce, consume, groups]
+                .map(|names| names.iter().map(|name| NamePattern::literal(name)).collect());
+            let acls = acls("User:app", &GrantArgs { produce, consume }, &groups).into_iter();
+            acls.filter(|acl| acl.resource_type == ResourceType::Group).map(|acl| acl.resource_name).collect()
+        };
+        assert!(groups(&["orders"], &[], &[]).is_empty());
+        assert_eq!(groups(&[], &["jobs"], &[]), ["*"]);
+        assert_eq!(groups(&[], &["jobs"], &["mine"]), ["jobs", "mine"]);
+        assert_eq!(groups(&[], &["*"], &["mine"]), ["mine"]);
+    }
+}
