@@ -21,8 +21,6 @@ mod tests;
 use crate::config::NATIVE_PORT;
 use crate::exit;
 use acl::AclCommand;
-use quota::QuotaCommand;
-use user::UserCommand;
 use clap::{Args, Parser, Subcommand};
 use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
@@ -30,11 +28,13 @@ use flumen_client::Servers;
 use flumen_tuning::TuneArgs;
 use node::{BackupArgs, CheckArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
 use queue::QueueCommand;
+use quota::QuotaCommand;
 use records::{ConsumeArgs, ProduceArgs};
 use security::SecurityCommand;
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
 use topic::{GroupCommand, TopicCommand};
+use user::UserCommand;
 
 /// A durable log in one binary.
 #[derive(Parser, Clone, Debug)]

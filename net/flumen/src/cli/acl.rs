@@ -147,7 +147,9 @@ pub(super) fn name_pattern(text: &str) -> Result<NamePattern, String> {
     match text.strip_suffix('*') {
         _ if text.is_empty() => Err("must not be empty; use '*' for all".to_owned()),
         Some("") => Ok(NamePattern::literal(WILDCARD)),
-        stem if stem.unwrap_or(text).contains('*') => Err("* works only at the end, as in 'orders-*'".to_owned()),
+        stem if stem.unwrap_or(text).contains('*') => {
+            Err("* works only at the end, as in 'orders-*'".to_owned())
+        }
         Some(prefix) => Ok(NamePattern { name: prefix.to_owned(), pattern_type: PatternType::Prefixed }),
         None => Ok(NamePattern::literal(text)),
     }

@@ -99,7 +99,9 @@ pub(crate) struct PasswordArgs {
 /// Parses the name of one user, with or without `User:`.
 fn user_name(text: &str) -> Result<String, String> {
     match acl::principal(text)?.as_str() {
-        ANY_PRINCIPAL | ANONYMOUS => Err("must be one user; * and ANONYMOUS are reserved for ACLs".to_owned()),
+        ANY_PRINCIPAL | ANONYMOUS => {
+            Err("must be one user; * and ANONYMOUS are reserved for ACLs".to_owned())
+        }
         principal => Ok(name_of(principal).to_owned()),
     }
 }

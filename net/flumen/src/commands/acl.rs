@@ -87,7 +87,10 @@ fn delete(args: &AclFilterArgs, servers: &Servers) -> Result<Vec<Acl>> {
         let filter = AclFilter { pattern: PatternFilter::Match, ..filter };
         let left = node_client.call_node(&ListAclsRequest { filter }).map_or(Vec::new(), |reply| reply.acls);
         if !left.is_empty() {
-            print::note(&format!("note: these ACLs still apply to that name:\n{}", table(&rows(left)).trim_end()));
+            print::note(&format!(
+                "note: these ACLs still apply to that name:\n{}",
+                table(&rows(left)).trim_end()
+            ));
         }
     }
     Ok(deleted)
@@ -102,7 +105,9 @@ fn filter(args: &AclFilterArgs) -> AclFilter {
     ];
     let named = named.into_iter().find_map(|(resource_type, name)| Some((resource_type, name.as_ref()?)));
     AclFilter {
-        resource_type: named.map(|(resource_type, _)| resource_type).or(args.cluster.then_some(ResourceType::Cluster)),
+        resource_type: named
+            .map(|(resource_type, _)| resource_type)
+            .or(args.cluster.then_some(ResourceType::Cluster)),
         resource_name: named.map(|(_, pattern)| pattern.name.clone()),
         pattern: named.map_or(PatternFilter::Any, |(_, pattern)| PatternFilter::Exact(pattern.pattern_type)),
         principal: args.principal.clone(),
@@ -139,8 +144,15 @@ pub(super) fn table(acls: &[AclRow]) -> String {
     let mut table = Table::new(&columns.map(|title| (title, Align::Left)));
     for acl in acls {
         let AclRow { principal, resource_name, host, .. } = acl;
-        let cells =
-            [principal, acl.permission, acl.operation, acl.resource_type, resource_name, acl.pattern_type, host];
+        let cells = [
+            principal,
+            acl.permission,
+            acl.operation,
+            acl.resource_type,
+            resource_name,
+            acl.pattern_type,
+            host,
+        ];
         table.row(cells.map(str::to_owned));
     }
     table.to_string()

@@ -15,7 +15,11 @@ use flumen_client::Servers;
 use flumen_model::{Result, UnixMillis};
 
 /// `servers` is called only by the subcommands that connect to a node.
-pub(crate) fn run(command: &SecurityCommand, servers: impl FnOnce() -> Result<Servers>, output: OutputFormat) -> Result<()> {
+pub(crate) fn run(
+    command: &SecurityCommand,
+    servers: impl FnOnce() -> Result<Servers>,
+    output: OutputFormat,
+) -> Result<()> {
     let now = UnixMillis(jiff::Timestamp::now().as_millisecond());
     match command {
         SecurityCommand::Init(args) => init::run(args, now, output),

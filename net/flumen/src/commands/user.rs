@@ -59,10 +59,12 @@ pub(super) fn run(
     output: OutputFormat,
 ) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
-    let folder = |name, args: &PasswordArgs| ClientFolder::locate(name, args.out.as_deref(), credentials, servers);
+    let folder =
+        |name, args: &PasswordArgs| ClientFolder::locate(name, args.out.as_deref(), credentials, servers);
     let (change, event, acl_action) = match command {
         UserCommand::List => {
-            output.print(&UserList { users: users(&mut node_client)?.into_values().collect() }, UserList::text);
+            output
+                .print(&UserList { users: users(&mut node_client)?.into_values().collect() }, UserList::text);
             return Ok(());
         }
         UserCommand::Describe { principal } => {
@@ -78,7 +80,8 @@ pub(super) fn run(
             (change_password(&mut node_client, name, password, &folder)?, "changed the password of", "")
         }
         UserCommand::Delete { name } => {
-            let acls = Some(acl::rows(node_client.call_node(&DeleteUserRequest { name: name.clone() })?.acls));
+            let acls =
+                Some(acl::rows(node_client.call_node(&DeleteUserRequest { name: name.clone() })?.acls));
             (UserChange { name: name.clone(), acls, ..UserChange::default() }, "deleted user", "deleted")
         }
         UserCommand::Promote { name } => (set_super_user(&mut node_client, name, true)?, "promoted", ""),
@@ -139,7 +142,11 @@ fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) 
     acls.iter().try_for_each(Acl::validate)?;
     let password = password::read_or_generate(args.password.password_file.as_deref())?;
     folder.create(&password)?;
-    let request = AlterUserRequest { name: name.clone(), credentials: password::verifiers(&password), must_be_new: true };
+    let request = AlterUserRequest {
+        name: name.clone(),
+        credentials: password::verifiers(&password),
+        must_be_new: true,
+    };
     node_client.call_node(&request).map_err(|error| {
         if had_no_effect(&error) {
             folder.remove();
@@ -152,10 +159,15 @@ fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) 
         with_remedy(error, &remedy)
     })?;
     let unfinished = |step: &str, error| {
-        with_remedy(error, &format!("the user and its settings in {folder} were created, so finish with `flumen {step}`"))
+        with_remedy(
+            error,
+            &format!("the user and its settings in {folder} were created, so finish with `flumen {step}`"),
+        )
     };
     if !acls.is_empty() {
-        node_client.call_node(&CreateAclsRequest { acls: acls.clone() }).map_err(|error| unfinished("acl add", error))?;
+        node_client
+            .call_node(&CreateAclsRequest { acls: acls.clone() })
+            .map_err(|error| unfinished("acl add", error))?;
     }
     if args.is_super_user {
         set_super_user(node_client, name, true).map_err(|error| unfinished("user promote", error))?;
@@ -184,10 +196,14 @@ fn change_password(
     let staged = folder.stage(&password)?;
     let unfinished = |error| {
         let path = staged.path().display();
-        with_remedy(error, &format!("the new password may be in effect: repeat the command with --password-file {path}"))
+        with_remedy(
+            error,
+            &format!("the new password may be in effect: repeat the command with --password-file {path}"),
+        )
     };
     let credentials = password::verifiers(&password);
-    match node_client.call_node(&AlterUserRequest { name: name.to_owned(), credentials, must_be_new: false }) {
+    match node_client.call_node(&AlterUserRequest { name: name.to_owned(), credentials, must_be_new: false })
+    {
         Ok(_) => folder.write(&password).map_err(unfinished)?,
         Err(error) if had_no_effect(&error) => {
             staged.discard();

@@ -127,6 +127,7 @@ pub struct NativeClient<B: IoBackend = MemHost> {
     next: RefCell<u32>,
     pub pushes: RefCell<Vec<(u32, Bytes)>>,
     pub ended: RefCell<Vec<(u32, Error)>>,
+    pub leader_updates: RefCell<Vec<LeaderUpdates>>,
 }
 
 impl<B: IoBackend> NativeClient<B> {
@@ -164,6 +165,7 @@ impl<B: IoBackend> NativeClient<B> {
             next: RefCell::new(1),
             pushes: RefCell::default(),
             ended: RefCell::default(),
+            leader_updates: RefCell::default(),
         });
         let mut out = BytesMut::new();
         encode_opening(0, &hello, &mut out).unwrap();
@@ -185,6 +187,7 @@ impl<B: IoBackend> NativeClient<B> {
             match (role, kind) {
                 (Role::Reply, _) => return Some((correlation, body)),
                 (_, node::FrameKind::Push) => self.pushes.borrow_mut().push((correlation, body)),
+                (_, node::FrameKind::Led) => self.leader_updates.borrow_mut().push(Body::get(&body).unwrap()),
                 _ => self.ended.borrow_mut().push((correlation, decode_push_end(&body).unwrap())),
             }
         }

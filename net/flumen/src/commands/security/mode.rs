@@ -76,7 +76,9 @@ fn check_before_enforcing(node_client: &mut NodeClient, force: bool) -> Result<(
 fn check_no_client_is_refused(report: &Report) -> Result<()> {
     let cause = match (report.connected_clients(), report.unreachable_nodes()) {
         (0, None) => return Ok(()),
-        (0, Some(nodes)) => format!("the clients of these nodes could not be checked: {nodes}; make them reachable"),
+        (0, Some(nodes)) => {
+            format!("the clients of these nodes could not be checked: {nodes}; make them reachable")
+        }
         (clients, _) => format!(
             "{} would be refused; give each a login and its rights, or disconnect it",
             units::counted(clients as u64, "connected client")

@@ -134,7 +134,8 @@ impl Report {
 
     fn nodes_with(&self, secured: Option<bool>) -> Option<String> {
         let nodes = self.nodes.iter().filter(|row| row.secured == secured);
-        let names: Vec<_> = nodes.map(|row| format!("{} ({})", row.node, escape::line(&row.address))).collect();
+        let names: Vec<_> =
+            nodes.map(|row| format!("{} ({})", row.node, escape::line(&row.address))).collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
 
@@ -157,7 +158,8 @@ impl Report {
     fn clients_text(&self) -> String {
         if self.clients.is_empty() {
             let is_observing = self.mode() == SecurityMode::Observe;
-            return if is_observing { "\nno client has been seen that enforce would refuse\n" } else { "" }.to_owned();
+            return if is_observing { "\nno client has been seen that enforce would refuse\n" } else { "" }
+                .to_owned();
         }
         let columns = ["NODE", "ADDRESS", "PRINCIPAL", "CLIENT ID", "LAST SEEN", "REASON"];
         let mut table = Table::new(&columns.map(|title| (title, Align::Left)));
@@ -166,7 +168,8 @@ impl Report {
                 true => "connected".to_owned(),
                 false => format!("{} ago", units::duration(Duration::from_millis(row.age_ms))),
             };
-            let cells = [&row.node.to_string(), &row.address, &row.principal, &row.client_id, &seen, &row.reason];
+            let cells =
+                [&row.node.to_string(), &row.address, &row.principal, &row.client_id, &seen, &row.reason];
             table.row(cells.map(String::clone));
         }
         format!("\nclients that enforce would refuse:\n{table}")
@@ -184,8 +187,13 @@ fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<Secu
         let mut connection = RawConnection::connect_secure(address, None, &settings, security)?;
         let has_security = connection.hello().features & FEATURE_SECURITY != 0;
         let status = has_security.then(|| connection.call_node(&SecurityStatusRequest {})).transpose()?;
-        if connection.hello().node != cluster.node || status.as_ref().is_some_and(|status| status.node != node) {
-            return Err(Error::new(Code::Closed, "another node responds at this address; check what it advertises"));
+        if connection.hello().node != cluster.node
+            || status.as_ref().is_some_and(|status| status.node != node)
+        {
+            return Err(Error::new(
+                Code::Closed,
+                "another node responds at this address; check what it advertises",
+            ));
         }
         Ok(status)
     };

@@ -106,7 +106,8 @@ impl ClientFolder {
     /// Saves a new password beside the settings, which must be this user's if they exist.
     pub(super) fn stage(&self, password: &str) -> Result<StagedPassword> {
         let path = self.path.join(STAGED_PASSWORD);
-        let is_own = Profile::read(&self.path).is_some_and(|own| own.text("username") == Some(&self.username));
+        let is_own =
+            Profile::read(&self.path).is_some_and(|own| own.text("username") == Some(&self.username));
         if !is_own && !self.is_vacant() {
             return Err(self.occupied());
         }
@@ -122,7 +123,9 @@ impl ClientFolder {
         };
         save().map_err(|error| {
             let remedy = match error.kind() {
-                io::ErrorKind::AlreadyExists => "an earlier change was interrupted: finish it by passing that file as --password-file",
+                io::ErrorKind::AlreadyExists => {
+                    "an earlier change was interrupted: finish it by passing that file as --password-file"
+                }
                 _ => "choose another folder with --out",
             };
             Error::new(Code::InvalidRequest, format!("failed to write {}: {error}; {remedy}", path.display()))
@@ -133,7 +136,10 @@ impl ClientFolder {
     /// Writes or replaces the settings.
     pub(super) fn write(&self, password: &str) -> Result<()> {
         let login = Login::Password { username: &self.username, password };
-        client_files::write(&self.path, &ClientProfile { ca: self.ca.as_ref(), servers: &self.servers, login })?;
+        client_files::write(
+            &self.path,
+            &ClientProfile { ca: self.ca.as_ref(), servers: &self.servers, login },
+        )?;
         if self.ca.is_none() {
             print::note(&format!("note: copy the cluster's ca.pem to {self}"));
         }
@@ -143,14 +149,17 @@ impl ClientFolder {
     /// Whether the folder is missing, or holds at most a staged password.
     fn is_vacant(&self) -> bool {
         match fs::read_dir(&self.path) {
-            Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == STAGED_PASSWORD)),
+            Ok(mut entries) => {
+                entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == STAGED_PASSWORD))
+            }
             Err(_) => fs::symlink_metadata(&self.path).is_err(),
         }
     }
 
     fn occupied(&self) -> Error {
-        let message =
-            format!("{self} already exists and is never overwritten; remove it, or name another folder with --out");
+        let message = format!(
+            "{self} already exists and is never overwritten; remove it, or name another folder with --out"
+        );
         Error::new(Code::InvalidRequest, message)
     }
 }

@@ -19,7 +19,8 @@ pub(super) fn read_or_generate(file: Option<&Path>) -> Result<String> {
         false => File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
     };
     // The path is not quoted, in case the password was given in its place.
-    let failed = |cause: &str| Error::new(Code::InvalidRequest, format!("failed to read --password-file: {cause}"));
+    let failed =
+        |cause: &str| Error::new(Code::InvalidRequest, format!("failed to read --password-file: {cause}"));
     read.map_err(|error| failed(&format!("{error}; give the path of a file that holds the password")))?;
     parse(&bytes).map(str::to_owned).map_err(failed)
 }

@@ -1,0 +1,233 @@
+//! Every request kind with no rights, with each needed right missing or denied, and with just the needed rights.
+
+use super::*;
+use bytes::{Bytes, BytesMut};
+use flumen_model::cluster::AdminOperation;
+use flumen_model::security::{
+    Acl, CLUSTER_NAME, Operation, Permission, QuotaEntity, QuotaKind, QuotaName, ResourceType,
+};
+use flumen_wire::node::{self, AnyRequest as R, FrameKind as K};
+
+type Right = (Operation, ResourceType, &'static str);
+
+/// One request, and the rights that it needs; `None` if only a super user may make it.
+type Case = (R, Option<Vec<Right>>);
+
+/// The cases of a kind. A new kind does not compile without its own.
+fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
+    let text = |text: &str| text.to_owned();
+    let needs = |request, rights: &[Right]| vec![(request, Some(rights.to_vec()))];
+    let on_topic = |request, operation| needs(request, &[(operation, Topic, "t")]);
+    let on_group = |request, operation| needs(request, &[(operation, Group, "g")]);
+    let on_cluster = |request, operation| needs(request, &[(operation, Cluster, CLUSTER_NAME)]);
+    let worker = [(Read, Topic, "q"), (Read, Group, "q")];
+    let consumer = [(Read, Topic, "t"), (Read, Group, "g")];
+    let (subscription, positions) = (text("g"), vec![committed(group)]);
+    let filter = AclFilter { principal: Some(text("User:other")), ..AclFilter::default() };
+    let delete = |name| R::DeleteTopic(DeleteTopicRequest { name: text(name) });
+    let order = |order| R::Order(AdminOperationRequest { order });
+    let readers = |is_reader| R::Readers(ReadersRequest { subscription: text("g"), is_reader });
+    let list = || R::ListSubscriptions(ListSubscriptionsRequest {});
+    match kind {
+        // Every connection of this test makes the first two without rights, and Credit has no reply to look at.
+        K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip => Vec::new(),
+        K::Ping => needs(R::Ping(PingRequest {}), &[]),
+        K::Unsubscribe => needs(R::Unsubscribe(UnsubscribeRequest { handle: 1 }), &[]),
+        K::Metadata => on_topic(R::Metadata(MetadataRequest { topics: vec![text("t")] }), Describe),
+        K::Routes => on_topic(R::Routes(RoutesRequest { topics: vec![text("t")] }), Describe),
+        K::Describe => on_topic(R::Describe(DescribeRequest { groups: vec![group] }), Describe),
+        K::Replicas => on_topic(R::Replicas(ReplicasRequest { topic: text("t") }), Describe),
+        K::ListOffsets => {
+            on_topic(R::ListOffsets(ListOffsetsRequest { group, of: OffsetOf::Latest }), Describe)
+        }
+        K::Produce => {
+            on_topic(R::Produce(ProduceRequest { group, acks: Acks::Quorum, batch: batch(&["x"]) }), Write)
+        }
+        K::Fetch => on_topic(R::Fetch(fetch(group, 0, 0)), Read),
+        K::Subscribe => on_topic(R::Subscribe(subscribe(group, 0)), Read),
+        K::Trim => on_topic(R::Trim(TrimRequest { group, before_offset: Offset(0) }), Delete),
+        K::AlterTopic => {
+            let settings = new_topic("t", false).settings;
+            on_topic(R::AlterTopic(AlterTopicRequest { name: text("t"), settings }), AlterConfigs)
+        }
+        K::GrowTopic => on_topic(R::GrowTopic(GrowTopicRequest { name: text("t"), partitions: 3 }), Alter),
+        K::InitProducer => {
+            let request = || R::InitProducer(InitProducerRequest {});
+            [on_topic(request(), Write), on_cluster(request(), IdempotentWrite)].concat()
+        }
+        K::CreateTopic => {
+            let create = |name| R::CreateTopic(new_topic(name, false));
+            [needs(create("a"), &[(Create, Topic, "a")]), on_cluster(create("b"), Create)].concat()
+        }
+        K::DeleteTopic => {
+            [needs(delete("a"), &[(Delete, Topic, "a")]), on_cluster(delete("b"), Delete)].concat()
+        }
+        K::Take => needs(R::Take(acquire(queue, 0)), &worker),
+        K::Settle => {
+            needs(R::Settle(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }), &worker)
+        }
+        K::DescribeQueues => {
+            needs(R::DescribeQueues(DescribeQueuesRequest { groups: vec![queue] }), &[(Describe, Topic, "q")])
+        }
+        K::CommitPositions => {
+            needs(R::CommitPositions(CommitOffsetsRequest { subscription, positions }), &consumer)
+        }
+        K::CommitAsMember => {
+            let request = CommitAsMemberRequest { subscription, member: text(""), epoch: -1, positions };
+            needs(R::CommitAsMember(request), &consumer)
+        }
+        K::FetchPositions => needs(
+            R::FetchPositions(FetchOffsetsRequest { subscription }),
+            &[(Describe, Group, "g"), (Describe, Topic, "t")],
+        ),
+        K::ListSubscriptions => [on_group(list(), Describe), on_cluster(list(), Describe)].concat(),
+        K::DeleteSubscription => {
+            on_group(R::DeleteSubscription(DeleteSubscriptionRequest { subscription }), Delete)
+        }
+        K::Readers => [on_group(readers(false), Describe), on_group(readers(true), Read)].concat(),
+        K::Heartbeat => {
+            let request = HeartbeatRequest {
+                subscription: text("members"),
+                member: text("m"),
+                epoch: 0,
+                client_id: text("test"),
+                topics: vec![text("t")],
+                owned: Vec::new(),
+            };
+            needs(R::Heartbeat(request), &[(Read, Group, "members"), (Describe, Topic, "t")])
+        }
+        K::Status => on_cluster(R::Status(StatusRequest {}), Describe),
+        K::Order => [
+            on_cluster(order(AdminOperation::Look), Describe),
+            on_cluster(order(AdminOperation::StopBalance), Alter),
+        ]
+        .concat(),
+        K::Recover => vec![(R::Recover(RecoverRequest { lost: Vec::new(), is_confirmed: false }), None)],
+        K::Copy => {
+            let request =
+                CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
+            vec![(R::Copy(request), None)]
+        }
+        K::ListUsers => on_cluster(R::ListUsers(node::ListUsersRequest {}), Describe),
+        K::AlterUser => {
+            let request =
+                AlterUserRequest { name: text("other"), credentials: credentials("x"), must_be_new: true };
+            on_cluster(R::AlterUser(request), Alter)
+        }
+        K::DeleteUser => on_cluster(R::DeleteUser(DeleteUserRequest { name: text("other") }), Alter),
+        K::SetSuperUser => {
+            vec![(
+                R::SetSuperUser(node::SetSuperUserRequest {
+                    principal: text("User:CN=x"),
+                    is_super_user: true,
+                }),
+                None,
+            )]
+        }
+        K::ListAcls => on_cluster(R::ListAcls(ListAclsRequest { filter }), Describe),
+        K::CreateAcls => on_cluster(
+            R::CreateAcls(node::CreateAclsRequest { acls: vec![acl("other", Read, Topic, "t")] }),
+            Alter,
+        ),
+        K::DeleteAcls => on_cluster(R::DeleteAcls(node::DeleteAclsRequest { filter }), Alter),
+        K::ListQuotas => on_cluster(R::ListQuotas(node::ListQuotasRequest {}), DescribeConfigs),
+        K::AlterQuota => {
+            let entity = QuotaEntity { user: Some(QuotaName::Named(text("other"))), client_id: None };
+            let request = node::AlterQuotaRequest { entity, rates: vec![(QuotaKind::Fetch, Some(1))] };
+            on_cluster(R::AlterQuota(request), AlterConfigs)
+        }
+        K::SetSecurityMode => {
+            vec![(R::SetSecurityMode(SetSecurityModeRequest { mode: SecurityMode::Enforce }), None)]
+        }
+        K::SecurityStatus => on_cluster(R::SecurityStatus(SecurityStatusRequest {}), Describe),
+    }
+}
+
+fn committed(group: RaftGroupId) -> OffsetCommit {
+    OffsetCommit { group, offset: Offset(0), leader_epoch: 0, metadata: String::new() }
+}
+
+/// Whether the node served a request. Any error but a denial fails the test.
+async fn is_served(client: &NativeClient, request: &R) -> bool {
+    let mut body = BytesMut::new();
+    request.put(&mut body);
+    let header = crate::common::raw::header(body.len() as u32, request.kind().number(), 1, 0, 0);
+    client.send([&header[..], &body].concat().into()).await;
+    let (_, reply) = client.reply().await.expect("the connection stays open");
+    match error_in(request.kind(), &reply) {
+        None => true,
+        Some(
+            Code::TopicAuthorizationFailed
+            | Code::GroupAuthorizationFailed
+            | Code::ClusterAuthorizationFailed,
+        ) => false,
+        // A standalone node refuses these after it has authorized them.
+        Some(Code::Unsupported | Code::InvalidRequest) if matches!(request, R::Order(_) | R::Recover(_)) => {
+            true
+        }
+        Some(code) => panic!("{request:?} failed with {code:?}"),
+    }
+}
+
+/// The error of a reply or of its only item. An item that was filtered out counts as denied.
+fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
+    let missing = |is_empty: bool| is_empty.then_some(Code::TopicAuthorizationFailed);
+    Code::from_number(u16::from_le_bytes([reply[0], reply[1]])).or_else(|| match kind {
+        K::Metadata => missing(decode_reply::<MetadataRequest>(reply).unwrap().topics.is_empty()),
+        K::Routes => missing(decode_reply::<RoutesRequest>(reply).unwrap().topics.is_empty()),
+        K::FetchPositions => {
+            missing(decode_reply::<FetchOffsetsRequest>(reply).unwrap().positions.is_empty())
+        }
+        K::ListSubscriptions => {
+            missing(decode_reply::<ListSubscriptionsRequest>(reply).unwrap().names.is_empty())
+        }
+        K::Describe => decode_reply::<DescribeRequest>(reply).unwrap().groups[0].error,
+        K::DescribeQueues => decode_reply::<DescribeQueuesRequest>(reply).unwrap().queues[0].error,
+        _ => None,
+    })
+}
+
+/// The sets of ACLs that must not be enough: none, and each right missing, denied, or replaced by weaker ones.
+fn insufficient(needed: &[Acl]) -> Vec<Vec<Acl>> {
+    let mut sets = Vec::new();
+    for right in needed {
+        let others: Vec<_> = needed.iter().filter(|other| *other != right).cloned().collect();
+        let is_weaker = |operation: &&Operation| !operation.covers(Permission::Allow, right.operation);
+        let weaker =
+            Operation::ALL.iter().filter(is_weaker).map(|&operation| Acl { operation, ..right.clone() });
+        sets.push(Vec::new());
+        sets.push(weaker.chain(others).collect());
+        sets.push([needed, &[Acl { permission: Permission::Deny, ..right.clone() }]].concat());
+    }
+    sets
+}
+
+#[test]
+fn every_request_kind_needs_exactly_its_rights() {
+    on_node(1, |s| async move {
+        s.add_user("app").await;
+        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let ([group, _], [queue, _]) = (create(&admin, "t", false).await, create(&admin, "q", true).await);
+        let grant = async |acls: Vec<Acl>| {
+            admin.call_node(&node::DeleteAclsRequest { filter: AclFilter::default() }).await.unwrap();
+            if !acls.is_empty() {
+                admin.call_node(&node::CreateAclsRequest { acls }).await.unwrap();
+            }
+        };
+        for (request, rights) in node::KINDS.iter().flat_map(|row| cases(row.kind, group, queue)) {
+            let Some(rights) = rights else {
+                grant(vec![acl("app", All, Topic, "*"), acl("app", All, Cluster, CLUSTER_NAME)]).await;
+                assert!(!is_served(&app, &request).await && is_served(&admin, &request).await, "{request:?}");
+                continue;
+            };
+            let needed: Vec<_> =
+                rights.iter().map(|&(operation, of, name)| acl("app", operation, of, name)).collect();
+            for acls in insufficient(&needed) {
+                grant(acls.clone()).await;
+                assert!(!is_served(&app, &request).await, "{request:?} was served with {acls:?}");
+            }
+            grant(needed).await;
+            assert!(is_served(&app, &request).await, "{request:?} was denied with {rights:?}");
+        }
+    });
+}
