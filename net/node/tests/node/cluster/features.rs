@@ -5,16 +5,18 @@ use super::each_unstarted;
 use crate::cluster::nodes::{Nodes, PEERS, SECRET};
 use bytes::Bytes;
 use flumen_engine::metadata::Command;
+use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemProcess};
 use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
-use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
+use flumen_model::security::SecurityMode;
+use flumen_model::{Code, NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
 use flumen_peers::{
     Identity, LinkHandler, Links, Member, PeerListener, Roster, introduce, verify_membership,
 };
 use flumen_replication::{Message, ReplicaId};
-use flumen_rpc::{CONTROLLER, ChangeMetadata, Router};
+use flumen_rpc::{CONTROLLER, ChangeMetadata, ChangeSecurity, Router};
 use flumen_wire::CreateTopicRequest;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -207,5 +209,49 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         nodes.wait_ready().await;
         assert_eq!(who(third).await.features_needed, MOVES | QUEUES, "features survive a restart");
         nodes.create("orders", 1, -1).await;
+    });
+}
+
+#[test]
+fn security_is_initialized_only_when_all_nodes_support_it() {
+    const SECURITY: u64 = Feature::Security as u64;
+    each_unstarted(1, |nodes| async move {
+        nodes.grow_from_used_directory().await;
+        let controller = nodes.leaders().await.0.unwrap();
+        let third = (controller + 1) % 3;
+        let (there, today) = (nodes.identity_of(controller).await, nodes.identity_of(third).await);
+        let addresses = vec![nodes.machine(controller).address(PEERS)];
+        let place = (there.node.unwrap(), Member { directory: there.directory, is_replacement: false, addresses });
+        let credentials = flumen_node::simulated::credentials("password");
+        let init = |admin: &str| SecurityChange::Init {
+            mode: SecurityMode::Observe,
+            secret: [1; 32],
+            admin: admin.into(),
+            credentials: credentials.clone(),
+        };
+        let change = async |from: &FakeNode, change| {
+            from.router.call_node(from.controller, CONTROLLER, ChangeSecurity(change)).await.map(drop)
+        };
+        let is_finalized = async || nodes.identity_of(controller).await.features_needed & SECURITY != 0;
+
+        nodes.kill(third);
+        let old = FakeNode::start(&nodes, Identity { features_known: FEATURES_KNOWN & !SECURITY, ..today }, place.clone());
+        let expected = format!("node {} runs a release that cannot read users and ACLs; upgrade it first", third + 1);
+        assert_eq!(change(&old, init("admin")).await.unwrap_err().message, expected);
+        let as_command = ChangeMetadata(Box::new(Command::Security(init("admin"))));
+        let refused = old.router.call_node(old.controller, CONTROLLER, as_command).await;
+        assert_eq!(refused.unwrap_err().message, expected);
+        let set_mode = SecurityChange::SetMode(SecurityMode::Off);
+        assert_eq!(change(&old, set_mode.clone()).await.unwrap_err().code, Code::NotReady);
+
+        let new = FakeNode::start(&nodes, today, place);
+        assert_eq!(change(&new, init("")).await.unwrap_err().code, Code::InvalidCredential);
+        nodes.backend.sleep(Duration::from_millis(200)).await;
+        assert!(!is_finalized().await, "a rejected initialization enables nothing");
+        for request in [init("admin"), init("other"), set_mode] {
+            assert_eq!(change(&new, request).await, Ok(()));
+        }
+        nodes.backend.sleep(Duration::from_secs(2)).await;
+        assert!(is_finalized().await);
     });
 }
