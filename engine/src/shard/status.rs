@@ -31,6 +31,8 @@ pub struct ShardStatus {
     pub behind: BTreeMap<NodeId, ReplicaLag>,
     /// Heartbeats and heartbeat responses sent since the start.
     pub heartbeats: u64,
+    /// The version of the security tables that this shard has applied.
+    pub security_version: u64,
     /// On shard 0, whether this node is the active controller.
     pub controls: Option<bool>,
     /// On shard 0, whether this node knows of no controller.
@@ -56,7 +58,9 @@ pub struct ReplicaLag {
 impl<B: IoBackend> Shard<B> {
     /// The current replication status.
     pub fn status(&self) -> ShardStatus {
-        let mut status = ShardStatus { heartbeats: self.heartbeats.get(), ..ShardStatus::default() };
+        let security_version = self.with_view(|view| view.security().version());
+        let mut status =
+            ShardStatus { heartbeats: self.heartbeats.get(), security_version, ..ShardStatus::default() };
         self.partitions().iter().for_each(|partition| status.add(&**partition));
         self.internal_replicas().for_each(|replica| status.add_followers(replica));
         if let Some(controller) = self.controller() {

@@ -3,13 +3,17 @@
 
 use super::checks::{Disks, Terms};
 use super::plan::ClusterPlan;
-use super::sim_node::SimNode;
+use super::sim_node::{self, SimNode};
 use super::{REPLICAS, TOPIC};
 use crate::oracle::{Invariant, Oracle, PartitionKey, ProducerKind, SentRecord, TopicConfig, TopicKey};
 use crate::payload::{RecordId, value};
 use crate::report::{EventLog, Stats};
+use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_io::mem::{Link, MemBackend, MemCluster};
+use flumen_model::security::{ADMIN, ScramMechanism};
+use flumen_node::simulated::ADMIN_PASSWORD;
+use flumen_sasl::Credentials;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -78,6 +82,8 @@ pub(super) struct ClusterContext {
     pub(super) sim_nodes: Vec<Rc<SimNode>>,
     pub(super) observed: Rc<Observations>,
     topic: TopicKey,
+    /// The login of the workload's clients, if the plan has security.
+    credentials: Option<Credentials>,
     /// The highest log start offset and end offset of each partition that any client received.
     bounds: RefCell<BTreeMap<PartitionKey, (u64, u64)>>,
     /// The node that acked last.
@@ -110,6 +116,9 @@ impl ClusterContext {
         let began_at = backend.now().0;
         ClusterContext {
             replicated_since: Cell::new((plan.first_nodes() >= REPLICAS).then_some(0)),
+            credentials: plan
+                .has_security
+                .then(|| Credentials::scram(ScramMechanism::Sha256, ADMIN, ADMIN_PASSWORD)),
             plan,
             backend,
             cluster,
@@ -125,6 +134,12 @@ impl ClusterContext {
             is_over: Cell::new(false),
             began_at,
         }
+    }
+
+    /// A Kafka client of the node with this index, which logs in if necessary.
+    pub(super) fn kafka_client(&self, name: &str, dialect: Dialect, node: usize) -> KafkaClient {
+        KafkaClient::at(&self.backend, name, dialect, sim_node::kafka(node))
+            .with_credentials(self.credentials.clone())
     }
 
     pub(super) fn key(&self, number: u32) -> PartitionKey {

@@ -49,7 +49,7 @@ impl Committer {
             group: StrBytes::from_string(format!("readers-{number}")),
             request_timeout: context.plan.request_timeout(number),
             at: 0,
-            rpc: KafkaClient::at(&context.backend, "committer", Dialect::Librdkafka, sim_node::kafka(0)),
+            rpc: context.kafka_client("committer", Dialect::Librdkafka, 0),
             rng: rng::stream(context.plan.seed, 0x4000 + u64::from(number)),
             committed_for: usize::MAX,
             requested: 0,

@@ -65,7 +65,7 @@ impl Member {
             number,
             instance: (number == 1).then(|| "static".to_string()),
             at,
-            rpc: KafkaClient::at(&context.backend, "member", Dialect::Librdkafka, sim_node::kafka(at)),
+            rpc: context.kafka_client("member", Dialect::Librdkafka, at),
             rng: rng::stream(context.plan.seed, 0x6000 + u64::from(number)),
             id: String::new(),
             membership: None,

@@ -9,6 +9,7 @@
 //! - `partition_client` finds leaders. `producer`, `reader`, `member`, `group` and `operator` are the
 //!   clients. `verify` has the final checks.
 //! - `queue` adds a queue and its workers.
+//! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
 //! - [`scale`] measures the cost of a very large cluster, without faults or seeds.
 //! - `checks` has the invariants that involve several nodes; the oracle checks the rest, as for a single
@@ -31,6 +32,7 @@ mod reader;
 mod resume_file;
 pub mod run;
 pub mod scale;
+mod security;
 pub mod shrink;
 mod sim_node;
 mod targeted;

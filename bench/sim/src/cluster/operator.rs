@@ -54,7 +54,7 @@ impl Operator {
         let operator = Operator {
             context: context.clone(),
             at: 0,
-            rpc: KafkaClient::at(&context.backend, "operator", Dialect::Java, sim_node::kafka(0)),
+            rpc: context.kafka_client("operator", Dialect::Java, 0),
             rng: rng::stream(context.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
             stays: [false; NAMES.len()],

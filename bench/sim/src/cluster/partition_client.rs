@@ -62,7 +62,7 @@ pub(super) struct PartitionClient {
 impl PartitionClient {
     pub(super) fn new(context: &Rc<ClusterContext>, client: &str, key: PartitionKey) -> PartitionClient {
         let at = key.number as usize % context.plan.nodes;
-        let rpc = KafkaClient::at(&context.backend, client, Dialect::Librdkafka, sim_node::kafka(at));
+        let rpc = context.kafka_client(client, Dialect::Librdkafka, at);
         let topic = TopicName(StrBytes::from_string(context.name_of(key)));
         PartitionClient { context: context.clone(), key, topic, at, rpc, request_timeout: REQUEST_TIMEOUT }
     }

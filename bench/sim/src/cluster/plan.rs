@@ -4,7 +4,7 @@
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
-use super::{NODES, REQUEST_TIMEOUT};
+use super::{NODES, REQUEST_TIMEOUT, security};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
 use flumen_io::mem::DiskTrigger;
@@ -80,13 +80,18 @@ const MIXES: [ClusterScenario; 7] = [
 
 /// All scenarios, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
-    MIXES.iter().chain(&TARGETED).chain(&TOPOLOGY_SCENARIOS)
+    MIXES.iter().chain(&TARGETED).chain(&TOPOLOGY_SCENARIOS).chain([&security::SCENARIO])
 }
 
 impl ClusterScenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
-        let drawn = rng::stream(seed, 0xc5ce).below(scenarios().count() as u64);
+        let count = scenarios().count() as u64;
+        // The last scenario has a draw of its own, so that the seeds which do not get it keep their scenario.
+        let drawn = match rng::stream(seed, 0xc5cf).one_in(count) {
+            true => count - 1,
+            false => rng::stream(seed, 0xc5ce).below(count - 1),
+        };
         scenarios().nth(drawn as usize).expect("the index is below the count")
     }
 }
@@ -177,6 +182,8 @@ pub struct ClusterPlan {
     pub has_sticky_producers: bool,
     /// The number of workers on an additional queue.
     pub workers: u32,
+    /// The nodes enforce security, and an operator grants and revokes rights.
+    pub has_security: bool,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,
     /// Invariants that are known to be violated, and are ignored.
@@ -221,6 +228,7 @@ impl ClusterPlan {
             has_rereader: false,
             has_sticky_producers: false,
             workers: 0,
+            has_security: false,
             faults,
             except: Vec::new(),
         };

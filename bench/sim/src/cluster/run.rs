@@ -12,7 +12,8 @@ use super::queue::Queue;
 use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::{
-    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, REPLICAS, TOPIC, partition_client::PartitionClient, reader, verify,
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, REPLICAS, TOPIC, partition_client::PartitionClient, reader,
+    security, verify,
 };
 use crate::oracle::{Invariant, Oracle, Violation};
 use crate::report::{EventLog, Stats, counted};
@@ -175,6 +176,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
         return;
     }
     let queue = Queue::begin(context).await;
+    let tenants = security::begin(context).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }
@@ -183,6 +185,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     }
     let mut clients = begin_clients(context);
     let steady = clients.clone();
+    clients.extend(tenants);
     if context.plan.has_operator {
         let (operator, progress) = Operator::new(context);
         drop(backend.spawn(operator.run()));

@@ -5,12 +5,14 @@ use super::context::ClusterContext;
 use super::plan::{ClusterPlan, Slowness};
 use crate::oracle::Invariant;
 use crate::run::DATA;
+use flumen_access::LoginConfig;
+use flumen_engine::security::SecurityTables;
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, DiskTrigger, Faults, MemBackend, MemProcess, Rate};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
-use flumen_node::simulated::mains;
+use flumen_node::simulated::{mains, security};
 use flumen_node::{
     Address, ClusterConfig, CoreReport, Handle, KafkaConfig, KafkaListener, Listening, Names, NodeConfig,
     Observer, Secret,
@@ -156,10 +158,14 @@ fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     if number == 1 && plan.changes.is_empty() {
         config.topic_defaults.set("retention.ms", "1").expect("a valid setting");
     }
+    config.security = plan.has_security.then(|| security(LoginConfig::default()));
     config
 }
 
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
+    // The security state of a process does not outlive it.
+    let security = config.security.as_ref().map(|_| security(LoginConfig::default()));
+    let config = NodeConfig { security, ..config.clone() };
     let cores = usize::from(config.shards);
     let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(cores)));
     let process =
@@ -251,6 +257,16 @@ impl SimNode {
     /// Whether the same process has been running since `time`.
     pub(super) fn runs_since(&self, time: u64) -> bool {
         self.began_at.get() < time && self.process().exit().is_none()
+    }
+
+    /// When the current process started; `None` if it has exited.
+    pub(super) fn started_at(&self) -> Option<u64> {
+        self.process().exit().is_none().then(|| self.began_at.get())
+    }
+
+    /// The security tables that the node's first core published last.
+    pub(super) fn security_tables(&self) -> Option<Arc<SecurityTables>> {
+        self.running.borrow().handle.security_tables()
     }
 
     pub(super) fn process(&self) -> MemProcess {

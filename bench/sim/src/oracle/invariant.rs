@@ -86,6 +86,11 @@ pub enum Invariant {
     EmptyQueueFreesDisk,
     /// First deliveries are in offset order.
     FirstDeliveriesInOrder,
+    /// Once a node has applied the revocation of a user's rights or its deletion, the user gets no newer record
+    /// from that node, and the node accepts no newer record from it.
+    RevocationHolds,
+    /// A client without rights neither reads nor writes.
+    NoAccessWithoutRights,
     /// The simulated process never panics.
     NoPanic,
     /// The same seed gives the same trace.

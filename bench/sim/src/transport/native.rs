@@ -4,12 +4,13 @@
 
 use super::{NATIVE, moment};
 use bytes::{Buf, Bytes, BytesMut};
+use flumen_client::Security;
 use flumen_client::core::connection::{Connection, Event};
 use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemStream};
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Error, Kind, RaftGroupId, ShardId};
-use flumen_wire::{Acks, ProduceReply, Request, decode_reply};
+use flumen_wire::{Acks, HelloRequest, ProduceReply, Push, Request, decode_reply, node};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -55,17 +56,60 @@ pub struct NativeClient {
     links: BTreeMap<ShardId, Link>,
     /// The address of a cluster node, for which the newest protocol version is used.
     node: Option<SocketAddr>,
+    security: Option<Security>,
 }
 
 impl NativeClient {
     /// A client of the single node. It connects on first use.
     pub fn new(backend: &MemBackend, name: &str) -> NativeClient {
-        NativeClient { backend: backend.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
+        NativeClient {
+            backend: backend.clone(),
+            name: name.to_string(),
+            links: BTreeMap::new(),
+            node: None,
+            security: None,
+        }
     }
 
     /// A client of one cluster node.
     pub fn at(backend: &MemBackend, name: &str, node: SocketAddr) -> NativeClient {
         NativeClient { node: Some(node), ..NativeClient::new(backend, name) }
+    }
+
+    /// Logs in on each connection, if `security` has credentials. A failed login counts as a failed connection.
+    /// The client does not follow leaders, so the node forwards its requests.
+    pub fn with_security(self, security: Security) -> NativeClient {
+        NativeClient { security: Some(security), ..self }
+    }
+
+    /// Closes all connections, and sends further requests to this node.
+    pub fn reconnect_to(&mut self, node: SocketAddr) {
+        self.node = Some(node);
+        self.links.clear();
+    }
+
+    /// Sends a request of a kind in `flumen_wire::node` once.
+    pub async fn request_node<R: node::Request>(
+        &mut self,
+        shard: ShardId,
+        request: &R,
+    ) -> Response<R::Reply> {
+        let reply = |connection: &mut Connection, correlation| {
+            connection.next_event().map(|_| connection.take_node_reply(correlation))
+        };
+        match self.exchange_until(shard, |connection| connection.send_node(request), reply).await {
+            Ok(body) => response(node::decode_reply::<R>(&body)),
+            Err(Broken) => Response::Lost,
+        }
+    }
+
+    /// Waits for the next batches of a subscription, or for its end.
+    pub async fn next_push(&mut self, shard: ShardId) -> Response<Push> {
+        match self.exchange(shard, |_| Ok(0)).await {
+            Ok(Event::Push { push, .. }) => Response::Ok(push),
+            Ok(Event::PushEnd { error, .. }) => Response::Refused(error),
+            _ => Response::Lost,
+        }
     }
 
     /// Sends a request once.
@@ -118,6 +162,16 @@ impl NativeClient {
         shard: ShardId,
         send: impl FnOnce(&mut Connection) -> flumen_model::Result<u32>,
     ) -> Result<Event, Broken> {
+        self.exchange_until(shard, send, |connection, _| connection.next_event()).await
+    }
+
+    /// Sends a request, and receives until `take` returns something for its correlation id.
+    async fn exchange_until<T>(
+        &mut self,
+        shard: ShardId,
+        send: impl FnOnce(&mut Connection) -> flumen_model::Result<u32>,
+        take: impl Fn(&mut Connection, u32) -> flumen_model::Result<Option<T>>,
+    ) -> Result<T, Broken> {
         let backend = self.backend.clone();
         // Take the connection out, so that a timeout drops it and a late response cannot be mistaken for the
         // next one.
@@ -125,19 +179,26 @@ impl NativeClient {
             Some(link) => link,
             None => timeout(&backend, REQUEST_TIMEOUT, self.open(shard)).await.map_err(|_| Broken)??,
         };
-        send(&mut link.connection).map_err(|_| Broken)?;
-        let event = timeout(&backend, REQUEST_TIMEOUT, link.event()).await.map_err(|_| Broken)??;
+        let correlation = send(&mut link.connection).map_err(|_| Broken)?;
+        let received = link.receive(|connection| take(connection, correlation));
+        let received = timeout(&backend, REQUEST_TIMEOUT, received).await.map_err(|_| Broken)??;
         self.links.insert(shard, link);
-        Ok(event)
+        Ok(received)
     }
 
     async fn open(&self, shard: ShardId) -> Result<Link, Broken> {
         let address = self.node.unwrap_or_else(|| NATIVE.parse().expect("a constant address"));
         let stream = self.backend.connect(address).await.map_err(|_| Broken)?;
-        let open = if self.node.is_some() { Connection::open_following } else { Connection::open };
-        let connection = open(&self.name, Some(shard)).expect("a short name");
-        let mut link = Link { stream, connection };
-        match link.event().await? {
+        let connection = match (&self.security, self.node) {
+            (Some(security), _) => {
+                let hello = HelloRequest::new(&self.name, Some(shard));
+                Connection::open_secure(&hello, security, None, moment(&self.backend))
+            }
+            (None, Some(_)) => Connection::open_following(&self.name, Some(shard)),
+            (None, None) => Connection::open(&self.name, Some(shard)),
+        };
+        let mut link = Link { stream, connection: connection.expect("a short name") };
+        match link.receive(Connection::next_event).await? {
             Event::Opened(hello) if hello.shard == shard => Ok(link),
             _ => Err(Broken),
         }
@@ -145,8 +206,7 @@ impl NativeClient {
 }
 
 impl Link {
-    /// Writes the queued bytes and waits for the next event.
-    async fn event(&mut self) -> Result<Event, Broken> {
+    async fn flush(&mut self) -> Result<(), Broken> {
         let out = self.connection.outgoing();
         let mut slices = Vec::new();
         while out.has_remaining() {
@@ -155,10 +215,21 @@ impl Link {
         if !slices.is_empty() {
             self.stream.write(slices).await.0.map_err(|_| Broken)?;
         }
+        Ok(())
+    }
+
+    /// Writes the queued bytes, and reads until `take` returns something.
+    async fn receive<T>(
+        &mut self,
+        take: impl Fn(&mut Connection) -> flumen_model::Result<Option<T>>,
+    ) -> Result<T, Broken> {
+        self.flush().await?;
         loop {
-            if let Some(event) = self.connection.next_event().map_err(assert_valid_then_broken)? {
-                return Ok(event);
+            if let Some(received) = take(&mut self.connection).map_err(assert_valid_then_broken)? {
+                return Ok(received);
             }
+            // A login queues its next step when it receives a response.
+            self.flush().await?;
             let (read, buf) = self.stream.read(BytesMut::with_capacity(64 * 1024)).await;
             match read {
                 Ok(Read::Bytes(_)) => self.take(&buf),

@@ -2,7 +2,7 @@
 
 use flumen_sim::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
 use flumen_sim::cluster::run::{ClusterVerdict, run};
-use flumen_sim::report::EventLog;
+use flumen_sim::report::{EventLog, Stats};
 
 const SEEDS_EACH: u64 = if cfg!(debug_assertions) { 1 } else { 2 };
 
@@ -165,6 +165,30 @@ fn a_reelected_leader_has_forgotten_its_truncated_batches() {
 fn queue_invariants_hold_across_leader_changes() {
     holds("queue");
     assert!(verdict(1, "queue").stats.of("queue: dead letters") > 0);
+}
+
+#[test]
+fn a_user_gets_nothing_once_a_node_has_applied_its_revocation() {
+    let mut stats = Stats::default();
+    for seed in 1..=3 {
+        let verdict = verdict(seed, "security");
+        let found = verdict.violation.map(|violation| violation.to_string());
+        assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
+        stats.add(&verdict.stats);
+    }
+    println!("{stats}");
+    for activity in ["KafkaProduce", "KafkaFetch", "NativeProduce", "NativeFetch", "NativeSubscribe"] {
+        for outcome in ["served", "denied after a revocation"] {
+            assert!(stats.of(&format!("security: {activity} {outcome}")) > 0, "{activity} {outcome}");
+        }
+    }
+    assert!(stats.of("security: responses with a throttle time") > 0);
+}
+
+#[test]
+fn the_same_seed_with_logins_leaves_the_same_trace() {
+    let (one, two) = (verdict(4, "security"), verdict(4, "security"));
+    assert_eq!((one.trace, one.events, one.violation), (two.trace, two.events, None), "{}", one.plan);
 }
 
 #[test]

@@ -4,9 +4,11 @@
 mod acquisitions;
 mod disks;
 mod replicas;
+mod revocations;
 mod terms;
 
 pub(super) use acquisitions::{AckType, Acquisitions, Delivery};
 pub(super) use disks::Disks;
 pub(super) use replicas::{ExpectedPartition, check as judge_copies};
+pub(super) use revocations::Revocations;
 pub(super) use terms::Terms;

@@ -11,8 +11,12 @@ use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemStream};
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::client::{Decodable, Encodable, frame, next_response, read_response, request};
-use flumen_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use flumen_kafka::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
+};
 use flumen_kafka::{Api, Header, StrBytes, codes};
+use flumen_sasl::{ClientExchange, Credentials};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -39,6 +43,7 @@ pub struct KafkaClient {
     /// The real client whose API versions are used.
     pub dialect: Dialect,
     address: SocketAddr,
+    credentials: Option<Credentials>,
     link: Option<Link>,
 }
 
@@ -59,7 +64,19 @@ impl KafkaClient {
 
     /// A client of the broker at this address.
     pub fn at(backend: &MemBackend, client: &str, dialect: Dialect, address: SocketAddr) -> KafkaClient {
-        KafkaClient { backend: backend.clone(), client: client.to_string(), dialect, address, link: None }
+        KafkaClient {
+            backend: backend.clone(),
+            client: client.to_string(),
+            dialect,
+            address,
+            credentials: None,
+            link: None,
+        }
+    }
+
+    /// Logs in on each connection. A failed login counts as a failed connection.
+    pub fn with_credentials(self, credentials: Option<Credentials>) -> KafkaClient {
+        KafkaClient { credentials, ..self }
     }
 
     /// Sends further requests to this address.
@@ -141,6 +158,9 @@ impl KafkaClient {
         let client = self.client.clone();
         let mut link = Link { stream, received: BytesMut::new(), client, correlation: 0 };
         link.negotiate_versions(self.dialect).await?;
+        if let Some(credentials) = &self.credentials {
+            link.log_in(credentials).await?;
+        }
         Ok(link)
     }
 }
@@ -169,6 +189,29 @@ impl Link {
         };
         dialect.assert_supported_by(&versions);
         Ok(())
+    }
+
+    async fn log_in(&mut self, credentials: &Credentials) -> Result<(), Broken> {
+        let mechanism = StrBytes::from_static_str(credentials.mechanism().name());
+        let header = self
+            .send(Api::SaslHandshake, 1, &SaslHandshakeRequest::default().with_mechanism(mechanism))
+            .await?;
+        if self.response::<SaslHandshakeResponse>(header).await?.error_code != codes::NONE {
+            return Err(Broken);
+        }
+        let (mut exchange, mut token) = ClientExchange::start(credentials, [0; 24]);
+        loop {
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+            let header = self.send(Api::SaslAuthenticate, 1, &request).await?;
+            let response: SaslAuthenticateResponse = self.response(header).await?;
+            if response.error_code != codes::NONE {
+                return Err(Broken);
+            }
+            match exchange.step(&response.auth_bytes).map_err(|_| Broken)? {
+                Some(next) => token = next,
+                None => return Ok(()),
+            }
+        }
     }
 
     fn header(&mut self, api: Api, version: i16) -> Header {

@@ -37,6 +37,7 @@ fn shard(number: u16) -> ShardReport {
         partitions_corrupt: number.into(),
         status: Some(ShardStatus {
             heartbeats: 0,
+            security_version: 0,
             leads: 2,
             available: 2,
             leaderless: 1,

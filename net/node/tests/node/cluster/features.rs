@@ -221,7 +221,8 @@ fn security_is_initialized_only_when_all_nodes_support_it() {
         let third = (controller + 1) % 3;
         let (there, today) = (nodes.identity_of(controller).await, nodes.identity_of(third).await);
         let addresses = vec![nodes.machine(controller).address(PEERS)];
-        let place = (there.node.unwrap(), Member { directory: there.directory, is_replacement: false, addresses });
+        let place =
+            (there.node.unwrap(), Member { directory: there.directory, is_replacement: false, addresses });
         let credentials = flumen_node::simulated::credentials("password");
         let init = |admin: &str| SecurityChange::Init {
             mode: SecurityMode::Observe,
@@ -235,8 +236,13 @@ fn security_is_initialized_only_when_all_nodes_support_it() {
         let is_finalized = async || nodes.identity_of(controller).await.features_needed & SECURITY != 0;
 
         nodes.kill(third);
-        let old = FakeNode::start(&nodes, Identity { features_known: FEATURES_KNOWN & !SECURITY, ..today }, place.clone());
-        let expected = format!("node {} runs a release that cannot read users and ACLs; upgrade it first", third + 1);
+        let old = FakeNode::start(
+            &nodes,
+            Identity { features_known: FEATURES_KNOWN & !SECURITY, ..today },
+            place.clone(),
+        );
+        let expected =
+            format!("node {} runs a release that cannot read users and ACLs; upgrade it first", third + 1);
         assert_eq!(change(&old, init("admin")).await.unwrap_err().message, expected);
         let as_command = ChangeMetadata(Box::new(Command::Security(init("admin"))));
         let refused = old.router.call_node(old.controller, CONTROLLER, as_command).await;

@@ -17,7 +17,9 @@ use std::time::Duration;
 fn full_security_tables_reach_a_new_node_and_survive_its_restart() {
     const ACLS_PER_REQUEST: usize = 200;
     on_cluster(1, |nodes| async move {
-        let large = |number: usize| acl(&format!("{number:01000}"), Operation::Read, ResourceType::Topic, &"x".repeat(1000));
+        let large = |number: usize| {
+            acl(&format!("{number:01000}"), Operation::Read, ResourceType::Topic, &"x".repeat(1000))
+        };
         let admin = nodes.native(1, 0, ADMIN).await;
         let mut count = 0;
         let error = loop {
@@ -32,7 +34,9 @@ fn full_security_tables_reach_a_new_node_and_survive_its_restart() {
         for _ in 0..2 {
             nodes.start(4);
             nodes.wait_ready().await;
-            nodes.wait("node 4 has all ACLs", async || (nodes.tables(4).acl_count() == count).then_some(())).await;
+            nodes
+                .wait("node 4 has all ACLs", async || (nodes.tables(4).acl_count() == count).then_some(()))
+                .await;
             nodes.backend.sleep(Duration::from_secs(1)).await;
             nodes.kill(4);
         }
@@ -75,14 +79,17 @@ impl PatternMember {
                 .with_rebalance_timeout_ms(60_000)
                 .with_subscribed_topic_regex((self.epoch == 0).then(|| text(".*")))
                 .with_topic_partitions(Some(self.owned.clone()));
-            let response: ConsumerGroupHeartbeatResponse = client.call(Api::ConsumerGroupHeartbeat, &request).await;
+            let response: ConsumerGroupHeartbeatResponse =
+                client.call(Api::ConsumerGroupHeartbeat, &request).await;
             if response.error_code == codes::NONE {
                 self.epoch = response.member_epoch;
                 successes += 1;
             }
             if let Some(assignment) = response.assignment {
                 let topics = assignment.topic_partitions.into_iter();
-                let topics = topics.map(|one| TopicPartitions::default().with_topic_id(one.topic_id).with_partitions(one.partitions));
+                let topics = topics.map(|one| {
+                    TopicPartitions::default().with_topic_id(one.topic_id).with_partitions(one.partitions)
+                });
                 self.owned = topics.collect();
             }
             if successes == 5 {
