@@ -23,7 +23,7 @@ pub use client::client_config;
 pub use explain::{Side, explain};
 pub use node::NodeTls;
 pub use pem::Pem;
-pub use provider::random_bytes;
+pub use provider::{provider, random_bytes};
 pub use rustls;
 pub use subject::subject_of;
 

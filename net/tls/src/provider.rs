@@ -19,7 +19,8 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(provider)
 });
 
-pub(crate) fn provider() -> &'static Arc<CryptoProvider> {
+/// The provider for every TLS configuration.
+pub fn provider() -> &'static Arc<CryptoProvider> {
     &PROVIDER
 }
 

@@ -6,7 +6,7 @@ use flumen_model::Result;
 use flumen_sasl::KeySet;
 use flumen_tls::Pem;
 use flumen_tls::rustls::pki_types::ServerName;
-use flumen_tls::rustls::{self, ClientConfig, RootCertStore};
+use flumen_tls::rustls::{ClientConfig, RootCertStore};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{ACCEPT, HOST, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
@@ -122,7 +122,7 @@ fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>> {
                        ca-certificates, or set oauth_ca";
         return Err(invalid(message.to_owned()));
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(flumen_tls::provider().clone());
     let builder = builder.with_safe_default_protocol_versions().expect("ring supports the default versions");
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }

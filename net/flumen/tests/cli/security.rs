@@ -3,4 +3,5 @@
 mod admin;
 mod certificates;
 mod clients;
+mod logins;
 mod nodes;
