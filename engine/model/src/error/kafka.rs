@@ -78,6 +78,8 @@ const BY_API: &[(&[Code], &[i16], i16)] = &[
     // UNSUPPORTED_VERSION is correct for an unknown special timestamp, and for a coordinator that does not
     // support server-side assignment yet. Elsewhere clients would conclude that the API is missing.
     (&[Unsupported], &[LIST_OFFSETS, CONSUMER_HEARTBEAT, 69, SHARE_HEARTBEAT, 77], 35),
+    // The quota and user APIs, on a node without security and for an unknown type of quota entity.
+    (&[Unsupported], &[48, 49, 50, 51], 35),
     (&[Unsupported], ANY, 42),
 ];
 

@@ -242,7 +242,7 @@ pub fn trials(ids: &Ids) -> Vec<Trial> {
         (vec![prefixed(on_topic(Write, "*"))], write(), 29),
         (vec![on_orders(Write), denying(prefixed(on_topic(All, "or")))], write(), 29),
         (vec![on_orders(Write), denying(on_orders(Describe))], write(), OK),
-        (vec![Acl { host: "192.0.2.1".to_owned(), ..on_orders(Write) }], write(), 29),
+        (vec![Acl { host: "203.0.113.9".to_owned(), ..on_orders(Write) }], write(), 29),
         (vec![on_orders(Write), denying(on_topic(Write, "*"))], probe(4, init_producer()), 31),
         (vec![on_orders(Write)], topic_operations(), 0b1_0001_0000),
         (vec![on_orders(All)], topic_operations(), 0b1101_1111_1000),

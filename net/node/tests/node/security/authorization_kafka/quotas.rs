@@ -1,7 +1,7 @@
 //! Tests of throttling, in simulated time. The clients ignore throttle times, so only the node slows them down.
 
 use super::probe::call;
-use super::requests::{GROUP, fetch, set_config, share_fetch};
+use super::requests::{GROUP, TOPIC, fetch, set_config, share_fetch};
 use crate::common::batch;
 use crate::common::kafka::{KafkaClient, produce_of};
 use crate::security::fixture::{ADMIN, Secured, Setup, on_node, run};
@@ -30,6 +30,8 @@ async fn limit_app(nodes: &Secured, kind: QuotaKind) {
     nodes.add_user("app").await;
     nodes.allow("app", All, Topic, "*").await;
     nodes.create_topic("orders", PARTITIONS as u32).await;
+    // The records of these tests have old timestamps.
+    call(&nodes.kafka(1, ADMIN).await, 1, &set_config(TOPIC, "orders", "retention.ms", "-1")).await;
     nodes.set_quota(of_app(), kind, Some(RATE as u64)).await;
 }
 
@@ -42,6 +44,7 @@ async fn produce(client: &KafkaClient, partition: i32, bytes: usize) -> i32 {
 
 fn record_bytes(response: &FetchResponse) -> usize {
     let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
+    assert!(parts.clone().all(|part| part.error_code == 0), "{response:?}");
     parts.map(|part| part.records.as_ref().map_or(0, |records| records.len())).sum()
 }
 
