@@ -125,7 +125,7 @@ fn of_groups() -> Vec<Case> {
         case([on_group(Read, "classic")], probe(9, join("classic")), 79),
         case([billing(Read)], probe(4, heartbeat("billing")), 25),
         case([billing(Read)], probe(2, leave("billing")), 25),
-        case([billing(Read)], probe(5, sync("billing")), 25),
+        case([billing(Read)], probe(4, sync("billing")), 25),
         case([billing(Describe)], probe(6, describe_group("billing")), OK),
         case([billing(Describe)], list(), OK).or(HIDDEN),
         case([on_cluster(Describe)], list(), OK).or(HIDDEN),
