@@ -8,6 +8,7 @@ use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
 use crate::target::Target;
 use flumen_model::Result;
+use flumen_wire::PingRequest;
 
 /// The bootstrap addresses and client settings. It holds no connection: each producer, subscriber and admin
 /// client has its own.
@@ -65,7 +66,9 @@ impl Client {
     /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub fn ping(&self) -> Result<()> {
         let Target { servers, security } = &self.target;
-        RawConnection::connect_first_secure(servers, &self.settings, security).map(drop)
+        let (_, mut connection) = RawConnection::connect_first_secure(servers, &self.settings, security)?;
+        // The handshake does not show whether the node needs a login.
+        if security.is_enabled() { connection.call(&PingRequest {}).map(drop) } else { Ok(()) }
     }
 
     /// Creates a producer, which connects on its first send. Flush it before exiting, or unacknowledged

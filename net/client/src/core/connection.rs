@@ -157,7 +157,8 @@ impl Connection {
         self.channel.is_none()
     }
 
-    /// Whether the node has responded to a request. It refuses a client without a login only at the first one.
+    /// Whether the node has accepted a login or responded to a request. It refuses a client without a login only
+    /// at the first request.
     pub(crate) fn has_served(&self) -> bool {
         self.has_served
     }
@@ -417,7 +418,10 @@ impl Connection {
                 self.send_login(&request);
                 Ok(None)
             }
-            None => Ok(self.hello.clone().filter(|_| is_first).map(Event::Opened)),
+            None => {
+                self.has_served = true;
+                Ok(self.hello.clone().filter(|_| is_first).map(Event::Opened))
+            }
         }
     }
 

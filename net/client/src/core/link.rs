@@ -100,7 +100,7 @@ impl Link {
         self.live.as_ref()?.connection.as_ref()
     }
 
-    /// Whether the node has responded to a request on the current connection.
+    /// Whether the node has accepted a login or a request on the current connection.
     pub(crate) fn has_served(&self) -> bool {
         self.connection().is_some_and(Connection::has_served)
     }

@@ -20,6 +20,8 @@ use std::time::{Duration, SystemTime};
 pub(crate) struct Listener {
     pub(crate) secret: String,
     pub(crate) session_lifetime_ms: u64,
+    /// The next session ends before its first request.
+    pub(crate) expires_next_session: bool,
     /// The size of each write to the socket, if it is limited.
     pub(crate) write_bytes: Option<usize>,
     /// Sent without TLS in place of the handshake.
@@ -149,7 +151,7 @@ impl SecureServer {
                     &reply,
                     &mut session.peer.out,
                 );
-                session.is_logged_in = true;
+                session.is_logged_in = !std::mem::take(&mut self.listener().expires_next_session);
             } else if session.is_logged_in {
                 self.node().feed(&mut session.peer, &frame)?;
             } else {

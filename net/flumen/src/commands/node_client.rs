@@ -205,7 +205,7 @@ impl NodeClient {
             && let Err(error) = self.call_if_supported(&ReplicasRequest { topic: name.to_owned() })
             && is_denied(&error)
         {
-            return error;
+            return Error::new(error.code, format!("failed to look up topic {name}: {error}"));
         }
         let topics = self.topics().unwrap_or_default();
         let nearest = topics

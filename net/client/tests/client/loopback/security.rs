@@ -122,6 +122,7 @@ async fn each_handle_reports_a_refusal_and_then_stops_connecting() {
         subscriber.add_topic("t");
         let errors = tokio::time::timeout(WAIT.unwrap(), async {
             [
+                client.ping().await.unwrap_err(),
                 producer.send(NewRecord::to("t").value("v")).await.unwrap_err(),
                 admin.create_topic("u", 1, &[]).await.unwrap_err(),
                 subscriber.next().await.unwrap_err(),
@@ -256,6 +257,14 @@ fn open_connections_log_in_again_with_the_renewed_token() {
     });
     assert!(is_renewed);
     assert_eq!(server.listener().connections, 2);
+}
+
+#[test]
+fn an_expired_session_is_no_refusal_even_if_it_was_never_used() {
+    let server = server();
+    server.listener().expires_next_session = true;
+    send(&mut producer(&server.addr, login(&server, "right")), "v").unwrap();
+    assert_eq!(server.listener().logins.len(), 2);
 }
 
 #[test]
