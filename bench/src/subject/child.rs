@@ -2,7 +2,7 @@
 //! killed with SIGKILL at the end. The binary supplies the command, so this module knows no flags.
 
 use super::native::NativeNode;
-use super::{IdleConnections, Load, Node, Nodes, Reader, Start, Storm, needs_own_node, secured};
+use super::{IdleConnections, Load, Node, Nodes, Reader, SECURED_HOST, Start, Storm, needs_own_node, secured};
 use crate::address;
 use crate::drive::Target;
 use crate::error::failed;
@@ -58,7 +58,8 @@ impl Nodes for ChildNodes {
         if let Some(address) = &start.server {
             return Ok(Box::new(NativeNode::connect_secure(address, &security)?));
         }
-        let address = address::free(1)?[0];
+        // The node listens on a loopback address of its own, which its certificate does not name.
+        let (address, security) = (address::free(1)?[0], security.with_server_name(SECURED_HOST)?);
         let mut child = Running::start((self.command)(start, address), start)?;
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -66,7 +67,7 @@ impl Nodes for ChildNodes {
                 Ok(node) => {
                     return Ok(Box::new(ChildNode { pid: child.child.id(), child: Mutex::new(child), node }));
                 }
-                Err(error) if Instant::now() > deadline => return Err(error),
+                Err(error) if Instant::now() > deadline || error.code == Code::Tls => return Err(error),
                 Err(_) => child.check_alive()?,
             }
             thread::sleep(RETRY_DELAY);
