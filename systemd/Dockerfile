@@ -8,7 +8,7 @@ RUN cargo install --locked --path net/flumen --root /built
 
 FROM debian:bookworm-slim
 COPY --from=build /built/bin/flumen /usr/bin/flumen
-RUN useradd --system --user-group flumen && install -d -o flumen -g flumen /var/lib/flumen
+RUN useradd --system --user-group flumen && install -d -m 0750 -o flumen -g flumen /var/lib/flumen
 USER flumen
 VOLUME /var/lib/flumen
 # A node with security writes the credentials that the first command uses.

@@ -8,6 +8,7 @@ mod security;
 mod signals;
 mod watchdog;
 
+pub(crate) use preflight::create_directory;
 pub(crate) use security::Security;
 pub(crate) use signals::stop_on_signals;
 

@@ -154,17 +154,7 @@ async fn serve<B: IoBackend>(
 
     let listener = Rc::new(ports::listen(backend, context.config.native).await?);
     observer.native_opened(listener.local_addr());
-    let (routes, to) = (router.clone(), channels.clone());
-    let send = move |shard, handoff| to.send(routes.core_of(shard), CoreMessage::Serve(shard, handoff));
-    let acceptor = Acceptor::new(
-        first_shard.clone(),
-        superblock.shards,
-        context.config.node_security(),
-        context.open_connections.clone(),
-        send,
-    );
-    let handle = context.handle.clone();
-    drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
+    let acceptor = accept_native(context, (&first_shard, router), superblock.shards, channels, &listener);
     if started.is_none() {
         tracing::warn!(
             "a majority of the cluster's nodes is unreachable; start them, or see `flumen cluster \
@@ -220,6 +210,23 @@ async fn open_data_directory<B: IoBackend>(
     let marker = security::prepare_directory(backend, context, &names).await?;
     let progress = |done, total| context.observer.formatting(done, total);
     Ok((open_claimed(backend, &context.config, lock, progress).await?, marker))
+}
+
+/// Starts accepting native clients, and sends each to the core of its shard.
+fn accept_native<B: IoBackend>(
+    context: &NodeContext,
+    (first_shard, router): (&Rc<Shard<B>>, &Rc<Router<B>>),
+    shards: u16,
+    channels: &Channels<B>,
+    listener: &Rc<B::Listener>,
+) -> Rc<Acceptor<B>> {
+    let (routes, to) = (router.clone(), channels.clone());
+    let send = move |shard, handoff| to.send(routes.core_of(shard), CoreMessage::Serve(shard, handoff));
+    let (security, open) = (context.config.node_security(), context.open_connections.clone());
+    let acceptor = Acceptor::new(first_shard.clone(), shards, security, open, send);
+    let handle = context.handle.clone();
+    drop(first_shard.backend().spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
+    acceptor
 }
 
 /// Transfers leadership on all shards concurrently, while their clients are still served.

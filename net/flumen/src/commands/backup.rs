@@ -140,6 +140,10 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         copied: BackupSummary::default(),
     };
     let journal_bytes = remote.fetch(RaftGroupId::METADATA, None, Offset(0))?.journal_bytes;
+    if super::credentials::security().is_enabled() {
+        // The backup reports a directory that it cannot create.
+        let _ = crate::start::create_directory(&args.directory, true);
+    }
     let config = NodeConfig {
         data: args.directory.clone(),
         require_existing: false,

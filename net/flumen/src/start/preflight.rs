@@ -7,6 +7,7 @@ use flumen_node::code_of;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 /// Creates the data directory if allowed, and checks that it is writable.
@@ -20,7 +21,8 @@ pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
         return Err(Error::new(Code::NotReady, message));
     }
     if !config.require_existing {
-        fs::create_dir_all(data).map_err(|error| refused("failed to create", data, &error))?;
+        create_directory(data, config.security.is_some())
+            .map_err(|error| refused("failed to create", data, &error))?;
     } else if is_empty(data) {
         let message = format!(
             "{} is empty or missing, and require_existing is set; check that its disk is mounted, or \
@@ -28,6 +30,11 @@ pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
             data.display()
         );
         return Err(Error::new(Code::NotReady, message));
+    }
+    let is_public = || fs::metadata(data).is_ok_and(|metadata| metadata.permissions().mode() & 0o001 != 0);
+    if config.security.is_some() && is_public() {
+        tracing::warn!(data = %data.display(),
+            "the data directory holds password verifiers and is open to all users of this machine; run chmod o-rwx on it");
     }
     let probe = data.join(format!(".flumen-probe-{}", std::process::id()));
     match fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
@@ -37,6 +44,14 @@ pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Creates a directory for a node or a backup, unless it exists. One that will hold password verifiers is private.
+pub(crate) fn create_directory(path: &Path, is_private: bool) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    fs::DirBuilder::new().recursive(true).mode(if is_private { 0o700 } else { 0o777 }).create(path)
 }
 
 /// Whether the directory is empty or missing, as it is when a mount is missing. It must not be written to:

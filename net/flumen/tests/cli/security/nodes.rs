@@ -125,6 +125,7 @@ fn a_restored_backup_has_the_users_and_acls_and_like_its_source_needs_security()
     for directory in [&data, &backup] {
         assert_checks(directory, "it needs no credentials");
         assert_needs_security(directory);
+        assert_eq!(mode_of(directory), 0o700, "it holds password verifiers");
     }
 
     let restored = files.start_node(&backup, &[]);

@@ -163,11 +163,12 @@ impl Secured {
             secret: Some(Secret::from_file(b"known to all nodes").unwrap()),
             resolver: Arc::new(Literal),
         };
+        let login = LoginConfig { local_addresses: vec![self.machine(id).ip()], ..(self.setup.login)() };
         NodeConfig {
             native: self.native_address(id),
             kafka: Some(listening(self.kafka_address(id), 1)),
             cluster: (self.setup.nodes > 1).then_some(cluster),
-            security: self.setup.is_secured.then(|| simulated::security((self.setup.login)())),
+            security: self.setup.is_secured.then(|| simulated::security(login)),
             limits: self.setup.limits.clone(),
             ..config(CORES as u16)
         }

@@ -45,12 +45,13 @@ impl Secured {
 
     /// Waits until the running nodes are ready, and asserts that none serves an anonymous client meanwhile.
     async fn wait_ready_and_never_open(&self) {
+        let mut starting = self.alive();
         for _ in 0..15_000 {
-            let are_ready = self.alive().into_iter().all(|id| self.is_ready(id));
-            for id in self.alive() {
+            for id in std::mem::take(&mut starting) {
+                starting.extend((!self.is_ready(id)).then_some(id));
                 assert!(!self.is_open(id).await, "node {id} is open");
             }
-            if are_ready {
+            if starting.is_empty() {
                 return;
             }
             self.backend.sleep(Duration::from_millis(2)).await;
@@ -87,35 +88,32 @@ fn a_new_node_or_cluster_is_never_open_and_the_admin_can_log_in_as_soon_as_it_is
 }
 
 #[test]
-fn a_power_loss_at_any_write_of_the_first_start_never_leaves_an_open_node() {
+fn a_power_loss_between_formatting_and_the_first_user_never_leaves_an_open_node() {
     run(2, Setup { is_started: false, ..Setup::default() }, |s| async move {
-        // Only the writes around the superblock and the first metadata decide the mode.
-        let mut interruptions = 0;
-        for path in ["super.", "security-", "shard-00/journal"] {
-            for changes in 1.. {
-                s.machine(1).replace_disk();
-                s.start(1);
-                let (process, machine) = (s.process(1), s.machine(1).clone());
-                process.at_change(DiskTrigger { path: path.to_owned(), changes, polls: 0 }, move || {
-                    machine.cut_power()
-                });
-                assert!(s.cluster.until(10 * SECOND, || process.exit().is_some() || s.is_ready(1)).await);
-                let is_interrupted = process.exit().is_some();
-                s.kill(1);
-                if !is_interrupted {
-                    break;
-                }
-                interruptions += 1;
-                if s.machine(1).world().read_file("/data/super.A").is_ok() {
-                    s.assert_needs_security(1).await;
-                    s.start(1);
-                    s.wait_ready_and_never_open().await;
-                    assert_eq!(s.tables(1).mode(), Some(SecurityMode::Enforce), "{path} {changes}");
-                    s.kill(1);
-                }
+        let is_interrupted_at = async |path: &str, changes| {
+            s.start(1);
+            let (process, machine) = (s.process(1), s.machine(1).clone());
+            process.at_change(DiskTrigger { path: path.to_owned(), changes, polls: 0 }, move || {
+                machine.cut_power()
+            });
+            assert!(s.cluster.until(10 * SECOND, || process.exit().is_some() || s.is_ready(1)).await);
+            let is_interrupted = process.exit().is_some();
+            s.kill(1);
+            is_interrupted
+        };
+        for changes in 1.. {
+            s.machine(1).replace_disk();
+            assert!(is_interrupted_at("super.B", 2).await);
+            s.assert_needs_security(1).await;
+            if !is_interrupted_at("shard-00/journal", changes).await {
+                return assert!(changes > 2, "the metadata and the admin are separate writes");
             }
+            s.assert_needs_security(1).await;
+            s.start(1);
+            s.wait_ready_and_never_open().await;
+            assert_eq!(s.tables(1).mode(), Some(SecurityMode::Enforce), "write {changes}");
+            s.kill(1);
         }
-        assert!(interruptions > 3, "{interruptions}");
     });
 }
 

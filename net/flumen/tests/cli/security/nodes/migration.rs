@@ -1,9 +1,11 @@
 //! A test of a running cluster that goes from no security to enforcing it and back, under load.
 
 use super::http::get_plain;
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, free_address};
 use crate::common::security::SecurityFiles;
-use crate::common::{ChildGuard, FLUMEN, collect, numbers, output_text, sorted, until};
+use crate::common::{
+    ChildGuard, FLUMEN, Node, collect, numbers, output_text, sorted, start_command_with, until,
+};
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -90,6 +92,14 @@ fn three_nodes_go_from_no_security_to_enforce_and_back_without_a_failed_send() {
     until("all nodes enforce", || (1..=3).all(|id| !serves_anonymous(&cluster, id)));
     restart(&mut cluster, 2, &[&files.setting()]);
     assert!(!serves_anonymous(&cluster, 2));
+    for id in [1, 2] {
+        let data = tempfile::tempdir().unwrap();
+        let settings = [format!("peer={}", free_address()), format!("join={}", cluster.addresses(id).peer)];
+        let join =
+            start_command_with(data.path(), "127.0.0.1:0", 1, &settings.each_ref().map(String::as_str));
+        let refusal = Node::try_run(join, data.path()).err().expect("a plaintext node cannot join");
+        assert!(refusal.contains("--security"), "{refusal}");
+    }
 
     cluster.node(1).ok(&["security", "off"]);
     until("no node enforces", || (1..=3).all(|id| serves_anonymous(&cluster, id)));
