@@ -6,6 +6,7 @@ mod files;
 mod kafka;
 mod logins;
 mod machines;
+mod native_security;
 mod peers;
 
 /// A seed: target name, file name and input.
@@ -13,7 +14,7 @@ pub type Seed = (&'static str, String, Vec<u8>);
 
 /// Generates all seeds, deterministically.
 pub fn all() -> Vec<Seed> {
-    [clients::seeds(), kafka::seeds(), logins::seeds(), peers::seeds(), machines::seeds(), files::seeds()]
+    [clients::seeds(), native_security::seeds(), kafka::seeds(), logins::seeds(), peers::seeds(), machines::seeds(), files::seeds()]
         .concat()
 }
 
