@@ -277,11 +277,10 @@ fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Resul
     let topic_limit = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
     let bytes = match topic_limit {
         Some((_, bytes)) => bytes.parse().ok(),
-        None => match status::of_shard(node_client, ShardId(0)) {
-            // A producer needs no right to describe the cluster.
-            Err(error) if error.code == Code::ClusterAuthorizationFailed => None,
-            status => status?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize),
-        },
+        // The status needs a right that producers lack. Trying it would be audited, and would hold up
+        // `flumen security enforce`.
+        None if super::credentials::security().is_enabled() => None,
+        None => status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize),
     };
     Ok(bytes.unwrap_or(Limits::production().batch_bytes_max).min(ORDINARY_BATCH_BYTES_MAX))
 }

@@ -53,10 +53,14 @@ fn one_command_gives_a_user_a_login_its_rights_and_its_settings() {
         assert_eq!(fs::metadata(app.join(secret)).unwrap().permissions().mode() & 0o777, 0o600, "{secret}");
     }
 
+    // None of these may even try what the user lacks a right for, or observing would list it.
+    node.ok(&words("security observe"));
     assert_output(&run_as(node, &app, "topic create orders"), 0, "");
     assert_output(&run_as(node, &app, "produce orders"), 0, "");
     assert_output(&run_as(node, &app, "consume billing --group any --from start --count 1"), 0, "record");
     assert_output(&run_as(node, &app, "queue consume jobs-a --count 1"), 0, "record");
+    assert_eq!(node.json(&words("security enforce"))["clients"], json!([]));
+    assert_output(&run_as(node, &app, "produce orders"), 0, "");
     for refused in
         ["produce billing", "consume orders --from start --count 1", "topic delete orders", "user list"]
     {
