@@ -14,8 +14,16 @@ pub type Seed = (&'static str, String, Vec<u8>);
 
 /// Generates all seeds, deterministically.
 pub fn all() -> Vec<Seed> {
-    [clients::seeds(), native_security::seeds(), kafka::seeds(), logins::seeds(), peers::seeds(), machines::seeds(), files::seeds()]
-        .concat()
+    [
+        clients::seeds(),
+        native_security::seeds(),
+        kafka::seeds(),
+        logins::seeds(),
+        peers::seeds(),
+        machines::seeds(),
+        files::seeds(),
+    ]
+    .concat()
 }
 
 fn seed(target: &'static str, name: impl Into<String>, input: impl AsRef<[u8]>) -> Seed {

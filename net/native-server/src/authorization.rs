@@ -129,10 +129,13 @@ impl<B: IoBackend> Connection<B> {
 
     /// The node writes a queue's dead-letter topic on behalf of the client that made the queue.
     fn authorize_dead_letters(&self, topic: &str, settings: &[(String, String)]) -> Result<()> {
-        let mut parsed = TopicSettings::default();
-        // The handler refuses a request with an invalid or repeated setting.
-        settings.iter().for_each(|(key, value)| drop(parsed.set(key, value)));
-        if !self.access.is_enabled() || !parsed.over(self.shard.topic_defaults()).is_queue() {
+        // The handler refuses invalid settings.
+        let makes_queue = || {
+            let parsed =
+                TopicSettings::default().altered(settings.iter().map(|(key, value)| (&**key, &**value)));
+            parsed.is_ok_and(|parsed| parsed.over(self.shard.topic_defaults()).is_queue())
+        };
+        if !self.access.is_enabled() || !makes_queue() {
             return Ok(());
         }
         self.access.authorize(Write, Topic(&format!("{DEAD_LETTER_PREFIX}{topic}"))).map_err(|error| {

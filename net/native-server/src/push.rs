@@ -320,7 +320,7 @@ impl<B: IoBackend> Connection<B> {
                 }
                 // Drop the records and fetch them again later. Otherwise thousands of subscriptions could
                 // each hold a batch here.
-                Ok(_) if this.is_congested() || this.subscriptions.borrow().paused_until.is_some() => None,
+                Ok(_) if this.is_congested() => None,
                 Ok(mut found) => {
                     this.push(&round, (found.high_watermark, found.log_start), &mut found.records);
                     None

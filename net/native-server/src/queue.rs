@@ -67,17 +67,15 @@ impl<B: IoBackend> Connection<B> {
             self.release_workers();
             return Err(disconnected());
         }
-        if !acquired.is_empty() {
-            self.authorize_worker(&[raft_group]).inspect_err(|_| self.release_revoked_workers())?;
-        }
-        // Several batches are returned only if they all fit a frame, so only a single batch can be too large.
-        if let Err(error) = frame::carried(&records) {
-            // No native worker can receive this batch. Release it, so that it does not block the head of the
-            // queue.
-            let unseen = acquired
-                .iter()
-                .map(|acquired| (acquired.first, acquired.end, EngineVerdict::Release(None)))
-                .collect();
+        // A worker that lost its right while it waited must not use up a delivery attempt.
+        let revoked = (!acquired.is_empty()).then(|| self.authorize_worker(&[raft_group]).err()).flatten();
+        let refusal = revoked.map(|error| (error, EngineVerdict::Return)).or_else(|| {
+            // Several batches are returned only if they all fit a frame, so this is a single batch that no native
+            // worker can receive. Release it, so that it does not block the head of the queue.
+            frame::carried(&records).err().map(|error| (error, EngineVerdict::Release(None)))
+        });
+        if let Some((error, verdict)) = refusal {
+            let unseen = acquired.iter().map(|acquired| (acquired.first, acquired.end, verdict)).collect();
             let acknowledge = Acknowledge { raft_group, member: holder.member, acknowledgements: unseen };
             let _ = self.call_leader(raft_group, acknowledge).await;
             return Err(error);

@@ -280,7 +280,9 @@ fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Resul
         // The status needs a right that producers lack. Trying it would be audited, and would hold up
         // `flumen security enforce`.
         None if super::credentials::security().is_enabled() => None,
-        None => status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize),
+        None => {
+            status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize)
+        }
     };
     Ok(bytes.unwrap_or(Limits::production().batch_bytes_max).min(ORDINARY_BATCH_BYTES_MAX))
 }

@@ -42,7 +42,7 @@ fn a_record_that_follows_a_revocation_reaches_no_subscriber_fetch_or_worker() {
         assert_eq!(pending_error(&s, &fetcher).await, Some(Code::TopicAuthorizationFailed));
         assert_eq!(pending_error(&s, &worker).await, Some(Code::TopicAuthorizationFailed));
         assert_eq!(received(&subscriber).await, (0, vec![Code::TopicAuthorizationFailed]));
-        assert_eq!(admin.call(&acquire(group, 1000)).await.unwrap().lent.len(), 1, "the record is released");
+        assert_eq!(admin.call(&acquire(group, 1000)).await.unwrap().lent[0].deliveries, 1);
     });
 }
 
