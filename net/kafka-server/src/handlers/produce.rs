@@ -9,7 +9,7 @@ use crate::kafka_code;
 use bytes::BytesMut;
 use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
-use flumen_io::IoBackend;
+use flumen_io::{IoBackend, Mono};
 use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceRequest, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
@@ -42,7 +42,7 @@ impl<B: IoBackend> Connection<B> {
     /// large request's memory until then.
     ///
     /// # Errors
-    /// The request is malformed.
+    /// The request is malformed, or the client's login ended while it waited.
     pub(crate) async fn produce(
         self: &Rc<Self>,
         header: Header,
@@ -59,8 +59,7 @@ impl<B: IoBackend> Connection<B> {
         let reservation = self.server.budgets().appends.reserve(bytes + overhead).await;
         drop(received);
         if self.access.version() != rights {
-            self.access.check_session()?;
-            self.drop_revoked_batches(&mut response, &mut appends);
+            self.drop_revoked_batches(&mut response, &mut appends)?;
         }
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
@@ -68,12 +67,10 @@ impl<B: IoBackend> Connection<B> {
             Acks::None => self.transport.start_one_way_request(),
             _ => self.record_owners(appends.keys().copied(), bytes),
         }
-        let pending: Vec<_> = appends
-            .into_iter()
-            .map(|(shard, ShardAppend { batches, indexes })| {
-                (indexes, self.router().call(shard, Append { batches, acks }))
-            })
-            .collect();
+        let submit = |(shard, ShardAppend { batches, indexes })| {
+            (indexes, self.router().call(shard, Append { batches, acks }))
+        };
+        let pending: Vec<_> = appends.into_iter().map(submit).collect();
         let slot = (acks != Acks::None).then(|| self.reserve_response());
         let this = self.clone();
         drop(self.server.backend().spawn(async move {
@@ -110,10 +107,7 @@ impl<B: IoBackend> Connection<B> {
                     if failed {
                         this.respond(slot, response);
                     } else {
-                        let metrics = this.metrics();
-                        metrics.appended(this.server.backend().now().since(since));
-                        metrics.stage_completed(Stage::Accept, accepted.since(since));
-                        metrics.stage_completed(Stage::Commit, durable.since(accepted));
+                        this.record_latency(since, accepted, durable);
                         this.respond_to_produce(slot, response, durable);
                     }
                 }
@@ -128,6 +122,13 @@ impl<B: IoBackend> Connection<B> {
             }
         }));
         Ok(())
+    }
+
+    fn record_latency(&self, received: Mono, accepted: Mono, durable: Mono) {
+        let metrics = self.metrics();
+        metrics.appended(self.server.backend().now().since(received));
+        metrics.stage_completed(Stage::Accept, accepted.since(received));
+        metrics.stage_completed(Stage::Commit, durable.since(accepted));
     }
 
     /// Validates the batches and groups them by shard. Errors that are already known go into the results;
@@ -179,7 +180,8 @@ impl<B: IoBackend> Connection<B> {
         &self,
         response: &mut ProduceResults,
         appends: &mut BTreeMap<ShardId, ShardAppend>,
-    ) {
+    ) -> Result<()> {
+        self.access.check_session()?;
         appends.retain(|_, append| {
             let ShardAppend { batches, indexes } = std::mem::take(append);
             for (batch, index) in batches.into_iter().zip(indexes) {
@@ -197,6 +199,7 @@ impl<B: IoBackend> Connection<B> {
             }
             !append.batches.is_empty()
         });
+        Ok(())
     }
 
     /// Applies Kafka's own rules to a batch, then the log's validation. Resets the base offset, which some
