@@ -17,18 +17,23 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.handle_request(request.into()).await.map(Q::from_response)
     }
 
-    /// Handles a consumer group request from any core or node.
-    ///
-    /// # Errors
-    /// As [`GroupCoordinator::request`].
-    pub async fn handle_request(&self, request: AnyGroupRequest) -> Result<AnyGroupResponse> {
-        use {AnyGroupRequest as Request, AnyGroupResponse as Response};
+    fn check_active(&self) -> Result<()> {
         // Corrupt offsets are never served, and membership is stored in the same log.
         let term = self.offsets.check_serving()?;
         if self.term.get() != Some(term) {
             let message = "the group coordinator is loading or shutting down; retry";
             return Err(Error::new(Code::NotReady, message));
         }
+        Ok(())
+    }
+
+    /// Handles a consumer group request from any core or node.
+    ///
+    /// # Errors
+    /// As [`GroupCoordinator::request`].
+    pub async fn handle_request(&self, request: AnyGroupRequest) -> Result<AnyGroupResponse> {
+        use {AnyGroupRequest as Request, AnyGroupResponse as Response};
+        self.check_active()?;
         self.evict_stale_queue_owners();
         let now = self.now();
         self.groups.borrow_mut().set_metadata(self.shard().view());
