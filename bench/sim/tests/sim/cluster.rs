@@ -176,7 +176,6 @@ fn a_user_gets_nothing_once_a_node_has_applied_its_revocation() {
         assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
         stats.add(&verdict.stats);
     }
-    println!("{stats}");
     for activity in ["KafkaProduce", "KafkaFetch", "NativeProduce", "NativeFetch", "NativeSubscribe"] {
         for outcome in ["served", "denied after a revocation"] {
             assert!(stats.of(&format!("security: {activity} {outcome}")) > 0, "{activity} {outcome}");
