@@ -2,7 +2,9 @@
 //! killed with SIGKILL at the end. The binary supplies the command, so this module knows no flags.
 
 use super::native::NativeNode;
-use super::{IdleConnections, Load, Node, Nodes, Reader, SECURED_HOST, Start, Storm, needs_own_node, secured};
+use super::{
+    IdleConnections, Load, Node, Nodes, Reader, SECURED_HOST, Start, Storm, needs_own_node, secured,
+};
 use crate::address;
 use crate::drive::Target;
 use crate::error::failed;
