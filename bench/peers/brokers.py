@@ -46,6 +46,7 @@ class Brokers:
 
     def __init__(self):
         self.processes = []
+        self.load_environment: dict[str, str] = {}
 
     def cpu_seconds(self):
         """Processor time of all their threads so far, in user and kernel."""
@@ -76,8 +77,9 @@ class Brokers:
 
 class Kafka(Brokers):
     def start(self, jars, directory, nodes, settings=()):
-        free = free_ports(2 * nodes)
-        ports, controllers = free[:nodes], free[nodes:]
+        free = free_ports(3 * nodes)
+        ports, controllers, internals = free[:nodes], free[nodes : 2 * nodes], free[2 * nodes :]
+        self.internal_address = f"127.0.0.1:{internals[0]}"
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
         voters = ",".join(f"{number}@127.0.0.1:{port}" for number, port in enumerate(controllers, 1))
         java, outputs = ["java", *JVM.split(), "-cp", f"{jars}/*"], []
@@ -88,8 +90,9 @@ class Kafka(Brokers):
             with open(file, "w") as properties:
                 about = {"number": number, "voters": voters, "port": port, "controller": controller}
                 about |= {"directory": own, "replicas": nodes, "majority": nodes // 2 + 1}
+                about |= {"internal": internals[number - 1]}
                 properties.write(KAFKA.format(**about))
-                properties.writelines(f"{line}\n" for line in settings)
+                properties.writelines(f"{line.format(**about)}\n" for line in settings)
             with open(f"{own}/output", "w") as output:
                 told = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
                 format = ["kafka.tools.StorageTool", "format", "--config", file, "--cluster-id", CLUSTER]
@@ -108,12 +111,12 @@ class Flumen(Brokers):
         core = next(thread for thread in threads if (thread / "comm").read_text() == "core-0\n")
         return min(os.sched_getaffinity(int(core.name)))
 
-    def start(self, binary, directory, nodes, settings=()):
+    def start(self, binary, directory, nodes, settings=(), flags=()):
         free = free_ports(2 * nodes)
         peers, kafkas = free[:nodes], free[nodes:]
         form = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(peers, 1))
         for number, peer in enumerate(peers, 1):
-            command = [binary, "start", "--data", f"{directory}/{number}", "--log-level", "warn"]
+            command = [binary, "start", "--data", f"{directory}/{number}", "--log-level", "warn", *flags]
             command += ["--native", "127.0.0.1:0", "--kafka", f"127.0.0.1:{kafkas[number - 1]}"]
             if nodes > 1:
                 # Idle cores that spin would take the processors from the other nodes.

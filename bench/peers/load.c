@@ -64,10 +64,23 @@ static void on_delivery(rd_kafka_t *client, const rd_kafka_message_t *message, v
     atomic_fetch_add(&delivered, 1);
 }
 
+/* Applies the NAME=VALUE lines of the file that $LOAD_SETTINGS names: TLS and the login for a secured broker. */
+static void apply_settings_file(rd_kafka_conf_t *settings) {
+    const char *path = getenv("LOAD_SETTINGS");
+    if (!path) return;
+    FILE *file = fopen(path, "r");
+    if (!file) die("failed to open %s", path);
+    char name[128], value[4096], error[512];
+    while (fscanf(file, " %127[^=]=%4095[^\n]", name, value) == 2)
+        if (rd_kafka_conf_set(settings, name, value, error, sizeof error)) die("%s", error);
+    fclose(file);
+}
+
 /* A client with librdkafka's defaults but for the given names and values, which end with NULL. */
 static rd_kafka_t *client(rd_kafka_type_t type, const char *address, ...) {
     char error[512];
     rd_kafka_conf_t *settings = rd_kafka_conf_new();
+    apply_settings_file(settings);
     va_list changed;
     va_start(changed, address);
     const char *name = "bootstrap.servers", *value = address;

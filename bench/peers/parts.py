@@ -37,7 +37,8 @@ class Load:
     def __call__(self, verb: str, topic: str, *numbers: float, meanwhile: Callable[[], None] = lambda: None) -> dict[str, float]:
         """What the load printed, and the broker's processor seconds from its "begin" to its end."""
         words = [verb, topic, *map(str, numbers)]
-        with subprocess.Popen([*self.program, self.broker.address, *words], stdout=subprocess.PIPE, text=True) as process:
+        command, environment = [*self.program, self.broker.address, *words], os.environ | self.broker.load_environment
+        with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as process:
             process.stdout.readline()
             began = self.broker.cpu_seconds()
             meanwhile()
@@ -79,7 +80,7 @@ def single(load: Load, options: Namespace) -> Figures:
     CPU, since a disk may answer one CPU sooner than the others."""
     with load.topic(1) as topic:
         found = load("single", topic, RECORD_BYTES, options.seconds)
-        yield Figure("one in flight: p50, µs", 1.0), found["p50_us"]
+        yield Figure("one in flight: p50, µs", 1.0, plaintext=1.15), found["p50_us"]
         yield Figure("one in flight: p99, µs", 1.0), found["p99_us"]
         yield Figure("one in flight: p99.9, µs"), found["p999_us"]
         if isinstance(load.broker, Bare):
@@ -107,7 +108,8 @@ def bulk(load: Load, options: Namespace, partitions: int, record_bytes: int) -> 
     cached, flushed = (1.0, None) if record_bytes == RECORD_BYTES else (0.95, 1.8)
     # It reads no request while it writes, so there it is no limit for anybody.
     if not isinstance(load.broker, Bare):
-        yield Figure(f"{name}: records/s", cached, flushed, more_is_better=True), sent["records"] / sent["seconds"]
+        figure = Figure(f"{name}: records/s", cached, flushed, more_is_better=True, plaintext=0.7, secured_kafka=1.0)
+        yield figure, sent["records"] / sent["seconds"]
         yield Figure(f"{name}: broker's CPU a record, µs"), sent["cpu_seconds"] / sent["records"] * 1e6
     yield Figure(f"{name}: read back, records/s", 1.5, more_is_better=True), read["records"] / read["seconds"]
     yield Figure(f"{name}: read back, broker's CPU a record, µs"), read["cpu_seconds"] / read["records"] * 1e6

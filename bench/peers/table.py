@@ -5,6 +5,7 @@ from statistics import median
 from typing import NamedTuple
 
 CACHED, FLUSHED, BARE, FLUMEN = "Kafka, page cache", "Kafka, `flush.messages=1`", "Bare", "Flumen"
+SECURED_KAFKA, SECURED = "Kafka, page cache, SASL_SSL", "Flumen, SASL_SSL"
 
 
 class Figure(NamedTuple):
@@ -15,6 +16,9 @@ class Figure(NamedTuple):
     flushed: float | None = None
     itself: float | None = None
     more_is_better: bool = False
+    # Targets for the secured Flumen: its ratio to the plaintext one, and to the secured Kafka.
+    plaintext: float | None = None
+    secured_kafka: float | None = None
 
     def verdict(self, value: float, wanted: float | None) -> str:
         if wanted is None:
@@ -59,6 +63,7 @@ def rows(results: Results, columns: list[str], ratios: Ratios) -> Iterator[list[
             if brokers.get(name):
                 cells[name] += figure.verdict(median(brokers[name].values()), figure.itself)
         wanted = {CACHED: figure.cached, FLUSHED: figure.flushed}
+        wanted |= {FLUMEN: figure.plaintext, SECURED_KAFKA: figure.secured_kafka}
         found = [ratio(figure, wanted.get(by), brokers.get(of, {}), brokers.get(by, {})) for of, by in ratios.values()]
         yield [figure.name, *cells.values(), *found]
 
