@@ -259,7 +259,9 @@ impl<B: IoBackend> ModeFollower<B> {
             let Err(error) = self.router.call_controller(ChangeSecurity(init)).await else { break };
             has_failed.set(true);
             if last_logged != error.message {
-                tracing::info!(%error, "failed to create the user admin; retrying");
+                // A controller of an earlier release calls itself "this node".
+                tracing::info!(%error,
+                    "failed to create the user admin through the controller; retrying until all nodes are online and upgraded");
                 last_logged = error.message;
             }
             self.sleep(RETRY_INTERVAL).await?;

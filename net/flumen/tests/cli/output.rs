@@ -1,7 +1,8 @@
 //! Tests that each command's `--json` output has exactly the keys in `docs/json.md`, plus their released names
 //! from `docs/changes.md`.
 
-use crate::common::{FLUMEN, Node, output_text};
+use crate::common::security::SecuredNode;
+use crate::common::{FLUMEN, Node, flumen, output_text};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -50,11 +51,56 @@ fn keys(value: &Value) -> BTreeSet<String> {
     }
 }
 
+/// The keys that each security command prints. No list is empty.
+fn security_commands() -> BTreeMap<String, BTreeSet<String>> {
+    let secured = SecuredNode::start();
+    let (node, mut printed) = (&secured.node, BTreeMap::<_, BTreeSet<_>>::new());
+    let mut see = |line: &str, value: Value| {
+        let command = line.split(' ').take(2).collect::<Vec<_>>().join(" ");
+        printed.entry(command).or_default().extend(keys(&value));
+    };
+    let directory = secured.scratch().join("other");
+    for line in ["security init --hosts a", "security cert --host b", "security cert --client c"] {
+        let args: Vec<&str> = line.split(' ').chain([directory.to_str().unwrap(), "--json"]).collect();
+        see(line, serde_json::from_slice(&flumen(&args).stdout).unwrap());
+    }
+    node.ok(&["security", "observe"]);
+    assert!(node.run_as(None, &["topic", "list"]).status.success(), "it is listed from now on");
+    for line in [
+        "security status",
+        "security observe",
+        "user add app --produce orders",
+        "user list",
+        "user passwd app",
+        "user promote app",
+        "user demote app",
+        "acl add --user app --consume orders",
+        "acl list",
+        "acl delete --user app --topic orders --operation Read",
+        "quota set --user app --produce 1MB --consume 1MB",
+        "quota list",
+        "quota delete --user app --produce",
+        "user describe app",
+        "user delete app",
+    ] {
+        see(line, node.json(&line.split(' ').collect::<Vec<_>>()));
+    }
+    let clients = node.json(&["security", "status"])["clients"].take();
+    // These print the same report, but list clients only while observing.
+    for line in ["security enforce --force", "security off"] {
+        let mut report = node.json(&line.split(' ').collect::<Vec<_>>());
+        assert!(report["clients"].is_array(), "{report}");
+        report["clients"] = clients.clone();
+        see(line, report);
+    }
+    printed
+}
+
 #[test]
 fn every_command_prints_exactly_the_keys_that_are_documented() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
-    let mut printed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut printed = security_commands();
     let mut see = |command: &str, value: &Value| drop(printed.insert(command.to_owned(), keys(value)));
     for (command, more) in [
         ("topic create", &["orders", "--partitions", "2"][..]),
