@@ -49,7 +49,8 @@ fn every_example_of_the_help_parses() {
         let line = example.split(" > ").next().unwrap_or(&example);
         let line = line.rsplit("| ").next().unwrap_or(line).trim();
         assert!(line.starts_with("flumen "), "{example}");
-        parsed(line);
+        // As the shell removes the quotes.
+        parsed(&line.replace('\'', ""));
     }
 }
 
