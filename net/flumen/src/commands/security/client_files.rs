@@ -144,6 +144,8 @@ fn librdkafka_settings(login: Login<'_>, folder: &str) -> String {
     set("ssl.ca.location", &format!("{folder}/{CA}"));
     // Off by default before librdkafka 2.0.
     set("ssl.endpoint.identification.algorithm", "https");
+    // Older versions write a request as several TLS records, and Nagle's algorithm then delays it by 40 ms.
+    set("socket.nagle.disable", "true");
     text
 }
 
