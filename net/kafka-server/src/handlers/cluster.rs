@@ -62,7 +62,7 @@ impl<B: IoBackend> Connection<B> {
                 .with_max_version_level(1)
         });
         ApiVersionsResponse::default()
-            .with_api_keys(supported_apis())
+            .with_api_keys(supported_apis(self.access.is_enabled()))
             .with_supported_features(supported.into())
             .with_finalized_features_epoch(0)
             .with_finalized_features(finalized.into())
@@ -74,7 +74,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn versions_unsupported(&self, header: Header) -> Result<Bytes> {
         let response = ApiVersionsResponse::default()
             .with_error_code(codes::UNSUPPORTED_VERSION)
-            .with_api_keys(supported_apis());
+            .with_api_keys(supported_apis(self.access.is_enabled()));
         encode_reply(header, &response)
     }
 
@@ -210,14 +210,17 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn supported_apis() -> Vec<ApiVersion> {
+/// A node without security omits the user APIs, so that clients reject such calls themselves: librdkafka crashes on a
+/// top-level error in a DescribeUserScramCredentials response.
+fn supported_apis(has_security: bool) -> Vec<ApiVersion> {
     let row = |row: &flumen_kafka::ApiRow| {
         ApiVersion::default()
             .with_api_key(row.key)
             .with_min_version(row.advertised_first())
             .with_max_version(*row.versions.end())
     };
-    APIS.iter().map(row).collect()
+    let user_apis = [Api::DescribeUserScramCredentials, Api::AlterUserScramCredentials];
+    APIS.iter().filter(|row| has_security || !user_apis.contains(&row.api)).map(row).collect()
 }
 
 /// Kafka's rule for client software names and versions, which appear in logs and metrics.

@@ -4,7 +4,9 @@ use super::probe::{call, probe};
 use super::requests::*;
 use crate::common::kafka::{KafkaClient, text};
 use crate::security::fixture::{ADMIN, Setup, acl, credentials_of, on_cluster, on_node, run};
-use flumen_kafka::messages::{DescribeAclsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use flumen_kafka::messages::{
+    ApiVersionsRequest, DescribeAclsRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use flumen_model::security::Operation::{Read, Write};
 use flumen_model::security::ResourceType::Topic;
 use flumen_model::security::{Acl, PatternType, ScramMechanism};
@@ -150,10 +152,16 @@ async fn broker_setting(client: &KafkaClient, key: &str) -> Option<String> {
         .map(|config| config.value.unwrap().to_string())
 }
 
+async fn advertises_user_apis(client: &KafkaClient) -> bool {
+    let apis = call(client, 0, &ApiVersionsRequest::default()).await.api_keys;
+    apis.iter().any(|api| [50, 51].contains(&api.api_key))
+}
+
 #[test]
 fn broker_settings_describe_the_security() {
     on_node(5, |nodes| async move {
         let admin = nodes.kafka(1, ADMIN).await;
+        assert!(advertises_user_apis(&admin).await);
         assert_eq!(broker_setting(&admin, "authorizer.class.name").await.unwrap(), "flumen");
         assert_eq!(
             broker_setting(&admin, "sasl.enabled.mechanisms").await.unwrap(),
@@ -178,6 +186,7 @@ fn a_node_without_security_refuses_logins_and_users_and_keeps_the_connection() {
         for (probe, code) in refused {
             assert_eq!(probe.outcome(&client).await, [code]);
         }
+        assert!(!advertises_user_apis(&client).await);
         assert_eq!(broker_setting(&client, "authorizer.class.name").await, None);
         let operations = probe(5, describe_group("billing")).reading("authorized_operations");
         assert_eq!(operations.outcome(&client).await, [0b1_0100_1000]);
