@@ -119,7 +119,8 @@ impl<B: IoBackend> Acceptor<B> {
                         Handoff::new(stream, permit, unread, handshake),
                     );
                 }
-                Err(error) => this.reject(&stream, &error).await,
+                // Boxed to keep the tasks of silent connections small.
+                Err(error) => Box::pin(this.reject(&stream, &error)).await,
             }
         }));
     }
