@@ -61,18 +61,22 @@ def add_user(address: str, admin_settings: Path, files: Path, password: str) -> 
 
 
 class SecuredKafka(Kafka):
-    def start(self, jars: str, directory: str, nodes: int, flumen: str) -> None:
-        files = init(flumen, directory)
+    def __init__(self, flumen: str) -> None:
+        super().__init__()
+        self.flumen = flumen
+
+    def start(self, jars: str, directory: str, nodes: int, settings: Sequence[str] = ()) -> None:
+        files = init(self.flumen, directory)
         write_private(files / "keystore.pem", "".join((files / HOST / name).read_text() for name in ("key.pem", "cert.pem")))
         certificates, password = CERTIFICATES.format(files=files), secrets.token_hex(16)
-        settings = [*(KAFKA + certificates).splitlines(), f'{KAFKA_USERS} user_{USER}="{password}";']
+        settings = [*settings, *(KAFKA + certificates).splitlines(), f'{KAFKA_USERS} user_{USER}="{password}";']
         super().start(jars, directory, nodes, settings)
         admin = write_private(files / "admin.properties", f"security.protocol=SSL{certificates}")
         self.load_environment = add_user(self.internal_address, admin, files, password)
 
 
 class SecuredFlumen(Flumen):
-    def start(self, binary: str, directory: str, nodes: int, settings: Sequence[str]) -> None:
+    def start(self, binary: str, directory: str, nodes: int, settings: Sequence[str] = (), flags: Sequence[str] = ()) -> None:
         files = init(binary, directory)
-        super().start(binary, directory, nodes, settings, ["--security", str(files / HOST)])
+        super().start(binary, directory, nodes, settings, [*flags, "--security", str(files / HOST)])
         self.load_environment = add_user(self.address, files / "admin" / "java.properties", files, secrets.token_hex(16))

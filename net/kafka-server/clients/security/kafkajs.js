@@ -34,4 +34,5 @@ async function consume() {
   await consumer.run({ eachMessage: async ({ message }) => console.log(message.value.toString()) })
 }
 
-role === 'produce' ? produce() : consume()
+const run = role === 'produce' ? produce : consume
+run()

@@ -16,7 +16,6 @@ from functools import cache
 from pathlib import Path
 
 from confluent_kafka import Producer
-
 from lines import PATIENCE_SECONDS
 from node import HOST, Cluster, Node, soon
 from security.secured import Secured, SecurityFiles, read_properties
