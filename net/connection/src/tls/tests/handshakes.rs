@@ -130,9 +130,11 @@ fn stalled_handshakes_make_way_for_a_client_behind_the_same_address() {
             stalled.push(client);
         }
         let (client, server) = sockets(&backend, 0).await;
-        let served = serve(&backend, &acceptor, server);
+        let (served, started) = (serve(&backend, &acceptor, server), backend.now());
         let client = connect_tls(&backend, client, certificates.client(None)).await;
         assert!(client.is_ok() && served.await);
+        // In simulated time. Without the cut, the first stalled handshakes would end only at their timeout.
+        assert!(backend.now().since(started) < TIMEOUT * 3 / 4);
     });
 }
 
