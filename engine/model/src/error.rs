@@ -1,7 +1,10 @@
 //! Error codes. Each code has a [`Kind`] that tells the caller what to do, a stable number on the wire, and a
 //! Kafka error code. Untrusted input is truncated before it is included in a message.
 
+mod archive;
 mod kafka;
+
+pub use archive::{ArchivedCode, CodeResolver};
 
 use std::fmt;
 
@@ -25,10 +28,7 @@ pub enum Kind {
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $kind:ident, kafka $kafka:literal;)*) => {
         /// The cause of an error, with a stable number. Numbers are never reused.
-        #[derive(
-            rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-            Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash,
-        )]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
         #[non_exhaustive]
         pub enum Code { $($(#[$doc])* $name = $number,)* }

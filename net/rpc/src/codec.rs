@@ -12,7 +12,7 @@ use flumen_model::node::limits::PEER_RPC_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use values::Codec;
 
-/// The size of the frame header: call id, kind, two zero bytes, and the length of the description.
+/// The size of the frame header: call id, kind, error code, and the length of the description.
 const HEADER_BYTES: usize = 16;
 /// The kind of an error response.
 const ERROR_KIND: u16 = 0;
@@ -21,6 +21,8 @@ const ERROR_KIND: u16 = 0;
 struct RpcFrame {
     id: u64,
     kind: u16,
+    /// The number of an error's code if rkyv cannot represent it, otherwise 0.
+    error_code: u16,
     /// The encoded value, without its records.
     description: Bytes,
     records: Bytes,
@@ -33,12 +35,18 @@ impl RpcFrame {
         if frame.len() < HEADER_BYTES {
             return Err(malformed());
         }
-        let (id, kind, _) = (frame.get_u64_le(), frame.get_u16_le(), frame.get_u16_le());
+        let (id, kind, error_code) = (frame.get_u64_le(), frame.get_u16_le(), frame.get_u16_le());
         let description = frame.get_u32_le() as usize;
         if frame.len() < description {
             return Err(malformed());
         }
-        Ok(RpcFrame { id, kind, description: frame.split_to(description), records: frame, now })
+        Ok(RpcFrame { id, kind, error_code, description: frame.split_to(description), records: frame, now })
+    }
+
+    /// Decodes an error response.
+    fn error(&self) -> Result<Error> {
+        let error: Error = Codec::decode(self)?;
+        Ok(Error { code: Code::from_number(self.error_code).unwrap_or(error.code), ..error })
     }
 }
 
@@ -50,6 +58,17 @@ fn encode_frame<T: Codec>(id: u64, kind: u16, value: T) -> Vec<Bytes> {
     buffer[8..10].copy_from_slice(&kind.to_le_bytes());
     buffer[12..HEADER_BYTES].copy_from_slice(&description.to_le_bytes());
     slices[0] = buffer.into();
+    slices
+}
+
+fn encode_error(id: u64, error: Error) -> Vec<Bytes> {
+    let code = error.code;
+    let mut slices = encode_frame(id, ERROR_KIND, error);
+    if !code.is_archivable() {
+        let mut buffer = slices[0].to_vec();
+        buffer[10..12].copy_from_slice(&(code as u16).to_le_bytes());
+        slices[0] = buffer.into();
+    }
     slices
 }
 
@@ -121,7 +140,7 @@ macro_rules! kinds {
                 Ok(match frame.kind {
                     $($number => AnyResponse::$name(Codec::decode(frame)?),)*
                     $($question_number => AnyResponse::Groups(AnyGroupResponse::$question(Codec::decode(frame)?)),)*
-                    ERROR_KIND => return Err(Codec::decode(frame)?),
+                    ERROR_KIND => return Err(frame.error()?),
                     _ => return Err(malformed()),
                 })
             }
@@ -211,7 +230,7 @@ impl AnyResponse {
     pub fn encode(response: Result<AnyResponse>, id: u64) -> Vec<Bytes> {
         let frame = response.map(|response| response.pack(id));
         let frame = frame.and_then(|frame| check_size(&frame).map(|()| frame));
-        frame.unwrap_or_else(|error| encode_frame(id, ERROR_KIND, error))
+        frame.unwrap_or_else(|error| encode_error(id, error))
     }
 
     /// Decodes a frame that arrived at `now` into its call id and response. `kind_of` returns the kind of the

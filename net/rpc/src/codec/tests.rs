@@ -27,6 +27,23 @@ fn header(kind: u8, description_bytes: u8) -> [u8; 16] {
 }
 
 #[test]
+fn every_error_code_reaches_the_caller_and_an_older_node_gets_its_kind() {
+    let decoded = |frame: Bytes| {
+        let (_, response) = AnyResponse::decode(frame, NOW, |_| Some(1)).expect("the header is valid");
+        response.expect_err("it is an error")
+    };
+    for &code in Code::ALL {
+        let error = Error::new(code, "why");
+        let mut frame = AnyResponse::encode(Err(error.clone()), ID).concat();
+        assert_eq!(decoded(frame.clone().into()), error);
+        // Release 0.1.0 ignores these bytes.
+        frame[10..12].fill(0);
+        let older = decoded(frame.into());
+        assert_eq!((older.kind(), older.code == code), (code.kind(), code.is_archivable()), "{code:?}");
+    }
+}
+
+#[test]
 fn requests_and_responses_match_their_golden_bytes() {
     assert_eq!(encoded(NewProducer)[..], header(36, 0));
     assert_eq!(encoded(AnyRequest::Groups(AnyGroupRequest::ListGroups(ListGroups)))[..], header(70, 0));

@@ -306,7 +306,8 @@ impl Sample for TopicId {
 
 impl Sample for Code {
     fn draw(rng: &mut Rng) -> Code {
-        Code::ALL[below(rng, Code::ALL.len() as u64) as usize]
+        let archivable: Vec<Code> = Code::ALL.iter().copied().filter(|code| code.is_archivable()).collect();
+        archivable[below(rng, archivable.len() as u64) as usize]
     }
 }
 
