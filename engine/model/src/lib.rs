@@ -9,6 +9,8 @@ pub mod copy;
 pub mod error;
 #[doc(hidden)]
 pub mod fuzz_targets;
+#[doc(hidden)]
+pub mod hex;
 pub mod ids;
 pub mod limits;
 #[doc(hidden)]

@@ -47,5 +47,5 @@ fn encode(value: impl AsRef<[u8]>) -> String {
 
 /// Hexadecimal digits, which every client's parser accepts in a nonce.
 pub(crate) fn nonce_text(random: [u8; crate::NONCE_BYTES]) -> String {
-    random.iter().map(|byte| format!("{byte:02x}")).collect()
+    flumen_model::hex::encode(&random)
 }

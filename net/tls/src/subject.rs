@@ -47,7 +47,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         return format!("{keyword}={}", escape(&text));
     }
     let der = value.to_der_vec().unwrap_or_else(|_| value.data.to_vec());
-    let hex: String = der.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = flumen_model::hex::encode(&der);
     format!("{}=#{hex}", keyword.unwrap_or(&oid))
 }
 

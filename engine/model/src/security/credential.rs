@@ -1,7 +1,7 @@
 //! The SCRAM verifiers that a cluster stores instead of passwords (RFC 5802).
 
 use super::numbered;
-use crate::{Code, Error, Result};
+use crate::{Code, Error, Result, hex};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -67,9 +67,8 @@ impl ScramCredential {
 
     /// One line for a file: the mechanism and iterations, then the salt and both keys in hexadecimal.
     pub fn to_text(&self) -> String {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let [salt, stored_key, server_key] =
-            [&self.salt, &self.stored_key, &self.server_key].map(|bytes| hex(bytes));
+            [&self.salt, &self.stored_key, &self.server_key].map(|bytes| hex::encode(bytes));
         format!("{} {} {salt} {stored_key} {server_key}", self.mechanism, self.iterations)
     }
 
@@ -83,9 +82,9 @@ impl ScramCredential {
             let credential = ScramCredential {
                 mechanism: words.next()?.parse().ok()?,
                 iterations: words.next()?.parse().ok()?,
-                salt: from_hex(words.next()?)?,
-                stored_key: from_hex(words.next()?)?,
-                server_key: from_hex(words.next()?)?,
+                salt: hex::decode(words.next()?)?,
+                stored_key: hex::decode(words.next()?)?,
+                server_key: hex::decode(words.next()?)?,
             };
             words.next().is_none().then_some(credential)
         };
@@ -93,14 +92,6 @@ impl ScramCredential {
             parse().ok_or_else(|| Error::new(Code::InvalidCredential, "the line is not a SCRAM verifier"))?;
         credential.validate().map(|()| credential)
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    text.as_bytes()
-        .chunks(2)
-        .map(|pair| Some((digit(pair.first()?)? * 16 + digit(pair.get(1)?)?) as u8))
-        .collect()
 }
 
 impl fmt::Debug for ScramCredential {

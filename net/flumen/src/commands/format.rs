@@ -79,7 +79,7 @@ impl Serialize for Text<'_> {
         match std::str::from_utf8(self.0) {
             Ok(text) => serializer.serialize_str(text),
             Err(_) => {
-                let hex = self.0.iter().map(|byte| format!("{byte:02x}")).collect();
+                let hex = flumen_model::hex::encode(self.0);
                 Hex { hex }.serialize(serializer)
             }
         }

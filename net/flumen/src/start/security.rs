@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::oauth;
 use flumen_access::{LoginConfig, NodeSecurity};
 use flumen_model::security::ScramCredential;
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Code, Error, Result, hex};
 use flumen_node::{Secret, SecurityConfig};
 use flumen_tls::random_bytes;
 use ring::hmac;
@@ -55,9 +55,9 @@ impl Security {
         for name in [certificates::KEY, PEER_SECRET, ADMIN_VERIFIERS] {
             warn_if_public(&folder.join(name));
         }
-        let local_token = hex(&random_bytes::<32>());
+        let local_token = hex::encode(&random_bytes::<32>());
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        let probe_token = hex(hmac::sign(&key, PROBE_LABEL).as_ref());
+        let probe_token = hex::encode(hmac::sign(&key, PROBE_LABEL).as_ref());
         let login = LoginConfig {
             local_token: Some(local_token.clone()),
             probe_token: Some(probe_token.clone()),
@@ -144,10 +144,6 @@ fn warn_if_public(path: &Path) {
     if std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o006 != 0) {
         tracing::warn!(file = %path.display(), "a secret file is open to all users of this machine; run chmod o-rw on it");
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn invalid(message: String) -> Error {

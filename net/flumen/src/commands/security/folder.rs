@@ -89,7 +89,7 @@ fn failed(path: &Path, error: &io::Error) -> Error {
 
 /// `N` secure random bytes in hexadecimal, which no settings format needs to escape.
 pub(super) fn random_hex<const N: usize>() -> String {
-    flumen_tls::random_bytes::<N>().iter().map(|byte| format!("{byte:02x}")).collect()
+    flumen_model::hex::encode(&flumen_tls::random_bytes::<N>())
 }
 
 /// A path as one word of a shell command.
