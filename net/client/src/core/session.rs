@@ -539,6 +539,10 @@ impl Session {
         if place.node == BOOTSTRAP {
             self.bootstrap.mark_responsive(now);
             self.shards = hello.shards;
+            if self.trouble_at(place).is_some_and(is_security_refusal) {
+                // The leaders may have refused a token that has been renewed since.
+                self.missed.clear();
+            }
         }
         self.reached.insert(place.node);
         if hello.shard != place.shard {
@@ -607,6 +611,10 @@ impl Session {
         let began = self.links[&place].live.as_ref().map_or(now, |live| live.last_activity);
         let is_failed_login = |error: &Error| error.code == Code::AuthenticationFailed;
         let is_repeated = self.trouble_at(place).is_some_and(is_failed_login);
+        if is_failed_login(error) && !self.links[&place].has_served() {
+            // A leader that keeps refusing the login is as unusable as one that was never reached.
+            self.reached.remove(&place.node);
+        }
         self.drop_link(place, error, false, now);
         self.routes.lost(place.node);
         if is_failed_login(error) && !is_repeated && !self.calls.has_unrepeatable_in_flight() {
@@ -629,7 +637,7 @@ impl Session {
             self.routes.use_proxy();
             let error = Error::new(
                 Code::Closed,
-                "the leaders are unreachable; routing all requests through one node",
+                "a leader is unreachable or refuses the login; routing all requests through one node",
             );
             self.drop_links(|_| true, &error, true, now);
         }

@@ -46,6 +46,8 @@ pub(crate) struct Node {
     pub(crate) positions: BTreeMap<String, BTreeMap<RaftGroupId, Position>>,
     pub(crate) fault: Fault,
     pub(crate) metadata_requests: usize,
+    /// Another node that the routes name as the leader of all partitions.
+    pub(crate) leader: Option<NodeRoute>,
     last_producer: i64,
     last_group: u64,
 }
@@ -72,6 +74,7 @@ impl Node {
             positions: BTreeMap::new(),
             fault: Box::new(|_| None),
             metadata_requests: 0,
+            leader: None,
             last_producer: 0,
             last_group: 15,
         }
@@ -220,7 +223,7 @@ impl Node {
                 let known = self.metadata(&MetadataRequest { topics: request.topics });
                 let leader = |of: PartitionMetadata| Leader {
                     group: of.group,
-                    node: Some(NodeId::FIRST),
+                    node: Some(self.leader.as_ref().map_or(NodeId::FIRST, |leader| leader.node)),
                     shard: of.shard,
                     epoch: of.leader_epoch,
                 };
@@ -230,7 +233,8 @@ impl Node {
                     partitions: topic.partitions.into_iter().map(leader).collect(),
                 };
                 let topics = known.topics.into_iter().map(topic).collect();
-                reply!(RoutesRequest, RoutesReply { node: NodeId::FIRST, nodes: Vec::new(), topics });
+                let nodes = self.leader.iter().cloned().collect();
+                reply!(RoutesRequest, RoutesReply { node: NodeId::FIRST, nodes, topics });
             }
             AnyRequest::InitProducer(_) => {
                 self.last_producer += 1;

@@ -6,8 +6,8 @@ use crate::secure_server::SecureServer;
 use flumen_client::blocking::{self, RawConnection};
 use flumen_client::core::connection::Event;
 use flumen_client::model::batch::{BatchBuilder, Compression};
-use flumen_client::model::{Code, Error, Offset, Result, UnixMillis};
-use flumen_client::wire::{Acks, PingRequest};
+use flumen_client::model::{Code, Error, NodeId, Offset, Result, UnixMillis};
+use flumen_client::wire::{Acks, NodeRoute, PingRequest};
 use flumen_client::{
     Client, NewRecord, PasswordMechanism, ProducerSettings, Security, Settings, SubscriberSettings,
     WorkerSettings,
@@ -196,6 +196,53 @@ fn an_offline_node_does_not_hide_a_wrong_password() {
         client(&servers, login(&server, "wrong")).ping().unwrap_err().code,
         Code::AuthenticationFailed
     );
+}
+
+/// A bootstrap node, and the leader that it names.
+fn with_other_leader() -> (SecureServer, SecureServer) {
+    let server = server();
+    let leader = server.beside();
+    let (host, port) = leader.addr.split_once(':').unwrap();
+    server.node().leader =
+        Some(NodeRoute { node: NodeId(2), host: host.to_owned(), port: port.parse().unwrap() });
+    (server, leader)
+}
+
+fn refuse_logins(server: &SecureServer) {
+    let mut listener = server.listener();
+    (listener.secret, listener.incarnation) = ("changed".to_owned(), listener.incarnation + 1);
+}
+
+#[tokio::test]
+async fn a_leader_that_alone_refuses_the_login_is_reached_through_the_bootstrap_node() {
+    let (server, leader) = with_other_leader();
+    let client = Client::new(&server.addr, limited()).with_security(login(&server, "right"));
+    let new_producer = || client.producer(ProducerSettings::default()).unwrap();
+    let record = || NewRecord::to("t").value("v");
+    let (producer, mut subscriber) =
+        (new_producer(), client.subscriber(SubscriberSettings::default()).unwrap());
+    subscriber.add_topic("t");
+    producer.send(record()).await.unwrap();
+    subscriber.next().await.unwrap();
+    assert_eq!(leader.listener().logins.len(), 2);
+
+    refuse_logins(&leader);
+    let newcomer = new_producer();
+    let all = async { tokio::join!(producer.send(record()), newcomer.send(record()), subscriber.next()) };
+    let (first, second, read) = tokio::time::timeout(WAIT.unwrap(), all).await.unwrap();
+    first.and(second).and(read).unwrap();
+}
+
+#[test]
+fn a_login_that_the_leader_refuses_first_fails_with_its_cause_and_not_with_a_timeout() {
+    let (server, leader) = with_other_leader();
+    let mut producer = producer(&server.addr, login(&server, "right"));
+    send(&mut producer, "before").unwrap();
+    // The connection to the bootstrap node is older than the change, and stays open.
+    server.listener().secret = "changed".to_owned();
+    refuse_logins(&leader);
+    let refused = std::iter::repeat_with(|| send(&mut producer, "during")).find_map(Result::err).unwrap();
+    assert_error(&refused, Code::AuthenticationFailed, "wrong user");
 }
 
 #[test]
