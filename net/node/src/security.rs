@@ -259,7 +259,6 @@ impl<B: IoBackend> ModeFollower<B> {
             let Err(error) = self.router.call_controller(ChangeSecurity(init)).await else { break };
             has_failed.set(true);
             if last_logged != error.message {
-                // A controller of an earlier release calls itself "this node".
                 tracing::info!(%error,
                     "failed to create the user admin through the controller; retrying until all nodes are online and upgraded");
                 last_logged = error.message;

@@ -283,7 +283,7 @@ impl<B: IoBackend> Router<B> {
             pending.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
         })?;
         let pending = remote.pending.borrow_mut().remove(id as usize);
-        pending.sender.send(CallOutcome::Response(response));
+        pending.sender.send(CallOutcome::Response(response.map_err(|error| name_older_node(error, at.0))));
         Ok(())
     }
 
@@ -304,6 +304,15 @@ impl<B: IoBackend> Router<B> {
     pub(crate) fn drop_remote_calls(&self) {
         drop(self.remote.get().map(|remote| remote.pending.take()));
     }
+}
+
+/// A node that does not support a request calls itself "this node", in every release. An operator who reads that in
+/// the caller's log would upgrade the wrong node.
+fn name_older_node(mut error: Error, node: NodeId) -> Error {
+    if error.code == Code::Unsupported {
+        error.message = error.message.replace("this node", &format!("node {node}"));
+    }
+    error
 }
 
 /// Whether a retry, perhaps with another leader, may succeed.

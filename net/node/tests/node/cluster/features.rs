@@ -18,6 +18,7 @@ use flumen_peers::{
 use flumen_replication::{Message, ReplicaId};
 use flumen_rpc::{CONTROLLER, ChangeMetadata, ChangeSecurity, Router};
 use flumen_wire::CreateTopicRequest;
+use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -259,5 +260,27 @@ fn security_is_initialized_only_when_all_nodes_support_it() {
         }
         nodes.backend.sleep(Duration::from_secs(2)).await;
         assert!(is_finalized().await);
+    });
+}
+
+#[test]
+fn the_error_for_a_request_that_is_too_new_names_the_node_to_upgrade() {
+    each_unstarted(1, |nodes| async move {
+        let router = || Router::new(nodes.backend.clone(), 0, 1, |_, _| false);
+        let (caller, older, at) = (router(), router(), (NodeId(2), CONTROLLER));
+        let (sent, request) = (Rc::new(RefCell::new(Vec::new())), SecurityChange::SetMode(SecurityMode::Off));
+        let frame = sent.clone();
+        caller.connect_nodes(NodeId(1), move |_, slices| {
+            frame.replace(slices.concat());
+            Ok(())
+        });
+        let call = caller.call_node(at.0, at.1, ChangeSecurity(request));
+        let mut frame = sent.take();
+        // A kind that no release knows.
+        frame[8..10].fill(0xff);
+        let respond = move |slices: Vec<Bytes>| caller.receive_response(at, slices.concat().into()).unwrap();
+        older.serve_remote(CONTROLLER, frame.into(), respond).unwrap();
+        let message = call.await.unwrap_err().message;
+        assert_eq!(message, "node 2 does not support RPC requests of kind 65535; upgrade it");
     });
 }
