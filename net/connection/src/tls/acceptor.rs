@@ -87,8 +87,8 @@ impl<B: IoBackend> TlsAcceptor<B> {
         let mut session =
             handshake.accept(self.tls.server_config(), first_bytes).await.map_err(|mut failure| {
                 if failure.error.code == Code::Closed {
-                    failure.error.message +=
-                        "; check that the client trusts this node's CA and uses a name in its certificate";
+                    failure.error.message += "; the client has exited or has rejected this node's certificate; if \
+                        this repeats, check that it trusts the CA and uses a name in the certificate";
                 }
                 failure
             })?;

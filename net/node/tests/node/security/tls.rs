@@ -13,11 +13,13 @@ use flumen_kafka::messages::ProduceResponse;
 use flumen_kafka::{Api, Header, client, codes};
 use flumen_model::node::limits::Limits;
 use flumen_model::security::{Operation, ResourceType, SecurityMode};
-use flumen_model::{Result, UnixMillis};
+use flumen_model::{Code, Result, UnixMillis};
+use flumen_sasl::Credentials;
 use flumen_tls::issue::Authority;
 use flumen_tls::rustls::ClientConnection;
 use flumen_tls::{NodeTls, Pem, client_config};
 use flumen_wire::MetadataRequest;
+use flumen_wire::node::SetSecurityModeRequest;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +46,9 @@ async fn restart_with_tls(s: &Secured, mode: SecurityMode) -> Authority {
     let issued = authority.node(&[&s.machine(1).ip().to_string()], now()).unwrap();
     let tls =
         NodeTls::new(&pem(authority.certificate_pem()), &pem(issued.certificate), &pem(issued.key), now());
-    let security = NodeSecurity::new(Some(Arc::new(tls.unwrap())), LoginConfig::default());
+    let (local_token, local_addresses) = (Some(LOCAL_TOKEN.to_owned()), vec![s.cluster.outside().ip()]);
+    let login = LoginConfig { local_token, local_addresses, ..LoginConfig::default() };
+    let security = NodeSecurity::new(Some(Arc::new(tls.unwrap())), login);
     s.start_with(1, |config| config.security.as_mut().unwrap().node = Arc::new(security));
     s.wait_ready().await;
     authority
@@ -162,6 +166,47 @@ fn plaintext_on_an_enforcing_node_gets_no_alert_and_a_remedy() {
             .unwrap();
         let error = native.final_error(5 * SECOND).await;
         assert!(error.message.contains("TLS"), "{error}");
+    });
+}
+
+#[test]
+fn a_plaintext_login_is_refused_while_enforcing_and_its_password_is_not_checked() {
+    on_node(7, |s| async move {
+        restart_with_tls(&s, SecurityMode::Observe).await;
+        // The Kafka listener admits a plaintext connection only before security is enforced.
+        let older = s.kafka_anonymous(1).await;
+        assert_eq!(older.partitions("orders").await, 2);
+        let local = s.native_anonymous(1, 0).await;
+        local.login(&Credentials::local_token(LOCAL_TOKEN)).await.unwrap();
+        local.call_node(&SetSecurityModeRequest { mode: SecurityMode::Enforce }).await.unwrap();
+        let counters = &s.security(1).counters;
+        let checked = || (counters.logins.get(), counters.login_failures.get());
+        let (before, right) = (checked(), Credentials::plain(ADMIN, password_of(ADMIN)));
+        let refusal = older.login(&right).await.unwrap_err();
+        assert_eq!(refusal.message, format!("{} in the handshake", codes::ILLEGAL_SASL_STATE));
+        for credentials in [right, Credentials::plain(ADMIN, "wrong"), credentials_of(ADMIN)] {
+            let kafka = s.kafka_anonymous(1).await.login(&credentials).await.unwrap_err();
+            assert_eq!(kafka.code, Code::Closed);
+            let native = s.native_anonymous(1, 0).await.login(&credentials).await.unwrap_err();
+            assert!(native.message.contains("TLS"), "{native}");
+        }
+        assert_eq!(checked(), before);
+    });
+}
+
+#[test]
+fn a_client_that_leaves_during_the_handshake_is_logged_with_both_possible_causes() {
+    on_node(8, |s| async move {
+        let authority = restart_with_tls(&s, SecurityMode::Enforce).await;
+        log::capture();
+        let config = client_config(&pem(authority.certificate_pem()), None).unwrap();
+        let mut hello = Vec::new();
+        ClientConnection::new(config, s.machine(1).ip().into()).unwrap().write_tls(&mut hello).unwrap();
+        let socket = s.backend.connect(s.kafka_address(1)).await.unwrap();
+        send(&socket, hello).await;
+        socket.shutdown(std::net::Shutdown::Write).unwrap();
+        read_to_end(&socket).await;
+        assert_eq!(logged("has exited or has rejected this node's certificate").len(), 1);
     });
 }
 
