@@ -86,6 +86,16 @@ fn every_client_subcommand_logs_in() {
 }
 
 #[test]
+fn the_benchmark_logs_in_at_a_running_node() {
+    let secured = SecuredNode::start();
+    let options = ["--only", "batches", "--rounds", "1", "--seconds", "0.02", "--journal-mib", "64"];
+    let bench = [&["bench", "load", "--dir", secured.scratch().to_str().unwrap()], &options[..]].concat();
+    let report = secured.node.ok(&bench);
+    assert!(report.contains("singles") && report.contains("batches"), "{report}");
+    assert!(!secured.node.run_as(None, &bench).status.success());
+}
+
+#[test]
 fn the_cluster_subcommands_log_in_at_every_node() {
     let secured = SecuredCluster::start(&[]);
     let node = secured.cluster.node(1);

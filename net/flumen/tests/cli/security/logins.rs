@@ -1,10 +1,12 @@
-//! Tests of the logins that need a real node: bearer tokens with a JWKS file, and SASL beside a client certificate.
+//! Tests of the logins that need a real node: bearer tokens with a JWKS file, and client certificates.
 
 use crate::common::output_text;
 use crate::common::security::SecuredNode;
-use flumen_model::UnixMillis;
+use flumen_client::{ProducerSettings, Security, Settings, SubscriberSettings, blocking};
+use flumen_model::{Code, UnixMillis};
 use flumen_sasl::TestIssuer;
 use std::process::Output;
+use std::time::Duration;
 
 /// Runs `flumen user list`, which needs a right on the cluster, with these client settings.
 fn list_users(secured: &SecuredNode, settings: &str) -> Output {
@@ -55,4 +57,28 @@ fn a_login_takes_precedence_over_a_client_certificate_and_its_failure_does_not_f
     assert!(output.status.success(), "{}", output_text(&output));
     std::fs::write(secured.files.dir().join("wrong"), "guess").unwrap();
     assert!(output_text(&with_password("wrong")).contains("wrong user name or password"));
+}
+
+#[test]
+fn the_client_library_has_the_rights_of_its_certificates_subject() {
+    let secured = SecuredNode::start();
+    let SecuredNode { node, files } = &secured;
+    node.ok(&["topic", "create", "orders", "--partitions", "1"]);
+    node.ok(&["acl", "add", "--user", "CN=app", "--produce", "orders", "--consume", "orders"]);
+    node.ok(&["acl", "add", "--user", "CN=reader", "--consume", "orders"]);
+    let [app, reader] = ["app", "reader"].map(|name| {
+        files.run("cert", &["--client", name]);
+        let [certificate, key] = ["cert.pem", "key.pem"].map(|file| files.client(name).join(file));
+        let servers = node.addr.to_string().parse().unwrap();
+        blocking::Client::with_bootstrap_servers(servers, Settings::default())
+            .with_security(Security::mutual_tls(files.ca(), certificate, key).unwrap())
+    });
+    let send = |client: &blocking::Client| {
+        client.producer(ProducerSettings::default()).unwrap().send_and_wait("orders", 0, None, Some(b"x"))
+    };
+    send(&app).unwrap();
+    assert_eq!(send(&reader).unwrap_err().code, Code::ClusterAuthorizationFailed);
+    let mut subscriber = reader.subscriber(SubscriberSettings::default()).unwrap();
+    subscriber.add_topic("orders");
+    assert_eq!(subscriber.next(Some(Duration::from_secs(20))).unwrap().unwrap().value.unwrap(), "x");
 }

@@ -39,7 +39,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub struct Setup {
-    /// 1 for a standalone node, or 3.
+    /// 1 for a standalone node, or 3 to 5.
     pub nodes: u32,
     pub limits: Limits,
     pub login: fn() -> LoginConfig,

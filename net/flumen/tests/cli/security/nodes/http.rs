@@ -6,6 +6,8 @@ use crate::common::{numbers, send_signal, sorted, until};
 use base64::Engine;
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Security, Settings};
+use flumen_model::UnixMillis;
+use flumen_sasl::TestIssuer;
 use flumen_tls::rustls::{ClientConnection, StreamOwned};
 use flumen_tls::{Pem, client_config};
 use flumen_wire::StatusRequest;
@@ -96,6 +98,29 @@ fn probes_need_no_login_and_metrics_need_tls_and_describe_on_the_cluster() {
     until("the deleted user is refused", || statuses() == (401, 200));
     node.ok(&["security", "observe"]);
     until("plaintext is served again", || get_plain(https.address, "/metrics", "").0 == 200);
+}
+
+#[test]
+fn a_bearer_token_gets_the_metrics_if_its_user_may_describe_the_cluster() {
+    let (issuer, jwks) = (TestIssuer::new(1), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(jwks.path(), issuer.jwks()).unwrap();
+    let secured = SecuredNode::start_with(&[
+        HTTP,
+        &format!("oauth_jwks={}", jwks.path().display()),
+        &format!("oauth_issuer={}", TestIssuer::ISSUER),
+        &format!("oauth_audience={}", TestIssuer::AUDIENCE),
+    ]);
+    let https = Https::of(&secured);
+    let bearer = |user, expiry| format!("Authorization: Bearer {}\r\n", issuer.token(user, expiry));
+    let future = UnixMillis(100_000_000_000_000);
+    let get = |headers: &str| https.get(None, "/metrics", headers);
+    secured.node.ok(&["acl", "add", "--user", "agent", "--cluster", "--operation", "Describe"]);
+    let valid = bearer("agent", future);
+    until("the token is accepted", || get(&valid).0 == 200);
+    assert!(get(&valid).1.contains("flumen_security_mode{mode=\"enforce\"} 1"));
+    assert_eq!(get(&bearer("other", future)).0, 403);
+    assert_eq!(get(&bearer("agent", UnixMillis(0))).0, 401);
+    assert_eq!(get_plain(https.address, "/metrics", &valid).0, 403);
 }
 
 #[test]

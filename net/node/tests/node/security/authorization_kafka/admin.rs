@@ -67,6 +67,53 @@ fn acls_are_listed_by_resource_and_deleted_by_exact_filters() {
 }
 
 #[test]
+fn a_repeated_acl_is_stored_once_and_keeps_its_pattern_type_in_every_version() {
+    on_node(7, |nodes| async move {
+        nodes.add_user("app").await;
+        nodes.create_topic("orders", 1).await;
+        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let prefix = Acl { pattern_type: PatternType::Prefixed, ..acl("app", Write, Topic, "o") };
+        for version in 1..=3 {
+            let create = probe(version, create_acls(&[prefix.clone(), prefix.clone()]));
+            assert_eq!([create.outcome(&admin).await, create.outcome(&admin).await], [[0; 0]; 2]);
+            assert_eq!(listed(&admin, describe_acls("User:app")).await, "o/4:1");
+            assert_eq!(probe(12, produce("orders")).outcome(&app).await, [0; 0]);
+
+            // Two filters that select the same ACL.
+            let mut delete = delete_acls("User:app");
+            delete.filters.push(delete.filters[0].clone());
+            let results = call(&admin, version, &delete).await.filter_results;
+            assert!(results.iter().all(|result| result.error_code == 0), "{results:?}");
+            assert_eq!(results[0].matching_acls[0].pattern_type, 4);
+            assert_eq!(probe(12, produce("orders")).outcome(&app).await, [29]);
+        }
+    });
+}
+
+#[test]
+fn principals_and_hosts_of_acls_are_taken_literally() {
+    on_node(8, |nodes| async move {
+        nodes.add_user("app").await;
+        nodes.create_topic("orders", 1).await;
+        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let write = |principal| Acl::allow(principal, Write, Topic, "orders");
+        let others = ["Group:app", "user:app", "User:App", "User:a*", "Group:*"].map(write);
+        assert_eq!(probe(3, create_acls(&others)).outcome(&admin).await, [0; 0]);
+        assert_eq!(listed(&admin, describe_acls("Group:app")).await, "orders/3:1");
+        assert_eq!(probe(12, produce("orders")).outcome(&app).await, [29]);
+
+        // A filter with a wildcard principal or host does not delete the narrower ACL.
+        let own = Acl { host: nodes.cluster.outside().ip().to_string(), ..write("User:app") };
+        call(&admin, 3, &create_acls(&[own])).await;
+        let mut delete = delete_acls("User:*");
+        delete.filters.push(delete_acls("User:app").filters.remove(0).with_host_filter(Some(text("*"))));
+        let results = call(&admin, 3, &delete).await.filter_results;
+        assert!(results.iter().all(|one| one.error_code == 0 && one.matching_acls.is_empty()), "{results:?}");
+        assert_eq!(probe(12, produce("orders")).outcome(&app).await, [0; 0]);
+    });
+}
+
+#[test]
 fn quotas_are_selected_by_exact_default_and_any_names() {
     on_node(2, |nodes| async move {
         let admin = nodes.kafka(1, ADMIN).await;

@@ -1,13 +1,14 @@
 //! Tests of throttling, in simulated time. The clients ignore throttle times, so only the node slows them down.
 
-use super::probe::call;
+use super::probe::{Exchange, call};
 use super::requests::{GROUP, TOPIC, fetch, set_config, share_fetch};
 use crate::common::batch;
 use crate::common::kafka::{KafkaClient, produce_of};
 use crate::security::fixture::{ADMIN, Secured, Setup, on_node, run};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
-use flumen_kafka::messages::FetchResponse;
+use flumen_kafka::messages::{FetchResponse, ProduceResponse};
+use flumen_kafka::{Api, Header, client};
 use flumen_model::TopicId;
 use flumen_model::node::limits::Limits;
 use flumen_model::security::Operation::All;
@@ -191,6 +192,50 @@ fn share_fetches_count_towards_the_fetch_quota() {
             let response = call(client, 1, &request).await;
             assert_eq!(response.responses[0].partitions[0].acquired_records.len(), acquired);
             assert!((1000..2100).contains(&response.throttle_time_ms), "{}", response.throttle_time_ms);
+        }
+    });
+}
+
+#[test]
+fn the_default_client_quota_covers_a_null_client_id_and_follows_a_changed_one() {
+    on_node(7, |nodes| async move {
+        const UNLIMITED: &str = "etl/1 <ü>%20*";
+        nodes.create_topic("orders", 1).await;
+        for (name, rate) in [(QuotaName::Default, RATE), (QuotaName::Named(UNLIMITED.to_owned()), 1 << 30)] {
+            let entity = QuotaEntity { user: None, client_id: Some(name) };
+            nodes.set_quota(entity, QuotaKind::Produce, Some(rate as u64)).await;
+        }
+        let connection = nodes.kafka(1, ADMIN).await;
+        let header = Header { api: Api::Produce, version: 12, correlation: 1 };
+        let request = produce_of("orders", 0, -1, batch(&[&"x".repeat(2 * RATE)]));
+        for client_id in [None, Some(UNLIMITED), Some(""), Some(UNLIMITED), Some("other")] {
+            let mut frame = client::request(header, client_id.unwrap_or_default(), &request);
+            if client_id.is_none() {
+                // The length of the client id.
+                frame[12..14].copy_from_slice(&(-1_i16).to_be_bytes());
+            }
+            let response: ProduceResponse =
+                client::read_response(header, connection.exchange(frame).await).unwrap();
+            assert_eq!(response.throttle_time_ms >= 1000, client_id != Some(UNLIMITED), "{client_id:?}");
+        }
+    });
+}
+
+/// Neither a client from before KIP-219 nor one without acks waits for a throttle time.
+#[test]
+fn an_old_producer_without_acks_is_throttled_and_loses_nothing_if_it_closes_during_a_pause() {
+    on_node(8, |nodes| async move {
+        limit_app(&nodes, QuotaKind::Produce).await;
+        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let header = Header { api: Api::Produce, version: 3, correlation: 1 };
+        let request = produce_of("orders", 0, 0, batch(&[&"x".repeat(RATE / 2)]));
+        app.send(client::request(header, "test", &request).repeat(10)).await;
+        drop(app);
+        for (seconds, expected) in [(1, 3..=6), (5, 10..=10)] {
+            nodes.backend.sleep(Duration::from_secs(seconds)).await;
+            let response = call(&admin, 12, &fetch(&["orders"], 0)).await;
+            let written = response.responses[0].partitions[0].high_watermark;
+            assert!(expected.contains(&written), "{written} records");
         }
     });
 }

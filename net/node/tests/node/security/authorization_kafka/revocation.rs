@@ -1,14 +1,17 @@
 //! Tests of rights that end while a request waits, or in the middle of a session.
 
 use super::probe::{call, probe};
-use super::requests::{GROUP, fetch, join, produce, set_config, share_fetch};
-use crate::common::kafka::KafkaClient;
-use crate::security::fixture::{ADMIN, Secured, on_node};
+use super::requests::{GROUP, create_topic, describe_quorum, fetch, join, produce, set_config, share_fetch};
+use crate::common::batch;
+use crate::common::kafka::{KafkaClient, produce_of};
+use crate::security::fixture::{ADMIN, Secured, Setup, on_node, run};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
+use flumen_io::mem::Link;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{FetchResponse, ShareFetchResponse};
 use flumen_model::TopicId;
+use flumen_model::node::limits::Limits;
 use flumen_model::security::Operation::{Read, Write};
 use flumen_model::security::ResourceType::{Group, Topic};
 use std::time::Duration;
@@ -139,5 +142,51 @@ fn a_denied_produce_without_acks_closes_the_connection_and_writes_nothing() {
         nodes.backend.sleep(Duration::from_millis(100)).await;
         let response = call(&admin, 12, &fetch(&["orders", "other"], 0)).await;
         assert_eq!(summary(&response), [("orders", 0, false), ("other", 0, true)]);
+    });
+}
+
+/// Creates the topic `orders`, and returns a partition, its leader and its followers. None of them is the controller.
+async fn partition_apart_from_the_controller(nodes: &Secured) -> (i32, u32, Vec<u32>) {
+    let (admin, mut create) = (nodes.kafka(1, ADMIN).await, create_topic("orders", 6));
+    create.topics[0].replication_factor = 3;
+    assert_eq!(probe(7, create).outcome(&admin).await, [0; 0]);
+    nodes.backend.sleep(Duration::from_secs(2)).await;
+    let controller = call(&admin, 2, &describe_quorum()).await.topics[0].partitions[0].leader_id;
+    let partitions = admin.topic("orders").await.topics.remove(0).partitions;
+    let partition = partitions.iter().find(|one| !one.replica_nodes.contains(&controller)).unwrap();
+    let followers = partition.replica_nodes.iter().filter(|node| **node != partition.leader_id);
+    (partition.partition_index, partition.leader_id.0 as u32, followers.map(|node| node.0 as u32).collect())
+}
+
+#[test]
+fn a_produce_that_waits_for_memory_is_refused_after_a_revocation() {
+    const BUDGET: usize = 256 * 1024;
+    let limits = Limits { in_flight_bytes_per_shard_max: BUDGET, ..Limits::simulation() };
+    run(8, Setup { nodes: 5, limits, ..Setup::default() }, |nodes| async move {
+        nodes.add_user("app").await;
+        nodes.allow("app", Write, Topic, "orders").await;
+        let (partition, leader, followers) = partition_apart_from_the_controller(&nodes).await;
+        let large = produce_of("orders", partition, -1, batch(&[&"x".repeat(BUDGET * 2 / 3)]));
+        let app = nodes.kafka(leader, "app").await;
+        // New connections go to the cores in turn. Without the followers, each of these holds its core's budget.
+        let admins = [nodes.kafka(leader, ADMIN).await, nodes.kafka(leader, ADMIN).await];
+        for follower in followers {
+            nodes.cluster.set_links(nodes.machine(leader), nodes.machine(follower), Link::CUT);
+        }
+        let others = join2(call(&admins[0], 12, &large), call(&admins[1], 12, &large));
+        let waiting = async {
+            nodes.backend.sleep(Duration::from_millis(30)).await;
+            call(&app, 12, &large).await
+        };
+        let revoke = async {
+            nodes.backend.sleep(Duration::from_millis(60)).await;
+            nodes.revoke("app").await;
+            nodes.cluster.heal_links();
+        };
+        let (response, _) = join2(waiting, join2(others, revoke)).await;
+        let refused = &response.responses[0].partition_responses[0];
+        assert_eq!((refused.index, refused.error_code), (partition, 29));
+        let next = call(&admins[0], 12, &large).await.responses.remove(0).partition_responses.remove(0);
+        assert_eq!((next.error_code, next.base_offset), (0, 2), "only the admin's records are written");
     });
 }
