@@ -111,10 +111,12 @@ impl SecureServer {
             (ServerConnection::new(self.config.clone()).unwrap(), Session::default());
         tls.set_buffer_limit(None);
         let mut is_open = true;
-        while self.listener().incarnation == incarnation {
+        loop {
             match tls.read_tls(&mut stream) {
                 Ok(0) => break,
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
+                // Checked after the read, so that a request that follows the change is never served.
+                _ if self.listener().incarnation != incarnation => break,
                 _ => {}
             }
             tls.process_new_packets().map_err(std::io::Error::other)?;
