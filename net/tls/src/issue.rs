@@ -9,7 +9,7 @@ use crate::tls_error;
 use flumen_model::{Error, Result, UnixMillis};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use std::fmt;
 use x509_parser::time::ASN1Time;
@@ -48,7 +48,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         set_validity(&mut params, now, days_after(now, CA_DAYS))?;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = generate_key()?;
         let certificate = params.self_signed(&key).map_err(failed)?;
         Authority::load(&Pem::new("ca.pem", certificate.pem()), &Pem::new("ca-key.pem", key.serialize_pem()))
     }
@@ -132,7 +132,7 @@ impl Authority {
         // Strict verifiers, such as Python's since 3.13, require both key identifiers.
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = generate_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         // rcgen keeps only one attribute of each type in the issuer's name.
         if !Certificate::parse(certificate.der().clone())
@@ -176,6 +176,11 @@ fn set_validity(params: &mut CertificateParams, now: UnixMillis, until: UnixMill
     params.not_before = date(now.0.saturating_sub(DAY_MS))?;
     params.not_after = date(until.0)?;
     Ok(())
+}
+
+/// rcgen's default is P-384, with which a handshake takes ring about ten times as long.
+fn generate_key() -> Result<KeyPair> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)
 }
 
 fn failed(cause: impl fmt::Display) -> Error {

@@ -1,8 +1,8 @@
 //! The cryptography provider, which is ring.
 
 use ring::rand::{SecureRandom, SystemRandom};
-use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
+use rustls::{CipherSuite, NamedGroup};
 use std::sync::{Arc, LazyLock};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
@@ -16,6 +16,8 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     #[allow(deprecated)]
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| !PREFERRED.contains(&suite.suite()));
+    // A client offers the first group, and P-384 takes ten times as long as the others.
+    provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
     Arc::new(provider)
 });
 

@@ -22,6 +22,17 @@ fn openssl_accepts_the_certificates_in_strict_mode_for_their_roles_only() {
 }
 
 #[test]
+fn new_keys_and_the_first_key_exchange_avoid_the_slow_p384() {
+    let (pki, authority) = (Pki::new(), Authority::generate(now()).unwrap());
+    save(&pki, "ca.pem", &authority.certificate_pem());
+    save(&pki, "app.pem", &authority.client("app", now()).unwrap().certificate);
+    for file in ["ca.pem", "app.pem"] {
+        pki.shell(&format!("openssl x509 -in {file} -noout -text | grep prime256v1"));
+    }
+    assert_eq!(crate::provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
+}
+
+#[test]
 fn a_new_certificate_is_valid_on_a_slow_clock_and_never_outlasts_its_ca() {
     let created = now();
     let authority = Authority::generate(created).unwrap();
