@@ -15,8 +15,8 @@ const THREADS_MAX: usize = 4;
 /// How much nicer the threads are than the cores. That leaves them a tenth of a busy CPU. At idle priority, a node
 /// under full load would accept no new client.
 const NICE_INCREMENT: i32 = 10;
-/// The time slice, on kernels that allow one per thread. A core that wakes up waits at most this long for its CPU.
-const SLICE_NANOS: u64 = 100_000;
+/// The longest time slice that Linux allows, since 6.12. A thread that wakes up preempts one with a longer slice at once.
+const SLICE_NANOS: u64 = 100_000_000;
 
 static QUEUE: LazyLock<Option<Sender<Runnable>>> = LazyLock::new(start_threads);
 
