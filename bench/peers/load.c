@@ -194,7 +194,13 @@ static void single(const char *address, const char *name, size_t bytes, int seco
 
 /* To all partitions, as fast as it goes or at a rate of records a second. */
 static void bulk(const char *address, const char *name, size_t bytes, int seconds, long rate) {
-    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, NULL);
+    /* Only small requests need the settings file to turn Nagle's algorithm off. */
+    char nagle[8];
+    size_t size = sizeof nagle;
+    rd_kafka_conf_t *defaults = rd_kafka_conf_new();
+    if (rd_kafka_conf_get(defaults, "socket.nagle.disable", nagle, &size)) die("failed to read a default setting");
+    rd_kafka_conf_destroy(defaults);
+    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "socket.nagle.disable", nagle, NULL);
     rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
     led(producer, name);
     begin();

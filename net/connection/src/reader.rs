@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Error, Result};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The receive buffer size of a busy connection. A larger request gets more once part of it has arrived.
 pub const RECEIVE_BYTES: usize = 64 * 1024;
@@ -16,6 +17,11 @@ pub const RECEIVE_BYTES: usize = 64 * 1024;
 pub const RECEIVE_BYTES_MIN: usize = 4 * 1024;
 /// The buffer for a large request grows by at most this multiple of the bytes received.
 const GROWTH: usize = 4;
+/// Over TLS, librdkafka sends each record of a batch in a packet of its own. The reader pauses after such a small read
+/// while much of the request is missing, since reading every packet doubles its CPU time.
+const SMALL_READ_BYTES: usize = 8 * 1024;
+const PAUSE_MISSING_BYTES_MIN: usize = 128 * 1024;
+const PAUSE: Duration = Duration::from_micros(300);
 
 /// The inputs for sizing the receive buffer before a read.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +81,9 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
                     Ok(Read::Bytes(bytes)) if !transport.is_closed() => {
                         transport.mark_active(connection.backend().now());
                         connection.on_received(&mut state, received, bytes);
+                        if is_trickling(bytes, missing) && transport.stream.is_tls() {
+                            connection.backend().sleep(PAUSE).await;
+                        }
                     }
                     _ => return Ok(()),
                 }
@@ -83,6 +92,10 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
     }
     connection.on_requests_dispatched();
     Ok(())
+}
+
+fn is_trickling(read: usize, missing_before: usize) -> bool {
+    read < SMALL_READ_BYTES && missing_before >= read + PAUSE_MISSING_BYTES_MIN
 }
 
 /// Names the usual cause of an invalid frame.
@@ -111,6 +124,14 @@ async fn start_migration<P: Protocol>(connection: &P, core: usize, received: &mu
 mod tests {
     use super::*;
     use flumen_model::node::limits::FRAME_BYTES_MAX;
+
+    #[test]
+    fn only_a_small_read_far_from_the_end_of_a_request_causes_a_pause() {
+        assert!(is_trickling(1024, 1 << 20));
+        assert!(!is_trickling(16 * 1024, 1 << 20));
+        assert!(!is_trickling(1024, 16 * 1024));
+        assert!(!is_trickling(1024, 4), "a read may go beyond the missing bytes");
+    }
 
     #[test]
     fn an_untrusted_length_reserves_only_a_multiple_of_the_bytes_received() {
