@@ -55,7 +55,7 @@ pub fn explain(error: &rustls::Error, side: Side) -> Error {
         },
         rustls::Error::PeerIncompatible(reason) => format!(
             "the {remote} supports no TLS version, cipher suite or signature scheme that the {local} does \
-             ({reason:?}); enable TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM"
+             ({reason:?}); enable TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM, and the curve X25519 or P-256"
         ),
         rustls::Error::DecryptError => {
             "failed to decrypt a TLS record: the data was changed in transit; check proxies and the network"

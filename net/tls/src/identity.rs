@@ -64,6 +64,10 @@ impl Identity {
         &self.certified_key.cert[1..]
     }
 
+    pub(crate) fn has_p384_key(&self) -> bool {
+        self.certified_key.key.choose_scheme(&[rustls::SignatureScheme::ECDSA_NISTP384_SHA384]).is_some()
+    }
+
     pub(crate) fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(self.certified_key.clone().into())
     }

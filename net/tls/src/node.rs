@@ -6,7 +6,7 @@ mod validation;
 use crate::certificate::CertificateInfo;
 use crate::identity::{Identity, TrustedCas};
 use crate::pem::Pem;
-use crate::provider::provider;
+use crate::provider::{provider, server_provider};
 use arc_swap::ArcSwap;
 use flumen_model::{Result, UnixMillis};
 use peer_verifier::PeerVerifier;
@@ -124,7 +124,8 @@ fn server_config(
     verifier: Arc<dyn ClientCertVerifier>,
     identity: &Identity,
 ) -> Arc<ServerConfig> {
-    let mut config = ServerConfig::builder_with_provider(provider().clone())
+    // An operator who needs P-384 has such a key too.
+    let mut config = ServerConfig::builder_with_provider(server_provider(identity.has_p384_key()))
         .with_protocol_versions(versions)
         .expect("ring supports TLS 1.2 and 1.3")
         .with_client_cert_verifier(verifier)

@@ -16,7 +16,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     #[allow(deprecated)]
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| !PREFERRED.contains(&suite.suite()));
-    // A client offers the first group, and P-384 takes ten times as long as the others.
+    // A client sends a key share for the first group; see `server_provider`.
     provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
     Arc::new(provider)
 });
@@ -24,6 +24,14 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 /// The provider for every TLS configuration.
 pub fn provider() -> &'static Arc<CryptoProvider> {
     &PROVIDER
+}
+
+/// The provider for a node's ports. A rustls server picks P-384 for the key exchange whenever it may, which costs
+/// most clients another round trip, and both sides a millisecond of CPU time.
+pub(crate) fn server_provider(allows_p384: bool) -> Arc<CryptoProvider> {
+    let mut provider = CryptoProvider::clone(&PROVIDER);
+    provider.kx_groups.retain(|group| allows_p384 || group.name() != NamedGroup::secp384r1);
+    Arc::new(provider)
 }
 
 /// Bytes from the operating system's secure random number generator.

@@ -35,6 +35,30 @@ fn a_client_certificate_is_optional_but_must_be_valid() {
 }
 
 #[test]
+fn the_key_exchange_is_p384_only_on_a_node_with_such_a_key() {
+    use rustls::{HandshakeKind, NamedGroup};
+    let expected = [
+        ("P-256", NamedGroup::X25519, HandshakeKind::Full),
+        ("P-384", NamedGroup::secp384r1, HandshakeKind::FullWithHelloRetryRequest),
+    ];
+    for (curve, group, kind) in expected {
+        let pki = Pki::new();
+        pki.shell(&format!("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:{curve} -out node.key"));
+        pki.issue("node", "root", NODE);
+        let node = pki.node("root.pem", "node.pem", "node.key").unwrap();
+        let config = client_config(&pki.read("root.pem"), None).unwrap();
+        let mut client = ClientConnection::new(config, "node.example".try_into().unwrap()).unwrap().into();
+        let mut server = ServerConnection::new(node.server_config()).unwrap().into();
+        for _ in 0..3 {
+            assert_eq!(transfer(&mut client, &mut server, Side::Server), None);
+            assert_eq!(transfer(&mut server, &mut client, Side::Client), None);
+        }
+        assert_eq!(server.negotiated_key_exchange_group().unwrap().name(), group);
+        assert_eq!(server.handshake_kind(), Some(kind));
+    }
+}
+
+#[test]
 fn a_client_checks_the_ca_and_the_name() {
     let (ours, other) = (Authority::generate(now()).unwrap(), Authority::generate(now()).unwrap());
     let node = node_of(&ours, &["node.example"], now());

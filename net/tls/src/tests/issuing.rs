@@ -22,14 +22,13 @@ fn openssl_accepts_the_certificates_in_strict_mode_for_their_roles_only() {
 }
 
 #[test]
-fn new_keys_and_the_first_key_exchange_avoid_the_slow_p384() {
+fn new_keys_are_p256() {
     let (pki, authority) = (Pki::new(), Authority::generate(now()).unwrap());
     save(&pki, "ca.pem", &authority.certificate_pem());
     save(&pki, "app.pem", &authority.client("app", now()).unwrap().certificate);
     for file in ["ca.pem", "app.pem"] {
         pki.shell(&format!("openssl x509 -in {file} -noout -text | grep prime256v1"));
     }
-    assert_eq!(crate::provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
 }
 
 #[test]
