@@ -5,6 +5,7 @@
 
 pub mod ack;
 pub mod backup;
+mod compacted_chunk;
 pub mod controller;
 pub mod group_coordinator;
 mod leadership;
@@ -23,6 +24,7 @@ pub use flumen_log::superblock::Feature;
 pub use flumen_state::{groups, metadata, offsets, producers, security, shares};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
+pub use compacted_chunk::CompactedChunk;
 pub use controller::Controller;
 pub use group_coordinator::GroupCoordinator;
 pub use leadership::Leadership;

@@ -1,7 +1,7 @@
 //! The interface that partitions and replicated state machines share: a log, a Raft driver and the state that
 //! committed entries change. Also the traits through which a shard reaches other nodes.
 
-use crate::PartitionName;
+use crate::{CompactedChunk, PartitionName};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::{Pieces, RaftGroupLog};
@@ -112,6 +112,13 @@ pub trait CatchUpSource {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> ResponseFuture<Records>;
+    /// Calls [`Shard::compacted_records`](crate::Shard::compacted_records) on a remote shard.
+    fn compacted_records(
+        &self,
+        at: (NodeId, ShardId),
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> ResponseFuture<CompactedChunk>;
 }
 
 /// Carries Raft messages to replicas on other nodes and shards. Messages may be lost, duplicated and

@@ -1,6 +1,8 @@
 //! Backfill: fetches, in background chunks from other replicas, the records that a replica is missing after a
 //! snapshot install or corruption. Until it has them all, the replica votes but neither leads nor serves.
 
+mod source;
+
 use super::Shard;
 use super::event_summary::summarize;
 use super::snapshot::REQUEST_TIMEOUT;
@@ -9,10 +11,7 @@ use crate::partition::Partition;
 use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_log::segment::ReadBudget;
-use flumen_log::{Backfill, RaftGroupLog};
-use flumen_model::batch::Batches;
-use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
+use flumen_log::Backfill;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::ops::Bound;
@@ -40,34 +39,6 @@ impl<B: IoBackend> Shard<B> {
         let incomplete = self.catch_up.incomplete.borrow();
         let logs = incomplete.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
         logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
-    }
-
-    /// Reads stored records for another replica, on a leader or a follower: whole batches from the one that
-    /// contains `from`, none of which extends beyond `to`. Returns at least one batch, and up to a chunk.
-    ///
-    /// # Errors
-    /// [`Code::NotReady`] if this replica is missing them too; otherwise as [`Shard::read`].
-    pub async fn records(
-        self: &Rc<Self>,
-        raft_group: RaftGroupId,
-        range: (Offset, Offset),
-    ) -> Result<Records> {
-        self.records_within(self.log.budget(), raft_group, range).await
-    }
-
-    pub(super) async fn records_within(
-        self: &Rc<Self>,
-        budget: &ReadBudget,
-        raft_group: RaftGroupId,
-        (from, to): (Offset, Offset),
-    ) -> Result<Records> {
-        let partition = self.partition(raft_group)?;
-        let end = readable_end(&partition.log, from, to).map_err(|error| partition.named(error))?;
-        let segments = partition.log.segments().expect("a partition has segments");
-        let read = segments.read(&self.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
-        let runs = self.check_read(&partition, read).await?;
-        let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
-        Ok(Records { runs, end: last.unwrap_or(end) })
     }
 
     /// Starts a backfill in each idle lane.
@@ -276,23 +247,4 @@ impl<B: IoBackend> Shard<B> {
 /// partition is unavailable until the backfill ends, so no rate limit applies.
 pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bool {
     replica.log().has_holes() && replica.driver().borrow().as_ref().is_some_and(Driver::is_leader)
-}
-
-/// The end of the records that are stored here from `from` on, up to the first gap that other replicas may
-/// not have.
-fn readable_end<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
-    let state = log.state();
-    let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
-    let corruption = state.corrupt_range.map(|corruption| corruption.from);
-    let end = [Some(to), Some(state.next_offset), missing, corruption].into_iter().flatten().min();
-    // Serve deleted records that share a file with live ones: another replica may need them to repair that
-    // file.
-    let start = log.segments().map_or(state.log_start, |segments| segments.start_offset());
-    let end = end.filter(|end| from >= start.min(state.log_start) && *end > from);
-    end.ok_or_else(|| {
-        Error::new(
-            Code::NotReady,
-            format!("this replica does not have offset {from}; fetch it from another one"),
-        )
-    })
 }

@@ -50,6 +50,8 @@ pub(crate) struct CatchUpState {
     pub(super) lanes: [Cell<(RaftGroupId, bool)>; 3],
     /// When the rate limit allows the next chunk.
     pub(super) paced_until: Cell<Mono>,
+    /// The compacted partitions that a backup is reading, and when it counts as interrupted.
+    pub(super) backups: RefCell<BTreeMap<RaftGroupId, Mono>>,
 }
 
 impl CatchUpState {
@@ -92,6 +94,7 @@ impl CatchUpState {
         self.installs.borrow_mut().remove(&raft_group);
         self.incomplete.borrow_mut().remove(&raft_group);
         self.abandoned.borrow_mut().remove(&raft_group);
+        self.backups.borrow_mut().remove(&raft_group);
     }
 }
 

@@ -2,7 +2,7 @@
 //! which nodes are up.
 
 use bytes::Bytes;
-use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
+use flumen_engine::{CatchUpSource, CompactedChunk, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -190,5 +190,14 @@ impl CatchUpSource for Port {
                 false => shard.records(raft_group, range).await,
             }
         })
+    }
+
+    fn compacted_records(
+        &self,
+        (node, _): (NodeId, ShardId),
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> ResponseFuture<CompactedChunk> {
+        self.ask(node, move |shard| async move { shard.compacted_records(raft_group, range).await })
     }
 }

@@ -65,7 +65,7 @@ impl<B: IoBackend> Connection<B> {
             R::Status(_) => access.authorize(Describe, Cluster),
             R::Order(request) if request.order == AdminOperation::Look => access.authorize(Describe, Cluster),
             R::Order(_) => access.authorize(Alter, Cluster),
-            R::Copy(_) | R::Recover(_) => access.authorize_super_user(),
+            R::Copy(_) | R::CopyCompacted(_) | R::Recover(_) => access.authorize_super_user(),
 
             // `flumen security enforce` finds the nodes without security by this request.
             R::SecurityStatus(_) if !access.is_enabled() => Ok(()),

@@ -1,31 +1,56 @@
-//! The Copy request, which backups use. It returns a Raft group's snapshot and records, as a new replica
-//! would receive them, in chunks that fit a frame. All data comes from leaders that have confirmed their
-//! leadership, because this node's own replicas may lag.
+//! The Copy and CopyCompacted requests, which backups use. They return a Raft group's snapshot and records, as
+//! a new replica would receive them, in chunks that fit a frame. All data comes from leaders that have
+//! confirmed their leadership, because this node's own replicas may lag.
 
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
+use flumen_engine::CompactedChunk;
 use flumen_engine::groups::{AnyGroupRequest, FetchOffsets};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
-use flumen_rpc::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
+use flumen_rpc::{
+    CompactedRecords, DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords,
+    PartitionDescription, single_result,
+};
+use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
 use flumen_wire::{CopyReply, CopyRequest};
 
 pub(crate) const CHUNK_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyReply> {
-        self.shard.require_controller()?;
-        let out_of_order = || {
-            Error::new(Code::InvalidRequest, "request the chunks of a copy in order, starting at position 0")
-        };
         // Taken out while the request runs, so that a connection never holds two copies in memory.
-        let last = self.backup_copy.take().ok_or_else(out_of_order)?;
+        let last = self.take_copy()?;
         let taken = if request.position == 0 { self.new_copy(&request).await } else { Ok(last) };
         self.backup_copy.set(Some(Default::default()));
-        let (whole, end) = taken?;
-        let rest = whole.get(request.position as usize..).ok_or_else(out_of_order)?;
+        self.chunk_at(taken?, request.position)
+    }
+
+    pub(crate) async fn copy_compacted(&self, request: &CopyCompactedRequest) -> Result<CopyCompactedReply> {
+        self.take_copy()?;
+        let &CopyCompactedRequest { raft_group, from, to } = request;
+        let fetch = async {
+            let ((node, shard), _) = self.confirmed_partition_leader(raft_group, Some(from)).await?;
+            let request = CompactedRecords { raft_group, range: (from, to), is_backup: true };
+            self.router.call_node(node, shard, request).await
+        };
+        let fetched = self.confirm_deletion(raft_group, fetch.await).await;
+        self.backup_copy.set(Some(Default::default()));
+        let CompactedChunk { records, cleaned, horizon, up_to, stored_bytes } = fetched?;
+        let copy = self.chunk_at((records.runs.concat().into(), records.end), 0)?;
+        Ok(CopyCompactedReply { cleaned, horizon, up_to, stored_bytes, copy })
+    }
+
+    fn take_copy(&self) -> Result<(Bytes, Offset)> {
+        self.shard.require_controller()?;
+        self.backup_copy.take().ok_or_else(out_of_order)
+    }
+
+    /// The chunk of a copy at a position. The copy is kept if more follows.
+    fn chunk_at(&self, (whole, end): (Bytes, Offset), position: u64) -> Result<CopyReply> {
+        let rest = whole.get(position as usize..).ok_or_else(out_of_order)?;
         let piece = whole.slice_ref(&rest[..rest.len().min(CHUNK_BYTES_MAX)]);
         if piece.len() < rest.len() {
             self.backup_copy.set(Some((whole.clone(), end)));
@@ -46,10 +71,14 @@ impl<B: IoBackend> Connection<B> {
             let (node, shard) = self.confirmed_leader(request.group).await?;
             return Ok((self.router.call_node(node, shard, FetchSnapshot(request.group)).await?, request.to));
         }
-        match self.copy_partition(request).await {
-            // On this error a backup reports the topic as deleted and succeeds without it, so a lagging node
-            // must not return it.
-            Err(error) if error.code == Code::UnknownTopic && !self.is_deleted(request.group).await? => {
+        self.confirm_deletion(request.group, self.copy_partition(request).await).await
+    }
+
+    /// On [`Code::UnknownTopic`] a backup reports the topic as deleted and succeeds without it, so a lagging
+    /// node must not return that error.
+    async fn confirm_deletion<T>(&self, raft_group: RaftGroupId, copied: Result<T>) -> Result<T> {
+        match copied {
+            Err(error) if error.code == Code::UnknownTopic && !self.is_deleted(raft_group).await? => {
                 Err(Error::new(Code::NotReady, "a node has not received the new topic's metadata yet; retry"))
             }
             copied => copied,
@@ -90,10 +119,12 @@ impl<B: IoBackend> Connection<B> {
         Ok(view.version() >= newest && view.partition(raft_group).is_none())
     }
 
-    async fn copy_partition(
+    /// The leader of a partition, which has all acked records, and those from `from` on.
+    async fn confirmed_partition_leader(
         &self,
-        &CopyRequest { group: raft_group, from, to, .. }: &CopyRequest,
-    ) -> Result<(Bytes, Offset)> {
+        raft_group: RaftGroupId,
+        from: Option<Offset>,
+    ) -> Result<(ShardAddress, PartitionDescription)> {
         let home = self.shard.view().partition(raft_group).map(|(_, placed)| placed.replicas[0].place());
         let home = home.ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
         let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };
@@ -101,13 +132,21 @@ impl<B: IoBackend> Connection<B> {
         // A replica that responds to this request has all acked records.
         let described =
             single_result(self.router.call_node(node, shard, DescribePartitions(vec![raft_group])).await?)?;
+        match from {
+            Some(from) if from < described.log_start => Err(Error::new(
+                Code::OffsetOutOfRange,
+                format!("offset {from} has been deleted; continue at the log start offset"),
+            )),
+            _ => Ok(((node, shard), described)),
+        }
+    }
+
+    async fn copy_partition(
+        &self,
+        &CopyRequest { group: raft_group, from, to, .. }: &CopyRequest,
+    ) -> Result<(Bytes, Offset)> {
+        let ((node, shard), described) = self.confirmed_partition_leader(raft_group, from).await?;
         if let Some(from) = from {
-            if from < described.log_start {
-                return Err(Error::new(
-                    Code::OffsetOutOfRange,
-                    format!("offset {from} has been deleted; continue at the log start offset"),
-                ));
-            }
             let records = self.router.call_node(node, shard, MissingRecords(raft_group, (from, to))).await?;
             return Ok((records.runs.concat().into(), records.end));
         }
@@ -119,4 +158,8 @@ impl<B: IoBackend> Connection<B> {
         }
         Ok((self.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))
     }
+}
+
+fn out_of_order() -> Error {
+    Error::new(Code::InvalidRequest, "request the chunks of a copy in order, starting at position 0")
 }

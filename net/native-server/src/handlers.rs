@@ -83,7 +83,10 @@ impl<B: IoBackend> Connection<B> {
     fn memory_charge(&self, request: &AnyRequest, body_bytes: usize) -> usize {
         match request {
             // These reserve memory later, in `read_with_capacity`.
-            AnyRequest::Fetch(_) | AnyRequest::Take(_) | AnyRequest::Copy(_) => body_bytes,
+            AnyRequest::Fetch(_)
+            | AnyRequest::Take(_)
+            | AnyRequest::Copy(_)
+            | AnyRequest::CopyCompacted(_) => body_bytes,
             AnyRequest::ListOffsets(ListOffsetsRequest {
                 of: OffsetOf::Earliest | OffsetOf::Latest, ..
             })
@@ -254,6 +257,12 @@ impl<B: IoBackend> Connection<B> {
                     .await?;
                 self.access.authorize_super_user()?;
                 Ok(reply::<CopyRequest>(correlation, &piece))
+            }
+            AnyRequest::CopyCompacted(request) => {
+                let copy = async |_| self.copy_compacted(&request).await;
+                let piece = self.read_with_capacity(slot, CHUNK_BYTES_MAX, copy).await?;
+                self.access.authorize_super_user()?;
+                Ok(reply::<flumen_wire::node::CopyCompactedRequest>(correlation, &piece))
             }
             AnyRequest::Order(request) => {
                 let progress = self.router.call_controller(request.order.clone()).await?;

@@ -8,7 +8,7 @@ use crate::core_message::{Channels, CoreMessage};
 use crate::join::{ListedNode, MemberList};
 use bytes::Bytes;
 use flumen_engine::metadata::{Address, MetadataView};
-use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
+use flumen_engine::{CatchUpSource, CompactedChunk, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -16,7 +16,7 @@ use flumen_peers::{
     Handoff, Identity, LinkHandler, Links, Member, PeerListener, PeerSecurity, Responder, Roster,
 };
 use flumen_replication::{Message, ReplicaId};
-use flumen_rpc::{FetchSnapshot, MissingRecords, Request, Router};
+use flumen_rpc::{CompactedRecords, FetchSnapshot, MissingRecords, Request, Router};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -278,6 +278,15 @@ impl<B: IoBackend> CatchUpSource for ReplicaSource<B> {
         range: (Offset, Offset),
     ) -> ResponseFuture<Records> {
         self.call(at, MissingRecords(raft_group, range))
+    }
+
+    fn compacted_records(
+        &self,
+        at: (NodeId, ShardId),
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> ResponseFuture<CompactedChunk> {
+        self.call(at, CompactedRecords { raft_group, range, is_backup: false })
     }
 }
 

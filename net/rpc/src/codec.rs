@@ -178,6 +178,7 @@ kinds! {
     26 OutOfSync;
     27 EpochsAt;
     28 ExchangeDefaults;
+    29 CompactedRecords;
     32 CreateTopic;
     33 GrowTopic;
     34 AlterTopic;

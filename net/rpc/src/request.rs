@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::{Acks, Appended, Records, groups};
+use flumen_engine::{Acks, Appended, CompactedChunk, Records, groups};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::topic::Change;
@@ -217,6 +217,17 @@ pub struct FetchSnapshot(pub RaftGroupId);
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct MissingRecords(pub RaftGroupId, pub (Offset, Offset));
 
+/// As [`MissingRecords`], for a partition that has a compaction order.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct CompactedRecords {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The half-open offset range. An empty one requests only the state of compaction.
+    pub range: (Offset, Offset),
+    /// The request is for a backup, which defers the next compaction order.
+    pub is_backup: bool,
+}
+
 /// Transfers all of the shard's leaderships to other nodes before shutdown. Responds when the transfers have
 /// finished or timed out.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -308,6 +319,7 @@ requests! {
     PollLeaderships(PollLeaderships) -> NodeLeaderships;
     OutOfSync(OutOfSync) -> OutOfSyncReport;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
+    CompactedRecords(CompactedRecords) -> CompactedChunk;
     // Handled by shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.

@@ -51,6 +51,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 DescribePartitions => describe,
                 FetchSnapshot => fetch_snapshot,
                 MissingRecords => missing_records,
+                CompactedRecords => compacted_records,
                 Acquire => acquire,
                 Acknowledge => acknowledge,
                 LeaveQueue => leave_queue,

@@ -3,13 +3,13 @@
 use crate::ShardService;
 use bytes::Bytes;
 use flumen_engine::producers::ProducerState;
-use flumen_engine::{Records, groups};
+use flumen_engine::{CompactedChunk, Records, groups};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Offset, Result, UnixMillis};
 use flumen_rpc::{
-    DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot,
-    ForceReconfigure, LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync,
+    CompactedRecords, DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds, EpochsAt,
+    FetchSnapshot, ForceReconfigure, LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync,
     OutOfSyncReport, PartitionDescription, PollLeaderships, Producers, TransferLeadership,
 };
 use std::rc::Rc;
@@ -122,6 +122,16 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn missing_records(self: Rc<Self>, request: MissingRecords) -> Result<Records> {
         self.shard.records(request.0, request.1).await
+    }
+
+    pub(crate) async fn compacted_records(
+        self: Rc<Self>,
+        request: CompactedRecords,
+    ) -> Result<CompactedChunk> {
+        match request.is_backup {
+            true => self.shard.compacted_records_for_backup(request.raft_group, request.range).await,
+            false => self.shard.compacted_records(request.raft_group, request.range).await,
+        }
     }
 
     pub(crate) async fn transfer_leadership(self: Rc<Self>, _: TransferLeadership) -> Result<()> {

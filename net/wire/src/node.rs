@@ -6,7 +6,7 @@ use crate::kind::{REPLY_BIT, kinds};
 use crate::message::message;
 use crate::*;
 use bytes::{Bytes, BytesMut};
-use flumen_model::{Error, Offset, Result};
+use flumen_model::{Error, Offset, RaftGroupId, Result};
 
 pub use crate::security::*;
 
@@ -44,6 +44,8 @@ kinds! {
         SetSecurityMode = 43, SetSecurityModeRequest => Empty, Answered, Any, since 1;
         /// Returns the node's security status.
         SecurityStatus = 44, SecurityStatusRequest => SecurityStatusReply, Answered, Any, since 1;
+        /// Starts a copy of a compacted partition's records, for a backup.
+        CopyCompacted = 45, CopyCompactedRequest => CopyCompactedReply, Answered, First, since 4;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.
@@ -90,6 +92,28 @@ message! {
     struct Skip {
         /// Where the subscription continues. The records from its position up to here no longer exist.
         offset: Offset,
+    }
+    /// Requests records of a partition that has a compaction order. [`CopyRequest`] continues the copy.
+    struct CopyCompactedRequest {
+        /// The partition.
+        raft_group: RaftGroupId,
+        /// The first offset.
+        from: Offset,
+        /// The end offset, exclusive. If it equals `from`, the reply has no records.
+        to: Offset,
+    }
+    /// The start of a copy, and what compaction may have removed from it.
+    struct CopyCompactedReply {
+        /// The cleaned offset of the records.
+        cleaned: Offset,
+        /// The leader's tombstone horizon.
+        horizon: Offset,
+        /// The offset up to which compaction is ordered.
+        up_to: Offset,
+        /// The size of the partition on the leader.
+        stored_bytes: u64,
+        /// The first chunk.
+        copy: CopyReply,
     }
 }
 

@@ -8,10 +8,10 @@ use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
-    AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
-    DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic,
-    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
-    Producers, TransferLeadership,
+    AlterTopic, Append, AppendsDone, ChangeMetadata, CompactedRecords, CompleteFetch, CreateTopic,
+    DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchSnapshot,
+    FetchedPart, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime,
+    PartitionDescription, Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -28,7 +28,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Acquired;
-use flumen_engine::{Acks, Appended, Records};
+use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
@@ -78,7 +78,7 @@ archived! {
     // Requests.
     CompleteFetch, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
     CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, DescribePartitions, MetadataVersion,
-    FetchSnapshot, MissingRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
+    FetchSnapshot, MissingRecords, CompactedRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
@@ -239,6 +239,23 @@ impl Codec for Records {
         let runs =
             runs.into_iter().map(|bytes| split_off_front(&mut records, bytes)).collect::<Result<_>>()?;
         Ok(Records { runs, end })
+    }
+}
+
+impl Codec for CompactedChunk {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        let runs: Vec<u32> = self.records.runs.iter().map(|run| run.len() as u32).collect();
+        records.extend(self.records.runs);
+        archive!(&(self.records.end, self.cleaned, self.horizon, self.up_to, self.stored_bytes, runs), buffer)
+    }
+
+    fn decode(from: &RpcFrame) -> Result<CompactedChunk> {
+        let mut records = from.records.clone();
+        let (end, cleaned, horizon, up_to, stored_bytes, runs) =
+            unarchive!((Offset, Offset, Offset, Offset, u64, Vec<u32>), from)?;
+        let runs =
+            runs.into_iter().map(|bytes| split_off_front(&mut records, bytes)).collect::<Result<_>>()?;
+        Ok(CompactedChunk { records: Records { runs, end }, cleaned, horizon, up_to, stored_bytes })
     }
 }
 

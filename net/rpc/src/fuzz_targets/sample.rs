@@ -8,10 +8,10 @@ use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
-    AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
-    DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart,
-    GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime,
-    PartitionDescription, Producers, TransferLeadership,
+    AlterTopic, Append, AppendsDone, ChangeMetadata, CompactedRecords, CompleteFetch, CreateTopic,
+    DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart,
+    FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -31,7 +31,7 @@ use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
-use flumen_engine::{Acks, Appended, Records};
+use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_io::rng::Rng;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
@@ -122,6 +122,8 @@ structs! {
     Hold { previous next_partition until }
     FetchId { node core number }
     Records { runs end }
+    CompactedRecords { raft_group range is_backup }
+    CompactedChunk { records cleaned horizon up_to stored_bytes }
     NodeLeaderships { version partitions }
     OutOfSyncReport { version replicas }
     ReassignmentProgress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }

@@ -3,9 +3,9 @@
 use crate::hex;
 use bytes::{Bytes, BytesMut};
 use flumen_model::security::*;
-use flumen_model::{NodeId, UnixMillis};
+use flumen_model::{NodeId, Offset, RaftGroupId, UnixMillis};
 use flumen_wire::node::*;
-use flumen_wire::{Empty, FRAME_HEADER_BYTES};
+use flumen_wire::{CopyReply, Empty, FRAME_HEADER_BYTES};
 use std::fmt::Debug;
 
 macro_rules! acls {
@@ -36,6 +36,12 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "",
         "0000 02000000 01 01 d204000000000000 ffffffffffffffff 01000000 03000000 03000000 683a31 \
          01000000 03000000 3a3a31 03000000 553a61 01000000 63 01000000 72 01 0500000000000000",
+    ),
+    (
+        FrameKind::CopyCompacted,
+        "1000000000000000 0100000000000000 0200000000000000",
+        "0000 0300000000000000 0400000000000000 0500000000000000 0600000000000000 \
+         0700000000000000 0800000000000000 0900000000000000 01000000 74",
     ),
 ];
 
@@ -137,6 +143,21 @@ fn the_mode_and_the_status_are_golden() {
         observed: vec![client],
     };
     check(SecurityStatusRequest {}, status);
+}
+
+#[test]
+fn the_copy_of_a_compacted_partition_is_golden() {
+    let copy = CopyReply { journal_bytes: 7, end: Offset(8), bytes: 9, piece: "t".into() };
+    check(
+        CopyCompactedRequest { raft_group: RaftGroupId(16), from: Offset(1), to: Offset(2) },
+        CopyCompactedReply {
+            cleaned: Offset(3),
+            horizon: Offset(4),
+            up_to: Offset(5),
+            stored_bytes: 6,
+            copy,
+        },
+    );
 }
 
 #[test]

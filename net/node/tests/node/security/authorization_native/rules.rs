@@ -108,6 +108,14 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
                 CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
             vec![(R::Copy(request), None)]
         }
+        K::CopyCompacted => {
+            let request = node::CopyCompactedRequest {
+                raft_group: RaftGroupId::METADATA,
+                from: Offset(0),
+                to: Offset(0),
+            };
+            vec![(R::CopyCompacted(request), None)]
+        }
         K::ListUsers => on_cluster(R::ListUsers(node::ListUsersRequest {}), Describe),
         K::AlterUser => {
             let request =

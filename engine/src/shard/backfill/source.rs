@@ -1,0 +1,108 @@
+//! The source side of backfills and backups: chunks of this replica's stored records.
+
+use crate::CompactedChunk;
+use crate::raft_replica::Records;
+use crate::shard::Shard;
+use flumen_io::IoBackend;
+use flumen_log::RaftGroupLog;
+use flumen_log::segment::ReadBudget;
+use flumen_model::batch::Batches;
+use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a backup's request defers compaction orders.
+const BACKUP_DEFERRAL: Duration = Duration::from_secs(30);
+
+impl<B: IoBackend> Shard<B> {
+    /// Reads stored records for another replica, on a leader or a follower: whole batches from the one that
+    /// contains `from`, none of which extends beyond `to`. Returns at least one batch, and up to a chunk.
+    ///
+    /// # Errors
+    /// [`Code::NotReady`] if this replica is missing them too; otherwise as [`Shard::read`].
+    pub async fn records(
+        self: &Rc<Self>,
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> Result<Records> {
+        self.records_within(self.log.budget(), raft_group, range).await
+    }
+
+    pub(in crate::shard) async fn records_within(
+        self: &Rc<Self>,
+        budget: &ReadBudget,
+        raft_group: RaftGroupId,
+        (from, to): (Offset, Offset),
+    ) -> Result<Records> {
+        let partition = self.partition(raft_group)?;
+        let end = readable_end(&partition.log, from, to).map_err(|error| partition.named(error))?;
+        let segments = partition.log.segments().expect("a partition has segments");
+        let read = segments.read(&self.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
+        let runs = self.check_read(&partition, read).await?;
+        let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
+        Ok(Records { runs, end: last.unwrap_or(end) })
+    }
+
+    /// As [`Shard::records`], with what compaction may have removed from them. An empty range returns no
+    /// records.
+    ///
+    /// # Errors
+    /// As [`Shard::records`].
+    pub async fn compacted_records(
+        self: &Rc<Self>,
+        raft_group: RaftGroupId,
+        (from, to): (Offset, Offset),
+    ) -> Result<CompactedChunk> {
+        let stored_bytes = self.partition(raft_group)?.bytes();
+        let records = match from < to {
+            true => self.records(raft_group, (from, to)).await?,
+            false => Records { runs: Vec::new(), end: from },
+        };
+        Ok(CompactedChunk { records, cleaned: from, horizon: Offset(0), up_to: Offset(0), stored_bytes })
+    }
+
+    /// As [`Shard::compacted_records`]. It also defers compaction orders for a while, or until a request for
+    /// an empty range. Each order moves the backup's end, so a slow backup would otherwise never finish.
+    ///
+    /// # Errors
+    /// As [`Shard::records`].
+    pub async fn compacted_records_for_backup(
+        self: &Rc<Self>,
+        raft_group: RaftGroupId,
+        (from, to): (Offset, Offset),
+    ) -> Result<CompactedChunk> {
+        self.partition(raft_group)?;
+        let until = self.backend.now().plus(BACKUP_DEFERRAL);
+        match from < to {
+            true => self.catch_up.backups.borrow_mut().insert(raft_group, until),
+            false => self.catch_up.backups.borrow_mut().remove(&raft_group),
+        };
+        self.compacted_records(raft_group, (from, to)).await
+    }
+
+    /// Whether a backup is reading a compacted partition, whose leader should then propose no compaction
+    /// order. The backup is correct either way.
+    pub fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
+        self.catch_up.backups.borrow().get(&raft_group).is_some_and(|until| self.backend.now() < *until)
+    }
+}
+
+/// The end of the records that are stored here from `from` on, up to the first gap that other replicas may
+/// not have.
+fn readable_end<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
+    let state = log.state();
+    let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
+    let corruption = state.corrupt_range.map(|corruption| corruption.from);
+    let end = [Some(to), Some(state.next_offset), missing, corruption].into_iter().flatten().min();
+    // Serve deleted records that share a file with live ones: another replica may need them to repair that
+    // file.
+    let start = log.segments().map_or(state.log_start, |segments| segments.start_offset());
+    let end = end.filter(|end| from >= start.min(state.log_start) && *end > from);
+    end.ok_or_else(|| {
+        Error::new(
+            Code::NotReady,
+            format!("this replica does not have offset {from}; fetch it from another one"),
+        )
+    })
+}
