@@ -255,6 +255,9 @@ impl<B: IoBackend> Controller<B> {
         if command.settings().is_some_and(TopicSettings::names_compression_validation) {
             self.enable_feature(Feature::CompressionValidation).await?;
         }
+        if command.settings().is_some_and(TopicSettings::names_compact) {
+            self.enable_feature(Feature::Compaction).await?;
+        }
         let outcome = self.commit(command).await?;
         self.wait_until_applied().await?;
         Ok(outcome)

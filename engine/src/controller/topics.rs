@@ -175,9 +175,10 @@ impl<B: IoBackend> Controller<B> {
     }
 }
 
-/// A topic's settings as they are stored. A queue's name must be short enough for its dead-letter topic's
-/// prefix.
+/// Checks a topic's complete settings, and returns them as they are stored. A queue's name must be short
+/// enough for its dead-letter topic's prefix.
 fn normalize(name: &TopicName, settings: TopicSettings) -> Result<TopicSettings> {
+    settings.check_compaction()?;
     let settings = settings.with_queue_presets();
     if settings.is_queue() {
         TopicName::new(&format!("{DEAD_LETTER_PREFIX}{}", name.as_str()))?;

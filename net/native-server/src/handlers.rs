@@ -12,6 +12,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::topic::CLEANUP_POLICY;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{
@@ -321,9 +322,10 @@ impl<B: IoBackend> Connection<B> {
                 .map_or(partition.leader_epoch_base, |own| own.leader_epoch().0),
         };
         let settings = self.shard.settings_of(topic);
-        // A worker must be able to tell a queue from other topics.
+        // Workers and consumers must be able to tell queues and compacted topics from others.
         let shows_all = self.access.allows(Operation::DescribeConfigs, Resource::Topic(topic.name.as_str()));
-        let settings = settings.pairs().filter(|(key, _)| shows_all || *key == "queue");
+        let settings =
+            settings.pairs().filter(|(key, _)| shows_all || ["queue", CLEANUP_POLICY].contains(key));
         TopicMetadata {
             name: topic.name.as_str().to_string(),
             id: topic.id,

@@ -16,7 +16,7 @@ use flumen_engine::metadata::{
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::{
-    FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Superblock,
+    FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature, Superblock,
 };
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
@@ -255,6 +255,8 @@ async fn propose_bootstrap<B: IoBackend>(
         let was_empty = matches!(shard.require_controller()?.commit(&init).await?, Outcome::Initialized);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
+        // Nodes that join will store its compacted topics.
+        let features = features | (superblock.features & Feature::Compaction as u64);
         shard
             .require_controller()?
             .commit(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features })

@@ -38,6 +38,8 @@ pub enum Feature {
     GroupSettings = 1024,
     /// Users, ACLs, quotas and the security mode in the metadata. Finalized like queues.
     Security = 2048,
+    /// Compacted topics, their compaction orders and their replaced segments. Finalized like queues.
+    Compaction = 4096,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -60,7 +62,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | FEATURES_BEFORE_JOURNAL_BYPASS
     | Feature::CompressionValidation as u64
     | Feature::GroupSettings as u64
-    | Feature::Security as u64;
+    | Feature::Security as u64
+    | Feature::Compaction as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -77,6 +80,7 @@ impl Feature {
             Feature::CompressionValidation,
             Feature::GroupSettings,
             Feature::Security,
+            Feature::Compaction,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -97,6 +101,7 @@ impl Feature {
             Feature::CompressionValidation => "the topic setting compression.validation.enable",
             Feature::GroupSettings => "consumer group settings",
             Feature::Security => "users and ACLs",
+            Feature::Compaction => "compacted topics",
         }
     }
 }

@@ -3,12 +3,16 @@
 
 mod change;
 mod codec;
+mod compaction;
 mod effective;
 mod keys;
 #[cfg(test)]
 mod tests;
 
 pub use change::Change;
+pub use compaction::{
+    CLEANUP_POLICY, COMPACTION_KEYS, CompactionSettings, includes_compact, includes_delete,
+};
 pub use effective::{Effective, Source};
 pub use keys::{SETTINGS, Setting, SettingType};
 

@@ -9,7 +9,9 @@ use super::units::{
     Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::config::Config;
-use flumen_model::node::topic::{SETTINGS, Setting, SettingType};
+use flumen_model::node::topic::{
+    CLEANUP_POLICY, COMPACTION_KEYS, SETTINGS, Setting, SettingType, includes_compact,
+};
 
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
@@ -69,6 +71,10 @@ impl Key {
     pub(crate) fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
         match self.storage {
             Storage::Own { set, .. } => set(config, text),
+            Storage::Topic(setting) if setting.key == CLEANUP_POLICY && includes_compact(text) => Err(
+                "cannot include compact; set that on each topic, as in `flumen topic create NAME --compact`"
+                    .to_owned(),
+            ),
             Storage::Topic(setting) => {
                 let text = to_plain_number(setting.key, text);
                 // The model's message starts with the setting's name, which the caller also prints.
@@ -274,11 +280,12 @@ fn machine() -> Vec<Key> {
 }
 
 fn topic() -> impl Iterator<Item = Key> {
-    // Queue settings have no node-level default: a node never makes a topic a queue.
+    // Queue and compaction settings have no node-level default: which records they remove must not depend on the leader.
     let has_node_default = |setting: &&Setting| {
         setting.has_effect
             && !NODE_LEVEL_TOPIC_SETTINGS.contains(&setting.key)
             && !setting.key.starts_with("queue")
+            && !COMPACTION_KEYS.contains(&setting.key)
     };
     SETTINGS.iter().filter(has_node_default).map(|setting| Key {
         table: "topic",

@@ -31,7 +31,7 @@ Set these with `flumen topic create NAME --set KEY=VALUE` or `flumen topic alter
 The command line and the configuration file accept units such as `7d` and `1GiB`; Kafka clients must send plain numbers.
 
 The file's `[topic]` table changes the defaults; give it the same values on all nodes of a cluster. It does not take the `queue`
-settings, and the defaults of `segment.bytes` and `max.message.bytes` are the keys `segment_bytes` and `limits.batch_bytes_max`. A new
+settings, nor `compact` and the [settings of compaction](compaction.md#settings). The defaults of `segment.bytes` and `max.message.bytes` are the keys `segment_bytes` and `limits.batch_bytes_max`. A new
 queue gets `retention.ms=-1` and smaller segments, unless you set those.";
 const CONSUMER_GROUP: &str = "\
 Set these per group with Kafka's IncrementalAlterConfigs API (`kafka-configs.sh --entity-type groups`). They apply to members with

@@ -152,6 +152,7 @@ fn an_invalid_value_names_its_line_and_the_expected_form() {
             "[topic]\nretention.ms = \"soon\"",
             "line 2: topic.retention.ms cannot be \"soon\"; it must be a whole number",
         ),
+        ("[topic]\ncleanup.policy = \"delete,compact\"", "topic.cleanup.policy cannot include compact"),
         ("[topic]\ndurability = \"none\"", "topic.durability cannot be \"none\""),
         ("[limits]\nidle_ms_max = \"5x\"", "a duration, such as"),
         ("data = \"a\"\ndata = \"b\"", "duplicate key"),

@@ -16,6 +16,7 @@ use flumen_wire::{AlterTopicRequest, CreateTopicRequest};
 use std::future::Future;
 
 const PORT: u16 = 9092;
+const POLICY: &str = "cleanup.policy";
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 /// `AlterConfigOp.OpType`.
@@ -148,30 +149,55 @@ fn topic(topic: &str, pairs: &[(&str, &str)]) -> CreatableTopic {
 }
 
 #[test]
-fn compaction_is_rejected_by_every_api_and_no_topic_is_created_without_it() {
+fn every_api_sets_the_cleanup_policy_and_returns_it_as_set() {
     on_a_node(|backend| async move {
         let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
-        let compact = ("cleanup.policy", "compact");
-        let refused = admin.create(topic("connect-configs", &[compact])).await;
-        assert_eq!((refused.0, refused.1.contains("compaction is not available")), (INVALID_CONFIG, true));
-        assert!(native.groups("connect-configs").await.is_empty(), "it would keep its records for a week");
+        let policy = async |topic| admin.setting(topic, POLICY).await;
+        admin.create(topic("plain", &[("delete.retention.ms", "5")])).await;
+        assert_eq!((policy("plain").await, enabled_features(&backend).await), (("delete".into(), 5), 0));
 
-        admin.create(topic("plain", &[])).await;
-        for refused in [
-            admin.replace(TOPIC, "plain", &[compact]).await,
-            admin.change("plain", &[("cleanup.policy", SET, Some("compact"))]).await,
-            admin.change("plain", &[("cleanup.policy", APPEND, Some("compact"))]).await,
+        assert_eq!(admin.create(topic("connect-configs", &[(POLICY, "compact")])).await.0, 0);
+        assert_eq!(enabled_features(&backend).await, Feature::Compaction as u64);
+        assert_eq!(admin.change("connect-configs", &[("segment.ms", SET, Some("9"))]).await.0, 0);
+        assert_eq!(policy("connect-configs").await, ("compact".into(), 1));
+
+        for (operation, value, code, expected) in [
+            (APPEND, "compact", 0, "delete,compact"),
+            (SUBTRACT, "delete", 0, "compact"),
+            (SUBTRACT, "compact", INVALID_CONFIG, "compact"),
+            (APPEND, "delete,compact", 0, "compact,delete"),
+            (DELETE, "", 0, "delete"),
+            (SET, "delete, compact", 0, "delete,compact"),
         ] {
-            assert_eq!(
-                (refused.0, refused.1.contains("compaction is not available")),
-                (INVALID_CONFIG, true)
-            );
+            assert_eq!(admin.change("plain", &[(POLICY, operation, Some(value))]).await.0, code, "{value}");
+            assert_eq!(policy("plain").await.0, expected);
         }
-        let settings = vec![(compact.0.to_owned(), compact.1.to_owned())];
-        let create = CreateTopicRequest { name: "other".into(), partitions: 1, settings: settings.clone() };
-        let alter = AlterTopicRequest { name: "plain".into(), settings };
-        let refused = [native.call(&create).await.unwrap_err(), native.call(&alter).await.unwrap_err()];
-        assert!(refused.iter().all(|error| error.code == Code::InvalidSetting), "{refused:?}");
+        assert_eq!(admin.replace(TOPIC, "plain", &[(POLICY, "compact,delete")]).await.0, 0);
+        assert_eq!(policy("plain").await.0, "compact,delete");
+        let settings = vec![(POLICY.to_owned(), "compact".to_owned())];
+        native.call(&AlterTopicRequest { name: "plain".into(), settings }).await.unwrap();
+        assert_eq!(policy("plain").await.0, "compact");
+    });
+}
+
+#[test]
+fn a_topic_with_odd_compaction_settings_stays_alterable_and_is_compacted_only_once_they_are_valid() {
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
+        let (odd, compact) = (("max.compaction.lag.ms", "-1"), (POLICY, SET, Some("compact")));
+        assert_eq!(admin.create(topic("new", &[odd, (POLICY, "compact")])).await.0, INVALID_CONFIG);
+        assert_eq!(admin.create(topic("old", &[odd])).await.0, 0);
+        assert_eq!(admin.change("old", &[("delete.retention.ms", SET, Some("-2"))]).await.0, 0);
+
+        let (code, message) = admin.change("old", &[compact]).await;
+        assert!(code == INVALID_CONFIG && message.starts_with("delete.retention.ms is -2"), "{message}");
+        assert_eq!(enabled_features(&backend).await, 0, "a rejected request keeps the format");
+
+        let repairs = [compact, ("delete.retention.ms", DELETE, None), (odd.0, SET, Some("1000"))];
+        assert_eq!(admin.change("old", &repairs).await.0, 0);
+        for change in [("min.compaction.lag.ms", SET, Some("1001")), ("queue", SET, Some("true"))] {
+            assert_eq!(admin.change("old", &[change]).await.0, INVALID_CONFIG, "{change:?}");
+        }
     });
 }
 

@@ -1,6 +1,7 @@
 //! The table of topic settings: key, number in the stored format, allowed values and default. A new setting
 //! needs only a new row. Numbers are never reused.
 
+use super::compaction::{CLEANUP_POLICY, POLICIES, parse_policy};
 use crate::error::{Code, Error, Result};
 use crate::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, Limits, SEGMENT_BYTES_MIN, TOPIC_SETTINGS_BYTES_MAX,
@@ -22,12 +23,16 @@ pub(super) enum Key {
     SegmentMs,
     MaxMessageBytes,
     TimestampType,
-    // Row 6 is `cleanup.policy`, which has only one value and so needs no getter.
-    Durability = 7,
+    CleanupPolicy,
+    Durability,
     MinInsyncReplicas,
     // These are among the rows of ignored Kafka settings, because the table is sorted by stored number.
-    TimestampAfterMaxMs = 21,
-    TimestampBeforeMaxMs = 22,
+    DeleteRetentionMs = 13,
+    MaxCompactionLagMs = 20,
+    TimestampAfterMaxMs,
+    TimestampBeforeMaxMs,
+    MinCleanableDirtyRatio,
+    MinCompactionLagMs,
     Queue = 34,
     DeliveriesMax,
     RetryMs,
@@ -82,13 +87,13 @@ enum Values {
     OneOf(&'static [&'static str]),
     /// A ratio from 0 to 1, stored in millionths.
     Ratio,
-    /// Kafka's cleanup policies, of which only `delete` is supported.
+    /// A list of cleanup policies, stored as its index in [`POLICIES`].
     Policies,
     /// A list of `partition:broker` pairs, or `*`. Only these values are stored as text.
     Replicas,
 }
 
-const RATIO_SCALE: f64 = 1e6;
+pub(super) const RATIO_SCALE: f64 = 1e6;
 const SWITCH: Values = Values::OneOf(&["false", "true"]);
 const ANY: Values = Values::Number { min: NUMBER_MIN, max: i64::MAX };
 const LEVEL: Values = Values::Number { min: i32::MIN as i64, max: i32::MAX as i64 };
@@ -173,9 +178,9 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         default_value: DefaultValue::Fixed(0),
     },
     Setting {
-        key: "cleanup.policy",
-        about: "How old records are removed. Only delete (by retention.ms and retention.bytes) is \
-             supported; compaction is not.",
+        key: CLEANUP_POLICY,
+        about: "How old records are removed: delete applies retention.ms and retention.bytes, compact keeps \
+             the newest record of each key, and compact,delete does both.",
         has_effect: true,
         number: 7,
         values: Values::Policies,
@@ -211,14 +216,30 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     ignored(21, "compression.gzip.level", LEVEL, -1),
     ignored(22, "compression.lz4.level", LEVEL, 9),
     ignored(23, "compression.zstd.level", LEVEL, 3),
-    ignored(24, "delete.retention.ms", ANY, 24 * 3600 * 1000),
+    Setting {
+        key: "delete.retention.ms",
+        about: "How long a compacted topic keeps a tombstone after the pass that removed the older values of \
+             its key, in milliseconds. A consumer that needs longer to reach the end may miss a deletion.",
+        has_effect: true,
+        number: 24,
+        values: ANY,
+        default_value: DefaultValue::Fixed(DAY_MS),
+    },
     ignored(25, "file.delete.delay.ms", ANY, 60_000),
     ignored(26, "flush.messages", ANY, i64::MAX),
     ignored(27, "flush.ms", ANY, i64::MAX),
     ignored(28, "index.interval.bytes", ANY, 4096),
     ignored(29, "local.retention.bytes", ANY, -2),
     ignored(30, "local.retention.ms", ANY, -2),
-    ignored(31, "max.compaction.lag.ms", ANY, i64::MAX),
+    Setting {
+        key: "max.compaction.lag.ms",
+        about: "Age in milliseconds at which a record of a compacted topic starts a pass, whatever the dirty \
+             ratio. It bounds how long a replaced or deleted value stays readable.",
+        has_effect: true,
+        number: 31,
+        values: ANY,
+        default_value: DefaultValue::Fixed(i64::MAX),
+    },
     Setting {
         key: "message.timestamp.after.max.ms",
         about: "How far a record's timestamp may be ahead of the node's clock, in milliseconds. A batch \
@@ -237,8 +258,24 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         values: ANY,
         default_value: DefaultValue::Fixed(i64::MAX),
     },
-    ignored(34, "min.cleanable.dirty.ratio", Values::Ratio, 500_000),
-    ignored(35, "min.compaction.lag.ms", ANY, 0),
+    Setting {
+        key: "min.cleanable.dirty.ratio",
+        about: "Share of a compacted partition's bytes, from 0 to 1, that must be new since the last pass \
+             before the next one starts. A lower value saves disk space and costs I/O.",
+        has_effect: true,
+        number: 34,
+        values: Values::Ratio,
+        default_value: DefaultValue::Fixed(500_000),
+    },
+    Setting {
+        key: "min.compaction.lag.ms",
+        about: "Age in milliseconds below which compaction leaves a record alone. A consumer that lags by \
+             less sees every value.",
+        has_effect: true,
+        number: 35,
+        values: ANY,
+        default_value: DefaultValue::Fixed(0),
+    },
     ignored(36, "preallocate", SWITCH, 0),
     ignored(37, "remote.log.copy.disable", SWITCH, 0),
     ignored(38, "remote.log.delete.on.disable", SWITCH, 0),
@@ -313,14 +350,11 @@ impl Setting {
                 let number = text.trim().parse().ok().filter(|number| (min..=max).contains(number));
                 number.ok_or_else(|| self.invalid_value(text, format!("a whole number from {min} to {max}")))
             }
-            Values::Policies if items(text).any(|policy| policy == "compact") => {
-                Err(invalid_setting("compaction is not available; use cleanup.policy=delete"))
-            }
             Values::Policies if items(text).next().is_none() => Err(invalid_setting(
                 "cleanup.policy cannot be empty; set retention.ms=-1 to keep records forever",
             )),
-            Values::Policies if items(text).all(|policy| policy == "delete") => Ok(0),
-            Values::Policies => Err(self.invalid_value(text, "delete".to_string())),
+            Values::Policies => parse_policy(text)
+                .ok_or_else(|| self.invalid_value(text, "delete, compact or compact,delete".to_string())),
             Values::Replicas => self.parse_list(text).map(|_| 0),
             Values::Ratio => {
                 let ratio = text.trim().parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
@@ -383,7 +417,7 @@ impl Setting {
     /// Formats a stored value.
     pub(super) fn format(&self, value: i64) -> String {
         match self.values {
-            Values::Policies => "delete".to_string(),
+            Values::Policies => POLICIES[value as usize].to_string(),
             Values::Replicas => String::new(),
             Values::Number { .. } => value.to_string(),
             Values::OneOf(names) => names[value as usize].to_string(),
@@ -396,7 +430,7 @@ impl Setting {
     pub(super) fn is_known_value(&self, value: i64) -> bool {
         match self.values {
             Values::Number { min, .. } => value >= min.min(NUMBER_MIN),
-            Values::Policies => value == 0,
+            Values::Policies => (0..POLICIES.len() as i64).contains(&value),
             Values::Replicas => false,
             Values::Ratio => (0..=RATIO_SCALE as i64).contains(&value),
             Values::OneOf(names) => usize::try_from(value).is_ok_and(|index| index < names.len()),

@@ -90,21 +90,6 @@ fn an_unknown_key_suggests_the_most_similar_one() {
 }
 
 #[test]
-fn compaction_is_refused_as_a_value_and_not_as_an_unknown_request() {
-    for policy in ["compact", "compact,delete", "delete, compact"] {
-        let error = TopicSettings::default().set("cleanup.policy", policy).unwrap_err();
-        assert_eq!(
-            error.code,
-            Code::InvalidSetting,
-            "clients treat 35 as a missing API and continue without it"
-        );
-        assert!(error.message.contains("compaction is not available"), "{error}");
-    }
-    TopicSettings::default().set("cleanup.policy", "delete").unwrap();
-    assert_eq!(TopicSettings::default().set("cleanup.policy", "x").unwrap_err().code, Code::InvalidSetting);
-}
-
-#[test]
 fn an_empty_policy_is_refused_since_it_would_keep_records_for_ever_in_kafka() {
     let error = TopicSettings::default().set("cleanup.policy", " ").unwrap_err();
     assert!(error.code == Code::InvalidSetting && error.message.contains("retention.ms=-1"), "{error}");
@@ -187,7 +172,6 @@ fn lists_grow_and_shrink_as_in_kafka() {
         "the append starts from the default"
     );
     for (key, change_of) in [
-        ("cleanup.policy", append("compact")),
         ("cleanup.policy", subtract("delete")),
         ("retention.ms", append("5")),
         ("retention.ms", subtract("5")),
@@ -276,6 +260,11 @@ fn key_indexes_match_the_table() {
         (Key::SegmentMs, "segment.ms"),
         (Key::MaxMessageBytes, "max.message.bytes"),
         (Key::TimestampType, "message.timestamp.type"),
+        (Key::CleanupPolicy, "cleanup.policy"),
+        (Key::DeleteRetentionMs, COMPACTION_KEYS[0]),
+        (Key::MaxCompactionLagMs, COMPACTION_KEYS[1]),
+        (Key::MinCleanableDirtyRatio, COMPACTION_KEYS[2]),
+        (Key::MinCompactionLagMs, COMPACTION_KEYS[3]),
         (Key::Durability, "durability"),
         (Key::MinInsyncReplicas, "min.insync.replicas"),
         (Key::TimestampAfterMaxMs, "message.timestamp.after.max.ms"),
