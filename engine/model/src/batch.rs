@@ -208,8 +208,9 @@ impl<'a> BatchView<'a> {
     /// (sarama before 1.45.1), so the base timestamp is taken into account too.
     pub fn max_timestamp(&self) -> UnixMillis {
         let declared = self.header.max_timestamp.get();
-        // With `LogAppendTime` the base timestamp is still the producer's, and is ignored.
-        UnixMillis(if self.is_append_time() {
+        // With `LogAppendTime` the base timestamp is still the producer's. In a batch with gaps it may be
+        // that of a removed record, and the cleaner has set the max timestamp.
+        UnixMillis(if self.is_append_time() || self.has_gaps() {
             declared
         } else {
             declared.max(self.header.base_timestamp.get())
@@ -243,6 +244,11 @@ impl<'a> BatchView<'a> {
     /// The record count in the header. It is zero in the empty batches that compaction leaves.
     pub fn record_count(&self) -> u32 {
         self.header.record_count.get() as u32
+    }
+
+    /// Whether compaction has removed records, so that some of the batch's offsets have none.
+    pub fn has_gaps(&self) -> bool {
+        self.record_count() <= self.last_offset_delta()
     }
 
     /// The whole batch.
