@@ -3,7 +3,7 @@
 
 use crate::frame::{self, FRAME_HEADER_BYTES, Next};
 use crate::message::Body;
-use crate::node::{AnyRequest, FrameKind, KINDS, Skip, echo_reply};
+use crate::node::{AnyRequest, Compacted, FrameKind, KINDS, Skip, echo_reply};
 use crate::{Led, Opening, Push, decode_push_end, read_opening};
 use bytes::{Bytes, BytesMut};
 use flumen_model::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
@@ -45,6 +45,7 @@ pub fn reply(data: &[u8]) {
         FrameKind::PushEnd => drop(decode_push_end(&body)),
         FrameKind::Led => round_trip::<Led>(&body),
         FrameKind::Skip => round_trip::<Skip>(&body),
+        FrameKind::Compacted => round_trip::<Compacted>(&body),
         kind => {
             let mut again = BytesMut::new();
             if echo_reply(kind, &body, &mut again).is_ok() {

@@ -15,8 +15,10 @@ pub const FEATURE_SKIP: u64 = 1;
 /// The feature bit of a node that knows the kinds from Authenticate to SecurityStatus, whether or not it runs with
 /// `--security`.
 pub const FEATURE_SECURITY: u64 = 2;
+/// The feature bit with which a client accepts [`Compacted`] frames.
+pub const FEATURE_COMPACTED: u64 = 4;
 /// All feature bits of this release.
-pub const FEATURES: u64 = FEATURE_SKIP | FEATURE_SECURITY;
+pub const FEATURES: u64 = FEATURE_SKIP | FEATURE_SECURITY | FEATURE_COMPACTED;
 
 kinds! {
     requests {
@@ -50,6 +52,8 @@ kinds! {
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.
         Skip = 0x4004, since 1;
+        /// A subscription's partition is compacted, only with [`FEATURE_COMPACTED`]; the correlation is its handle.
+        Compacted = 0x4005, since 1;
     }
 }
 
@@ -93,6 +97,12 @@ message! {
         /// Where the subscription continues. The records from its position up to here no longer exist.
         offset: Offset,
     }
+
+    /// The notice that a subscription's partition is compacted, or once was.
+    struct Compacted {
+        /// The log start offset. The gaps from here on are no loss.
+        log_start: Offset,
+    }
     /// Requests records of a partition that has a compaction order. [`CopyRequest`] continues the copy.
     struct CopyCompactedRequest {
         /// The partition.
@@ -126,5 +136,11 @@ pub fn encode_keepalive(out: &mut BytesMut) {
 /// Appends a [`Skip`] frame to `out`.
 pub fn encode_skip(handle: u32, offset: Offset, out: &mut BytesMut) {
     frame::write(FrameKind::Skip.number(), handle, out, |out| Skip { offset }.put(out))
+        .expect("an offset fits a frame");
+}
+
+/// Appends a [`Compacted`] frame to `out`.
+pub fn encode_compacted(handle: u32, log_start: Offset, out: &mut BytesMut) {
+    frame::write(FrameKind::Compacted.number(), handle, out, |out| Compacted { log_start }.put(out))
         .expect("an offset fits a frame");
 }

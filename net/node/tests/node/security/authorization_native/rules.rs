@@ -30,7 +30,9 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
     let list = || R::ListSubscriptions(ListSubscriptionsRequest {});
     match kind {
         // Every connection of this test makes the first two without rights, and Credit has no reply to look at.
-        K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip => Vec::new(),
+        K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip | K::Compacted => {
+            Vec::new()
+        }
         K::Ping => needs(R::Ping(PingRequest {}), &[]),
         K::Unsubscribe => needs(R::Unsubscribe(UnsubscribeRequest { handle: 1 }), &[]),
         K::Metadata => on_topic(R::Metadata(MetadataRequest { topics: vec![text("t")] }), Describe),
