@@ -6,6 +6,7 @@
 pub mod ack;
 pub mod backup;
 mod compacted_chunk;
+pub mod compaction;
 pub mod controller;
 pub mod group_coordinator;
 mod leadership;
@@ -21,7 +22,7 @@ pub mod state_machine;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
-pub use flumen_state::{groups, metadata, offsets, producers, security, shares};
+pub use flumen_state::{groups, metadata, offsets, partition_snapshot, producers, security, shares};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
 pub use compacted_chunk::CompactedChunk;

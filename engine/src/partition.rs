@@ -2,6 +2,7 @@
 //! tracks the appends that wait for a commit, and decides what is readable. It does no I/O: the shard passes
 //! its Readys to the log.
 
+mod compaction;
 mod errors;
 mod load;
 mod offset_gap;
@@ -16,6 +17,7 @@ pub(crate) use share_groups::{PartitionState, unknown_share_group};
 
 use crate::PartitionName;
 use crate::ack::{Ack, Acks, Appended, Watcher};
+use crate::compaction::CompactionOrders;
 use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::raft_replica::{Role, is_sole_replica};
@@ -76,6 +78,8 @@ pub struct Partition<B: IoBackend> {
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
     shares: ShareState,
+    /// `None` until the first compaction order.
+    pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
     /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<PartitionState>>,
     settings: RefCell<Rc<TopicSettings>>,
@@ -127,6 +131,7 @@ impl<B: IoBackend> Partition<B> {
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
             shares: ShareState::new(machine.shares),
+            orders: RefCell::new(machine.orders),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
             next_offset,

@@ -118,6 +118,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         }
         if entry.kind == EntryKind::Command {
             self.apply_share_command(entry);
+            self.apply_compaction_order(entry);
         }
         self.waiters.committed(entry, || self.wants_more_than_majority(), || self.lost_leadership());
     }
@@ -172,6 +173,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         let prepared = self.prepared.take().expect("the snapshot was decoded before it was installed");
         *self.producers.borrow_mut() = prepared.producers;
         self.shares.install_prepared(prepared.shares);
+        *self.orders.borrow_mut() = prepared.orders;
         let start = self.log.state().start.index;
         self.producers_index.set(start);
         self.proposed.take();

@@ -3,12 +3,14 @@
 
 use super::Partition;
 use crate::ack::{Ack, AckSink, Acks, Appended};
+use crate::compaction::{CompactionOrder, CompactionOrders};
 use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
+use crate::partition_snapshot::{self, PartitionSnapshot};
 use crate::producers::Producers;
 use crate::raft_replica::Role;
 use crate::shares::{
-    self, Acknowledge, Acquisitions, Command, PartitionBounds, RecordState, Rules, Share, Shares, Terms,
+    Acknowledge, Acquisitions, Command, PartitionBounds, RecordState, Rules, Share, Shares, Terms,
 };
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
@@ -26,29 +28,33 @@ use std::rc::Rc;
 pub(crate) struct PartitionState {
     pub(crate) producers: Producers,
     pub(crate) shares: Shares,
+    pub(crate) orders: Option<Box<CompactionOrders>>,
 }
 
 impl PartitionState {
     pub(crate) fn new(producers_max: usize) -> PartitionState {
-        PartitionState { producers: Producers::new(producers_max), shares: Shares::default() }
+        PartitionState { producers: Producers::new(producers_max), shares: Shares::default(), orders: None }
     }
 
     /// Decodes the state from a checkpoint.
     pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<PartitionState> {
-        let (producers, shares) = shares::split(bytes)?;
+        let PartitionSnapshot { producers, shares, orders } = partition_snapshot::split(bytes)?;
         let producers = match producers.is_empty() {
             true => Producers::new(producers_max),
             false => Producers::restore(&producers, producers_max)?,
         };
-        Ok(PartitionState { producers, shares })
+        Ok(PartitionState { producers, shares, orders: orders.map(Box::new) })
     }
 
     /// Applies a committed entry other than a batch.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<()> {
-        if entry.kind == EntryKind::Command
-            && let Some(command) = Command::decode(&entry.data)?
-        {
+        if entry.kind != EntryKind::Command {
+            return Ok(());
+        }
+        if let Some(command) = Command::decode(&entry.data)? {
             self.shares.apply(&command);
+        } else if let Some(order) = CompactionOrder::decode(&entry.data)? {
+            self.orders.get_or_insert_default().apply(order);
         }
         Ok(())
     }
@@ -104,7 +110,7 @@ impl<B: IoBackend> Partition<B> {
         if !producers.is_empty() {
             producers.snapshot(&mut out);
         }
-        shares::join(out.freeze(), &self.shares.ledgers.borrow())
+        partition_snapshot::join(out.freeze(), &self.shares.ledgers.borrow(), self.orders.borrow().as_deref())
     }
 
     /// Applies a committed entry if it is a share group command.

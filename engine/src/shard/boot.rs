@@ -11,6 +11,7 @@ use super::roles::Roles;
 use super::share_maintenance::ShareMaintenance;
 use super::snapshot::CatchUpState;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
+use crate::compaction::CompactionOrder;
 use crate::controller::Controller;
 use crate::group_coordinator::GroupCoordinator;
 use crate::leadership::LeadershipUpdates;
@@ -140,6 +141,8 @@ pub struct Inspected<B: IoBackend> {
     pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
     /// Per Raft group, the first batch that the journal refers to but that is missing.
     pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
+    /// The newest compaction order of each partition that has one.
+    pub orders: BTreeMap<RaftGroupId, CompactionOrder>,
     /// The result of the journal scan.
     pub report: ScanReport,
     /// What the journal shows of Raft groups that could not be restored.
@@ -154,7 +157,9 @@ pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<In
     let mut machines = StateMachines::new(&spec.limits);
     let found = recovery::inspect(backend, spec, &mut machines).await?;
     let recovery::Inspected { raft_groups, unread, orphans: traces, report } = found;
-    Ok(Inspected { view: machines.metadata.view(), raft_groups, unread, report, traces })
+    let orders = machines.partitions.iter();
+    let orders = orders.filter_map(|(id, state)| Some((*id, state.orders.as_ref()?.latest()))).collect();
+    Ok(Inspected { view: machines.metadata.view(), raft_groups, unread, orders, report, traces })
 }
 
 impl<B: IoBackend> Shard<B> {

@@ -285,6 +285,9 @@ impl<B: IoBackend> Shard<B> {
 }
 
 fn retention_of(topic: &Topic, defaults: Retention) -> Retention {
+    if !topic.settings.deletes_by_retention() {
+        return Retention::UNLIMITED;
+    }
     let retention = defaults.for_topic(&topic.settings);
     // A full queue refuses producers instead of dropping jobs.
     Retention { bytes: retention.bytes.filter(|_| !topic.settings.is_queue()), ..retention }

@@ -1,11 +1,14 @@
-//! Deterministic state machines: cluster metadata, committed offsets, consumer groups, share groups and
-//! idempotent producers. The same commands in the same order give the same state on every replica. Time and
+//! Deterministic state machines: cluster metadata, committed offsets, consumer groups, share groups,
+//! idempotent producers and compaction orders.
+//! The same commands in the same order give the same state on every replica. Time and
 //! random bits are passed in as values; the crate uses no disk, socket or task.
 #![forbid(unsafe_code)]
 
+pub mod compaction;
 pub mod groups;
 pub mod metadata;
 pub mod offsets;
+pub mod partition_snapshot;
 pub mod producers;
 pub mod security;
 pub mod shares;

@@ -14,6 +14,7 @@ pub use acquisitions::{AcknowledgeType, Acquired, Acquisitions, Counts, Holder, 
 pub use command::{Acknowledge, Command};
 pub use ledger::{DeadLetterReason, Ledger, RecordState};
 pub use snapshot::{join, split};
+pub(crate) use snapshot::{put_ledgers, read_ledgers};
 pub use terms::{Rules, Share, Start, Terms};
 
 use std::collections::BTreeMap;

@@ -142,6 +142,15 @@ pub struct Limits {
     /// The per-shard rate limit for replica catch-up after a reassignment or an outage. Replication of new
     /// records has priority. A higher limit shortens recovery and raises produce latency.
     pub catch_up_bytes_per_second: u64,
+    /// The size in bytes of a compaction pass's key map, at about 30 bytes per key. A pass with more dirty keys
+    /// takes several rounds, each of which reads the cleaned part of the partition again.
+    pub compaction_map_bytes: usize,
+    /// The rate limit for a compaction pass's reads and writes while the node takes appends. It rises with the
+    /// rate at which compacted partitions grow. 0 is unlimited.
+    pub compaction_bytes_per_second: u64,
+    /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
+    /// between replicas are multiples of it.
+    pub compaction_check_ms: u64,
     /// The controller starts no further reassignment to a node while the running ones have this many bytes
     /// left to copy there. One reassignment is always allowed.
     pub reassignment_bytes_max: u64,
@@ -202,6 +211,9 @@ impl Limits {
             retention_grace_ms: 5 * 60_000,
             scrub_interval_ms: 7 * 24 * 3_600_000,
             catch_up_bytes_per_second: 64 << 20,
+            compaction_map_bytes: 64 << 20,
+            compaction_bytes_per_second: 128 << 20,
+            compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
             default_replicas: REPLICAS_MAX,
@@ -255,6 +267,8 @@ impl Limits {
             group_initial_rebalance_delay_ms: 50,
             retention_grace_ms: 0,
             scrub_interval_ms: 2_000,
+            compaction_map_bytes: 4096,
+            compaction_check_ms: 100,
             reassignment_bytes_max: 4 << 20,
             replace_after_ms: 5_000,
             disk_warn_bytes: 3 << 20,

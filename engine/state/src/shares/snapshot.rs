@@ -25,16 +25,20 @@ pub fn join(producers: Bytes, shares: &Shares) -> Bytes {
     out.put_u16_le(VERSION);
     put_count(&mut out, producers.len());
     out.put_slice(&producers);
-    put_count(&mut out, shares.ledgers.len());
+    put_ledgers(&mut out, shares);
+    out.freeze()
+}
+
+pub(crate) fn put_ledgers(out: &mut BytesMut, shares: &Shares) {
+    put_count(out, shares.ledgers.len());
     for (name, ledger) in &shares.ledgers {
-        put_string(&mut out, name);
+        put_string(out, name);
         out.put_u64_le(ledger.start.0);
         out.put_u64_le(ledger.acquired_to.0);
         out.put_u8(u8::from(ledger.deletes_acknowledged));
         let runs: Vec<_> = ledger.runs.iter().collect();
-        put_runs(&mut out, runs.into_iter());
+        put_runs(out, runs.into_iter());
     }
-    out.freeze()
 }
 
 /// Splits the output of [`join`] into the producer snapshot and the share groups.
@@ -49,20 +53,25 @@ pub fn split(bytes: &Bytes) -> Result<(Bytes, Shares)> {
     reader.u16()?;
     let producers = reader.u32()? as usize;
     let producers = bytes.slice_ref(reader.bytes(producers)?);
+    let shares = read_ledgers(&mut reader)?;
+    reader.end()?;
+    Ok((producers, shares))
+}
+
+pub(crate) fn read_ledgers(reader: &mut Reader<'_>) -> Result<Shares> {
     let mut shares = Shares::default();
     let count = reader.count(LEDGER_BYTES_MIN)?;
     if count == 0 {
-        return Err(reader.malformed("it has no share group, so it must be version 1"));
+        return Err(reader.malformed("its list of share groups is empty"));
     }
     for _ in 0..count {
-        let (name, ledger) = read_ledger(&mut reader)?;
+        let (name, ledger) = read_ledger(reader)?;
         if shares.ledgers.last_key_value().is_some_and(|(last, _)| *last >= name) {
             return Err(reader.malformed("its share groups are out of order"));
         }
         shares.ledgers.insert(name, ledger);
     }
-    reader.end()?;
-    Ok((producers, shares))
+    Ok(shares)
 }
 
 fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {

@@ -1,0 +1,80 @@
+//! The state machine in a partition's checkpoint. From its first compaction order on it is a list of tagged
+//! parts; until then it keeps the formats of earlier releases. See the crate's `FORMAT.md`.
+
+use crate::compaction::CompactionOrders;
+use crate::metadata::flat::{ReadContext, Reader, put_count};
+use crate::shares::{self, Shares};
+use bytes::{BufMut, Bytes, BytesMut};
+use flumen_model::{Code, Result};
+
+const VERSION: u16 = 3;
+const PRODUCERS: u16 = 1;
+const SHARE_GROUPS: u16 = 2;
+const COMPACTION: u16 = 3;
+
+const READING: ReadContext = ReadContext { what: "partition snapshot", malformed: Code::Corrupt };
+
+/// The parts of a partition's state machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionSnapshot {
+    /// The encoded producer state; empty if there is none.
+    pub producers: Bytes,
+    /// The share groups.
+    pub shares: Shares,
+    /// `None` if the partition never had a compaction order.
+    pub orders: Option<CompactionOrders>,
+}
+
+/// Encodes the parts in the lowest version that can hold them.
+pub fn join(producers: Bytes, shares: &Shares, orders: Option<&CompactionOrders>) -> Bytes {
+    let Some(orders) = orders else { return shares::join(producers, shares) };
+    let (mut ledgers, mut compaction) = (BytesMut::new(), BytesMut::new());
+    if !shares.is_empty() {
+        shares::put_ledgers(&mut ledgers, shares);
+    }
+    orders.put(&mut compaction);
+    let parts = [(PRODUCERS, &producers[..]), (SHARE_GROUPS, &ledgers[..]), (COMPACTION, &compaction[..])];
+    let parts = parts.iter().filter(|(_, part)| !part.is_empty());
+    let mut out = BytesMut::with_capacity(32 + producers.len() + ledgers.len() + compaction.len());
+    out.put_u16_le(VERSION);
+    put_count(&mut out, parts.clone().count());
+    for (tag, part) in parts {
+        out.put_u16_le(*tag);
+        put_count(&mut out, part.len());
+        out.put_slice(part);
+    }
+    out.freeze()
+}
+
+/// Decodes the output of [`join`].
+///
+/// # Errors
+/// [`Code::Corrupt`] for invalid bytes, [`Code::Unsupported`] for a part of a later release.
+pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
+    if !bytes.starts_with(&VERSION.to_le_bytes()) {
+        let (producers, shares) = shares::split(bytes)?;
+        return Ok(PartitionSnapshot { producers, shares, orders: None });
+    }
+    let mut reader = Reader::new(bytes, READING);
+    reader.u16()?;
+    let (mut snapshot, mut previous) = (PartitionSnapshot::default(), 0);
+    for _ in 0..reader.u32()? {
+        let (tag, len) = (reader.u16()?, reader.u32()? as usize);
+        if tag <= std::mem::replace(&mut previous, tag) || len == 0 {
+            return Err(reader.malformed("a part is empty or out of order"));
+        }
+        let mut part = Reader::new(reader.bytes(len)?, READING);
+        match tag {
+            PRODUCERS => snapshot.producers = bytes.slice_ref(part.bytes(len)?),
+            SHARE_GROUPS => snapshot.shares = shares::read_ledgers(&mut part)?,
+            COMPACTION => snapshot.orders = Some(CompactionOrders::read(&mut part)?),
+            _ => return Err(reader.unsupported(tag, VERSION)),
+        }
+        part.end()?;
+    }
+    if snapshot.orders.is_none() {
+        return Err(reader.malformed("it has no compaction order, so it must be version 1 or 2"));
+    }
+    reader.end()?;
+    Ok(snapshot)
+}
