@@ -18,6 +18,8 @@
 mod builder;
 #[cfg(feature = "compression")]
 mod compressed;
+#[cfg(feature = "compression")]
+mod rewrite;
 mod run;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -27,6 +29,8 @@ pub use builder::{BatchBuilder, Sequence};
 #[cfg(feature = "compression")]
 #[doc(hidden)]
 pub use compressed::CompressedValidator;
+#[cfg(feature = "compression")]
+pub(crate) use rewrite::{SlicedCrc, describe_remaining, set_crc};
 pub use run::{Batches, Stop};
 pub use validate::{Times, check_produced, validate_produced};
 

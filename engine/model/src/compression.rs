@@ -10,6 +10,8 @@ use std::io::Read;
 #[cfg(feature = "compression")]
 mod codecs;
 #[cfg(feature = "compression")]
+pub(crate) mod encoder;
+#[cfg(feature = "compression")]
 pub(crate) mod stream;
 
 #[cfg(not(feature = "compression"))]

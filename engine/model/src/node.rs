@@ -1,5 +1,7 @@
-//! Tables that belong to the node and grow with each release: limits and topic settings. The client crate does not
-//! re-export this module, and its compatibility promise does not cover it.
+//! The parts that belong to the node and change with each release: limits, topic settings and the log cleaner. The client
+//! crate does not re-export this module, and its compatibility promise does not cover it.
 
+#[cfg(feature = "compression")]
+pub mod cleaner;
 pub mod limits;
 pub mod topic;

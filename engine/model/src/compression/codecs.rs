@@ -10,16 +10,16 @@ use zerocopy::big_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
 /// Kafka's default level.
-const ZSTD_LEVEL: i32 = 3;
+pub(super) const ZSTD_LEVEL: i32 = 3;
 /// 128 MiB: the window that level 22 declares, and the largest that Kafka's broker and Java consumer accept. Only the part
 /// that output is written to becomes resident.
 pub(super) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// 8 MiB, the window of level 19: the limit for readers that stay open while their caller yields, since there may be many.
 const ZSTD_READER_WINDOW_LOG_MAX: u32 = 23;
 /// The Java library's framing: magic, version and oldest compatible version.
-const SNAPPY_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
+pub(super) const SNAPPY_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
 /// The Java library's block size.
-const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
+pub(super) const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
 
 pub(super) fn compress(codec: Compression, plain: &[u8], out: &mut BytesMut) {
     let written = match codec {
@@ -38,12 +38,15 @@ fn gzip(plain: &[u8], out: &mut BytesMut) -> io::Result<()> {
     encoder.finish().map(drop)
 }
 
-fn lz4(plain: &[u8], out: &mut BytesMut) -> io::Result<()> {
-    // Kafka's Java reader accepts only independent blocks.
-    let frame = lz4_flex::frame::FrameInfo::new()
+/// Kafka's Java reader accepts only independent blocks.
+pub(super) fn lz4_frame() -> lz4_flex::frame::FrameInfo {
+    lz4_flex::frame::FrameInfo::new()
         .block_size(lz4_flex::frame::BlockSize::Max64KB)
-        .block_mode(lz4_flex::frame::BlockMode::Independent);
-    let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, out.writer());
+        .block_mode(lz4_flex::frame::BlockMode::Independent)
+}
+
+fn lz4(plain: &[u8], out: &mut BytesMut) -> io::Result<()> {
+    let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(lz4_frame(), out.writer());
     encoder.write_all(plain)?;
     encoder.finish().map(drop).map_err(io::Error::other)
 }

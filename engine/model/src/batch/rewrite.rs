@@ -1,0 +1,45 @@
+//! The header changes and checksums of a batch that the cleaner reads or rewrites.
+
+use super::{ATTRIBUTE_APPEND_TIME, CRC_STARTS, LENGTH_STARTS, header_mut};
+use crate::ids::UnixMillis;
+
+/// The bytes that one step checksums.
+const CRC_STEP_BYTES: usize = 256 * 1024;
+
+/// The checksum of a batch, computed in steps.
+pub(crate) struct SlicedCrc<'a> {
+    rest: std::slice::Chunks<'a, u8>,
+    value: u32,
+}
+
+impl<'a> SlicedCrc<'a> {
+    pub(crate) fn new(batch: &'a [u8]) -> SlicedCrc<'a> {
+        SlicedCrc { rest: batch[CRC_STARTS..].chunks(CRC_STEP_BYTES), value: 0 }
+    }
+
+    /// Returns the bytes that the step covered, or `None` when the value is complete.
+    pub(crate) fn step(&mut self) -> Option<usize> {
+        let chunk = self.rest.next()?;
+        self.value = crc32c::crc32c_append(self.value, chunk);
+        Some(chunk.len())
+    }
+
+    pub(crate) fn value(&self) -> u32 {
+        self.value
+    }
+}
+
+/// Updates a batch's original header for the records that now follow it, except for the checksum.
+pub(crate) fn describe_remaining(batch: &mut [u8], record_count: u32, newest: UnixMillis) {
+    let length = batch.len() - LENGTH_STARTS;
+    let header = header_mut(batch);
+    header.length.set(length as i32);
+    header.record_count.set(record_count as i32);
+    if header.attributes.get() & ATTRIBUTE_APPEND_TIME == 0 {
+        header.max_timestamp.set(newest.0);
+    }
+}
+
+pub(crate) fn set_crc(batch: &mut [u8], crc: u32) {
+    header_mut(batch).crc.set(crc);
+}

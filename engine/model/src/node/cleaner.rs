@@ -1,0 +1,18 @@
+//! The logic of the log cleaner, without I/O: the map of each key's newest record, and the filter of one batch.
+//!
+//! A round adds the dirty batches to a [`KeyMap`] until it is full, then runs every batch below [`KeyMap::end`] through a
+//! [`BatchFilter`]. A record is removed if the map has a later record of its key, or if it lies below the tombstone horizon
+//! and is a tombstone or has no key. The final result does not depend on where the rounds end.
+//!
+//! The long calls are `async` only to await the caller's pause between slices of work; see [`WorkBudget`].
+
+mod budget;
+mod filter;
+mod key_map;
+mod key_table;
+mod offset_set;
+mod reader;
+
+pub use budget::{WorkBudget, run_unpaused};
+pub use filter::{BatchFilter, Filtered, loses_records};
+pub use key_map::{KEY_MAP_BYTES, KeyMap, Mapped};

@@ -1,0 +1,262 @@
+//! The cleaner's reader of one batch. It validates the records and returns each with its stored bytes. It decompresses in
+//! steps, and copies only records that span two of them. The record layout is in [`crate::records`].
+
+use super::WorkBudget;
+use crate::batch::{BatchView, Compression, SlicedCrc};
+use crate::compression::stream::{self, Decoder};
+use crate::error::{Code, Error, Result};
+use crate::ids::Offset;
+use crate::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use crate::varint::Reader;
+
+/// The largest decompressed record: the largest batch that the native client opens.
+const RECORD_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
+/// The most bytes that one step copies.
+const COPY_BYTES_MAX: usize = 64 * 1024;
+/// The longest encoding of a record's length.
+const LENGTH_BYTES_MAX: usize = 5;
+/// The estimated costs of parsing a record and hashing a short key, and of starting a decoder or one of its steps.
+const RECORD_NANOS: usize = 40;
+const DECODER_NANOS: usize = 2_000;
+
+/// One record of a batch.
+pub(super) struct StoredRecord<'a> {
+    pub(super) offset: Offset,
+    /// The producer's timestamp, also with `LogAppendTime`.
+    pub(super) timestamp: i64,
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) is_tombstone: bool,
+    /// The whole record, including its length.
+    pub(super) bytes: &'a [u8],
+}
+
+impl StoredRecord<'_> {
+    /// The estimated cost of parsing the record and hashing its key.
+    #[inline]
+    pub(super) fn nanos(&self) -> usize {
+        RECORD_NANOS + self.key.map_or(0, <[u8]>::len) / 2
+    }
+}
+
+pub(super) enum Step<'a> {
+    Record(StoredRecord<'a>),
+    /// Some bytes were decompressed or copied.
+    Progress {
+        nanos: usize,
+    },
+    /// The whole batch is valid.
+    End,
+}
+
+pub(super) struct RecordReader<'a> {
+    payload: Payload<'a>,
+    /// The consumed bytes of the payload's current piece.
+    position: usize,
+    /// A record that spans pieces.
+    spanning: Vec<u8>,
+    is_spanning_complete: bool,
+    parser: RecordParser<'a>,
+}
+
+impl<'a> RecordReader<'a> {
+    /// Verifies the batch's checksum first, since a rewritten batch gets a new one that would hide corruption.
+    pub(super) async fn open(
+        batch: BatchView<'a>,
+        budget: &mut WorkBudget<impl AsyncFnMut()>,
+    ) -> Result<RecordReader<'a>> {
+        if batch.is_transactional() {
+            return Err(Error::new(Code::Unsupported, "the batch is transactional"));
+        }
+        if checksum(batch.bytes(), budget).await != batch.crc() {
+            return Err(Error::new(Code::BatchChecksum, "the batch does not match its checksum"));
+        }
+        RecordReader::new(batch)
+    }
+
+    fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
+        Ok(RecordReader {
+            payload: Payload::new(batch)?,
+            position: 0,
+            spanning: Vec::new(),
+            is_spanning_complete: false,
+            parser: RecordParser::new(batch),
+        })
+    }
+
+    /// Returns to the first record. That costs nothing while the reader is in the payload's first piece.
+    pub(super) fn rewind(&mut self) -> Result<()> {
+        let batch = self.parser.batch;
+        if self.payload.advances > 1 {
+            self.payload = Payload::new(batch)?;
+        }
+        self.spanning.clear();
+        (self.position, self.is_spanning_complete, self.parser) = (0, false, RecordParser::new(batch));
+        Ok(())
+    }
+
+    /// Reads up to the next record that matches, and returns its offset.
+    pub(super) async fn find(
+        &mut self,
+        budget: &mut WorkBudget<impl AsyncFnMut()>,
+        matches: impl Fn(&StoredRecord<'_>) -> bool,
+    ) -> Result<Option<Offset>> {
+        loop {
+            let nanos = match self.step()? {
+                Step::Record(record) if matches(&record) => return Ok(Some(record.offset)),
+                Step::Record(record) => record.nanos(),
+                Step::Progress { nanos } => nanos,
+                Step::End => return Ok(None),
+            };
+            if budget.count(nanos) {
+                budget.pause().await;
+            }
+        }
+    }
+
+    /// Must not be called again after the end or an error, except after [`RecordReader::rewind`].
+    #[inline]
+    pub(super) fn step(&mut self) -> Result<Step<'_>> {
+        if self.spanning.is_empty() {
+            let rest = &self.payload.piece()[self.position..];
+            if let Some(bytes) = record_bytes(rest)?.filter(|bytes| *bytes <= rest.len()) {
+                let record = &self.payload.piece()[self.position..][..bytes];
+                self.position += bytes;
+                return self.parser.parse(record).map(Step::Record);
+            }
+        }
+        self.step_across_pieces()
+    }
+
+    fn step_across_pieces(&mut self) -> Result<Step<'_>> {
+        if std::mem::take(&mut self.is_spanning_complete) {
+            self.spanning.clear();
+            return Ok(Step::Progress { nanos: 0 });
+        }
+        let rest = &self.payload.piece()[self.position..];
+        if rest.is_empty() {
+            self.position = 0;
+            return match self.payload.advance()? {
+                Some(nanos) => Ok(Step::Progress { nanos }),
+                None if self.spanning.is_empty() && self.parser.records_left == 0 => Ok(Step::End),
+                None => Err(malformed("the batch ends before its last record")),
+            };
+        }
+        let missing = match record_bytes(&self.spanning)? {
+            Some(bytes) if bytes > RECORD_BYTES_MAX => return Err(too_large(bytes)),
+            Some(bytes) => bytes - self.spanning.len(),
+            None => 1,
+        };
+        let copied = missing.min(rest.len()).min(COPY_BYTES_MAX);
+        self.spanning.extend_from_slice(&rest[..copied]);
+        self.position += copied;
+        if record_bytes(&self.spanning)? != Some(self.spanning.len()) {
+            return Ok(Step::Progress { nanos: copied / 4 });
+        }
+        self.is_spanning_complete = true;
+        self.parser.parse(&self.spanning).map(Step::Record)
+    }
+}
+
+/// The checksum of a whole batch.
+pub(super) async fn checksum(batch: &[u8], budget: &mut WorkBudget<impl AsyncFnMut()>) -> u32 {
+    let mut crc = SlicedCrc::new(batch);
+    while let Some(bytes) = crc.step() {
+        budget.spend(RECORD_NANOS + bytes / 8).await;
+    }
+    crc.value()
+}
+
+/// The size of the record that `bytes` starts with; `None` if its length is incomplete.
+#[inline]
+fn record_bytes(bytes: &[u8]) -> Result<Option<usize>> {
+    if bytes.len() < LENGTH_BYTES_MAX && bytes.iter().all(|byte| *byte >= 0x80) {
+        return Ok(None);
+    }
+    let mut reader = Reader::new(bytes);
+    let body_bytes = reader.len()?;
+    Ok(Some(bytes.len() - reader.left() + body_bytes))
+}
+
+/// The uncompressed records of a batch, in pieces. An uncompressed batch is a single piece.
+struct Payload<'a> {
+    stored: &'a [u8],
+    decoder: Option<Box<dyn Decoder + 'a>>,
+    nanos_per_byte: usize,
+    advances: usize,
+}
+
+impl<'a> Payload<'a> {
+    fn new(batch: BatchView<'a>) -> Result<Payload<'a>> {
+        let decoder = match batch.compression() {
+            Compression::None => None,
+            codec => Some(stream::decoder(codec, batch.payload())?),
+        };
+        let nanos_per_byte = if batch.compression() == Compression::Gzip { 3 } else { 1 };
+        Ok(Payload { stored: batch.payload(), decoder, nanos_per_byte, advances: 0 })
+    }
+
+    #[inline]
+    fn piece(&self) -> &[u8] {
+        self.decoder.as_ref().map_or(self.stored, |decoder| decoder.output())
+    }
+
+    /// Moves to the next piece and returns the work that it took, or `None` at the end.
+    fn advance(&mut self) -> Result<Option<usize>> {
+        let Some(decoder) = &mut self.decoder else { return Ok(None) };
+        self.advances += 1;
+        Ok(decoder.advance()?.then(|| DECODER_NANOS + decoder.output().len() * self.nanos_per_byte))
+    }
+}
+
+/// The validation of consecutive records against their batch's header.
+struct RecordParser<'a> {
+    batch: BatchView<'a>,
+    records_left: u32,
+    /// The smallest offset delta that the next record may have.
+    delta_min: u32,
+}
+
+impl<'a> RecordParser<'a> {
+    fn new(batch: BatchView<'a>) -> RecordParser<'a> {
+        RecordParser { batch, records_left: batch.record_count(), delta_min: 0 }
+    }
+
+    /// `bytes` is exactly one record, according to its length.
+    #[inline]
+    fn parse<'r>(&mut self, bytes: &'r [u8]) -> Result<StoredRecord<'r>> {
+        let left = self.records_left.checked_sub(1);
+        self.records_left = left.ok_or_else(|| malformed("the batch has more records than it declares"))?;
+        let mut reader = Reader::new(bytes);
+        let (_length, _attributes) = (reader.len()?, reader.byte()?);
+        let timestamp = self.batch.base_timestamp().0.checked_add(reader.long()?);
+        let timestamp = timestamp.ok_or_else(|| malformed("a record's timestamp is out of range"))?;
+        let deltas = self.delta_min..=self.batch.last_offset_delta();
+        let delta = u32::try_from(reader.int()?).ok().filter(|delta| deltas.contains(delta));
+        let delta =
+            delta.ok_or_else(|| malformed("a record's offset is out of order or outside its batch"))?;
+        self.delta_min = delta + 1;
+        let (key, value) = (reader.nullable()?, reader.nullable()?);
+        for _ in 0..reader.len()? {
+            let header_key_bytes = reader.len()?;
+            reader.take(header_key_bytes)?;
+            reader.nullable()?;
+        }
+        if !reader.is_empty() {
+            return Err(malformed("a record has trailing bytes after its headers"));
+        }
+        let offset = self.batch.base_offset().plus(u64::from(delta));
+        Ok(StoredRecord { offset, timestamp, key, is_tombstone: value.is_none(), bytes })
+    }
+}
+
+#[cold]
+fn malformed(message: &str) -> Error {
+    Error::new(Code::InvalidBatch, message)
+}
+
+#[cold]
+fn too_large(bytes: usize) -> Error {
+    let message =
+        format!("a record has {bytes} bytes once decompressed, over the limit of {RECORD_BYTES_MAX}");
+    Error::new(Code::BatchTooLarge, message)
+}
