@@ -11,6 +11,7 @@ pub mod journal;
 mod partition_label;
 pub mod raft_group_log;
 pub mod raft_group_state;
+mod ranges;
 mod read_retry;
 pub mod recovery;
 pub mod recovery_paths;
@@ -25,6 +26,7 @@ pub use partition_label::PartitionLabel;
 pub use raft_group_log::RaftGroupLog;
 pub use raft_group_state::{CorruptRange, RaftGroupState};
 pub use recovery::{Recovered, RecoveredRaftGroup};
+pub use segment::{Cleaning, HorizonConflict, Origin, SegmentInfo, SourceOffsets, UnsealedInfo};
 pub use shard_log::{
-    Backfill, LogEvents, LogStats, Pieces, RollLimits, ShardLog, ShardLogSpec, SnapshotState,
+    Backfill, LogEvents, LogStats, Pieces, Replacement, RollLimits, ShardLog, ShardLogSpec, SnapshotState,
 };

@@ -3,6 +3,7 @@
 
 use crate::PartitionLabel;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
+use crate::ranges::without;
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -34,6 +35,8 @@ pub struct RaftGroupLog<B: IoBackend> {
     pub(crate) flush_queued: Cell<bool>,
     /// The approximate journal bytes of the last checkpoint written since startup.
     pub(crate) checkpoint_bytes: Cell<usize>,
+    /// The number of checkpoints queued since startup. It wraps around.
+    pub(crate) checkpoints_queued: Cell<u32>,
     removed: Cell<bool>,
     incarnation: Cell<u32>,
     /// The entries other than batches that recovery has applied.
@@ -63,6 +66,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
             parts_from: Cell::new(None),
             flush_queued: Cell::new(false),
             checkpoint_bytes: Cell::new(0),
+            checkpoints_queued: Cell::new(0),
             removed: Cell::new(false),
             incarnation: Cell::new(0),
             replayed: RefCell::default(),
@@ -180,6 +184,14 @@ impl<B: IoBackend> RaftGroupLog<B> {
     pub(crate) fn note_backfilled(&self, to: Offset) {
         let mut state = self.state.borrow_mut();
         state.note_backfilled(to);
+        self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
+    }
+
+    /// Records that the segments now have all records of a range, which may extend the log of a backup.
+    pub(crate) fn note_replaced(&self, from: Offset, to: Offset) {
+        let mut state = self.state.borrow_mut();
+        state.holes = without(&state.holes, (from, to));
+        state.next_offset = state.next_offset.max(to);
         self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
     }
 

@@ -15,6 +15,7 @@ mod install;
 mod large_checkpoint;
 mod no_quorum;
 mod removal;
+mod replacement;
 mod segment_flusher;
 mod space;
 
@@ -42,6 +43,7 @@ use bypass::Bypass;
 pub(crate) use checkpointer::join_parts;
 pub use flumen_model::Pieces;
 pub use install::SnapshotState;
+pub use replacement::Replacement;
 use space::DiskSpace;
 
 /// The location and size limits of a shard's log.
@@ -179,6 +181,8 @@ pub struct ShardLog<B: IoBackend> {
     due: RefCell<BTreeSet<RaftGroupId>>,
     /// The data directory is known to belong to a cluster member.
     pub(crate) is_member: Cell<bool>,
+    /// The data directory is known to have the compaction feature.
+    has_compaction: Cell<bool>,
     /// The ticket of the latest Raft group removal, until it is durable.
     removal: Cell<Option<Ticket>>,
     stats: Cell<LogStats>,
@@ -221,6 +225,7 @@ impl<B: IoBackend> ShardLog<B> {
             awaits_commits: Cell::new(false),
             due: RefCell::default(),
             is_member: Cell::new(false),
+            has_compaction: Cell::new(false),
             removal: Cell::new(None),
             stats: Cell::default(),
             checkpoint_sequence: Cell::new(sequence),

@@ -79,7 +79,7 @@ impl Cache {
         *self = Cache::new(start, self.batches.back().map_or(self.last_evicted, |last| last.index));
     }
 
-    /// Records that batches up to `end` were backfilled into the segments without passing through the cache.
+    /// Records that batches up to `end` were backfilled or replaced in the segments without passing through the cache.
     pub(crate) fn note_backfilled(&mut self, end: u64) {
         self.start = self.start.max(end);
     }
@@ -87,6 +87,11 @@ impl Cache {
     /// The Raft index of the newest batch that is not cached.
     pub(crate) fn last_evicted(&self) -> u64 {
         self.last_evicted
+    }
+
+    /// The offset from which all records are cached.
+    pub(crate) fn start(&self) -> u64 {
+        self.start
     }
 
     /// Whether all records from an offset on are cached.

@@ -41,22 +41,46 @@ impl FileKind {
     }
 }
 
+/// The identity of a segment's files. A replacement may have the base offset of the segment that it replaces,
+/// but has a higher generation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SegmentId {
+    pub(crate) base_offset: u64,
+    pub(crate) generation: u64,
+}
+
+impl SegmentId {
+    const MIN: SegmentId = SegmentId { base_offset: 0, generation: 0 };
+    const MAX: SegmentId = SegmentId { base_offset: u64::MAX, generation: u64::MAX };
+}
+
 /// The path of a segment's file.
-pub(crate) fn path(dir: &Path, base_offset: u64, kind: FileKind) -> PathBuf {
-    dir.join(format!("{base_offset:020}.{}", kind.extension()))
+pub(crate) fn path(dir: &Path, segment: SegmentId, kind: FileKind) -> PathBuf {
+    let (base_offset, extension) = (segment.base_offset, kind.extension());
+    dir.join(match segment.generation {
+        0 => format!("{base_offset:020}.{extension}"),
+        generation => format!("{base_offset:020}.{generation}.{extension}"),
+    })
+}
+
+/// The generation in a file's name; 0 if it has none.
+pub(crate) fn generation_of(path: &Path) -> u64 {
+    let second = path.file_name().and_then(|name| name.to_str()?.split('.').nth(1));
+    // Parsed as a signed number, so that the generations after it cannot overflow.
+    second.and_then(|part| u64::try_from(part.parse::<i64>().ok()?).ok()).unwrap_or(0)
 }
 
 /// The temporary path under which an index is rebuilt.
-pub(crate) fn rebuilt_index_path(dir: &Path, base_offset: u64) -> PathBuf {
-    dir.join(format!("{base_offset:020}.idx.new"))
+pub(crate) fn rebuilt_index_path(dir: &Path, segment: SegmentId) -> PathBuf {
+    path(dir, segment, FileKind::Index).with_extension("idx.new")
 }
 
 /// The files that may stay open even during a descriptor shortage. With fewer, every write would have to
 /// reopen its files.
 const OPEN_FILES_MIN: usize = 16;
 
-type FileKey = (u64, u64, FileKind);
-type BlockKey = (u64, u64, u32);
+type FileKey = (u64, SegmentId, FileKind);
+type BlockKey = (u64, SegmentId, u32);
 
 /// The open segment files and cached index blocks of one shard, shared by its partitions. It holds at most
 /// [`flumen_model::node::limits::Limits::open_segments_max`] files, and as many 4 KiB blocks.
@@ -117,46 +141,48 @@ impl<B: IoBackend> OpenFiles<B> {
     }
 
     /// Returns the file if it is open.
-    pub(crate) fn get(&self, owner: u64, base_offset: u64, kind: FileKind) -> Option<B::File> {
-        self.files.borrow_mut().get((owner, base_offset, kind)).cloned()
+    pub(crate) fn get(&self, owner: u64, segment: SegmentId, kind: FileKind) -> Option<B::File> {
+        self.files.borrow_mut().get((owner, segment, kind)).cloned()
     }
 
     /// Adds an open file to the cache.
-    pub(crate) fn put(&self, owner: u64, base_offset: u64, kind: FileKind, file: B::File) {
+    pub(crate) fn put(&self, owner: u64, segment: SegmentId, kind: FileKind, file: B::File) {
         // Dropping the evicted file closes its descriptor, which must not happen while the cache is borrowed.
-        let evicted = self.files.borrow_mut().put((owner, base_offset, kind), file);
+        let evicted = self.files.borrow_mut().put((owner, segment, kind), file);
         drop(evicted);
     }
 
     /// Returns an index block if it is cached.
-    pub(crate) fn block(&self, owner: u64, base_offset: u64, block: u32) -> Option<Rc<IndexBlock>> {
-        self.blocks.borrow_mut().get((owner, base_offset, block)).cloned()
+    pub(crate) fn block(&self, owner: u64, segment: SegmentId, block: u32) -> Option<Rc<IndexBlock>> {
+        self.blocks.borrow_mut().get((owner, segment, block)).cloned()
     }
 
     /// Adds an index block to the cache.
-    pub(crate) fn put_block(&self, owner: u64, base_offset: u64, block: u32, entries: Rc<IndexBlock>) {
-        self.blocks.borrow_mut().put((owner, base_offset, block), entries);
+    pub(crate) fn put_block(&self, owner: u64, segment: SegmentId, block: u32, entries: Rc<IndexBlock>) {
+        self.blocks.borrow_mut().put((owner, segment, block), entries);
     }
 
     /// Closes a segment's files and drops its cached index blocks.
-    pub(crate) fn forget(&self, owner: u64, base_offset: u64) {
-        let files = (owner, base_offset, FileKind::Log)..=(owner, base_offset, FileKind::Index);
+    pub(crate) fn forget(&self, owner: u64, segment: SegmentId) {
+        let files = (owner, segment, FileKind::Log)..=(owner, segment, FileKind::Index);
         let closed = self.files.borrow_mut().forget(files);
         drop(closed);
-        self.blocks.borrow_mut().forget((owner, base_offset, 0)..=(owner, base_offset, u32::MAX));
+        self.blocks.borrow_mut().forget((owner, segment, 0)..=(owner, segment, u32::MAX));
     }
 
     /// Closes one of a segment's files.
-    pub(crate) fn close(&self, owner: u64, base_offset: u64, kind: FileKind) {
-        let closed = self.files.borrow_mut().forget((owner, base_offset, kind)..=(owner, base_offset, kind));
+    pub(crate) fn close(&self, owner: u64, segment: SegmentId, kind: FileKind) {
+        let closed = self.files.borrow_mut().forget((owner, segment, kind)..=(owner, segment, kind));
         drop(closed);
     }
 
     /// Closes all files of a partition.
     pub(crate) fn forget_owner(&self, owner: u64) {
-        let closed =
-            self.files.borrow_mut().forget((owner, 0, FileKind::Log)..=(owner, u64::MAX, FileKind::Index));
+        let closed = self
+            .files
+            .borrow_mut()
+            .forget((owner, SegmentId::MIN, FileKind::Log)..=(owner, SegmentId::MAX, FileKind::Index));
         drop(closed);
-        self.blocks.borrow_mut().forget((owner, 0, 0)..=(owner, u64::MAX, u32::MAX));
+        self.blocks.borrow_mut().forget((owner, SegmentId::MIN, 0)..=(owner, SegmentId::MAX, u32::MAX));
     }
 }

@@ -10,12 +10,14 @@
 //! - `write`: flushes, fsyncs, journal bypass and backfill
 //! - `read`: fetches, and lookups by offset and timestamp
 //! - `retention`: expiry, trimming and file deletion
+//! - `compaction`: segment replacement, cleaned offsets and the tombstone horizon
 //! - `repair`: verification, index rebuilds and rewrites of corrupt records
 //!
 //! They share `format` (specified in `FORMAT-segments.md`), `files` (the open files) and `cache` (the newest
 //! batches).
 
 mod cache;
+mod compaction;
 mod files;
 mod format;
 mod read;
@@ -27,6 +29,8 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+pub use compaction::info::{SegmentInfo, UnsealedInfo};
+pub use compaction::swap::{Cleaning, HorizonConflict, Origin, SourceOffsets};
 pub use files::OpenFiles;
 pub(crate) use files::write_failed;
 pub use format::index_file::fuzz_index;

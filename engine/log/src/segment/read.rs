@@ -26,7 +26,7 @@ impl<B: IoBackend> Segments<B> {
     /// Reads complete batches from the one that contains `from` (or the next one) up to the exclusive `end`,
     /// which is at most the high watermark. The result stays within `bytes_max` and one segment, but includes
     /// the first batch even if it is larger. Each returned buffer holds consecutive complete batches. The
-    /// result is empty at the end of the log.
+    /// result is empty only if the range has no complete batch.
     ///
     /// # Errors
     /// `OffsetOutOfRange` if `from` is outside the stored offsets; `Corrupt`, with file and position, if the
@@ -60,9 +60,9 @@ impl<B: IoBackend> Segments<B> {
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Result<()> {
-        self.check_range(from)?;
-        let mut index_rebuilt = false;
+        let (mut from, mut index_rebuilt) = (from, false);
         loop {
+            self.check_range(from)?;
             let mut runs = Vec::new();
             if self.cached(from, end, bytes_max, &mut runs) {
                 if !runs.is_empty() {
@@ -70,10 +70,20 @@ impl<B: IoBackend> Segments<B> {
                 }
                 return Ok(());
             }
-            let (from, end) = self.inner().around_lost(from, end);
-            let view = self.view_at(from.0).expect("a batch that is not cached is in a segment");
-            let fault = match self.read_view(backend, budget, &view, from..end, bytes_max, sink).await {
+            let (start, stop) = self.inner().around_lost(from, end);
+            let Some(view) = self.view_at(start.0) else {
+                // A replacement left no batch between here and the cached ones.
+                from = Offset(self.inner().cache.start());
+                continue;
+            };
+            if view.base_offset() >= stop.0 && stop < end {
+                // There is no batch before the next lost range.
+                from = stop;
+                continue;
+            }
+            let fault = match self.read_view(backend, budget, &view, start..stop, bytes_max, sink).await {
                 Ok(()) => return Ok(()),
+                Err(_) if !self.is_listed(view.id()) => continue,
                 Err(fault) if index_rebuilt => fault,
                 Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
                     Ok(()) => {
@@ -83,9 +93,10 @@ impl<B: IoBackend> Segments<B> {
                     Err(fault) => fault,
                 },
             };
-            // The log start offset may have passed `from` during the read.
-            self.check_range(from)?;
-            return Err(self.suspect(&view, fault));
+            // A segment that was trimmed or replaced during the read is not corrupt.
+            if self.is_listed(view.id()) {
+                return Err(self.suspect(&view, fault));
+            }
         }
     }
 
@@ -160,7 +171,7 @@ impl<B: IoBackend> Segments<B> {
             splitter.out.clear();
             match fed {
                 Err(malformed) if taken.get() == 0 => {
-                    let path = self.path(view.base_offset(), FileKind::Log);
+                    let path = self.path_of(view.id(), FileKind::Log);
                     return Err(ReadFault::new(&path, malformed.position, malformed.what));
                 }
                 Err(_) => return Ok(()),
@@ -169,7 +180,7 @@ impl<B: IoBackend> Segments<B> {
         }
         match splitter.cut_off_at() {
             Some(position) if taken.get() == 0 => {
-                let path = self.path(view.base_offset(), FileKind::Log);
+                let path = self.path_of(view.id(), FileKind::Log);
                 Err(ReadFault::new(&path, position, "the segment ends within a batch"))
             }
             _ => Ok(()),

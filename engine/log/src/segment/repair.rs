@@ -47,12 +47,13 @@ impl<B: IoBackend> Segments<B> {
         fault: ReadFault,
     ) -> Checked<()> {
         let base_offset = view.base_offset();
-        let path = self.path(base_offset, FileKind::Index);
+        let path = self.path_of(view.id(), FileKind::Index);
         if fault.file != path || fault.shortage.is_some() {
             return Err(fault);
         }
         let _write_lock = self.write_lock.acquire(1).await;
-        let Some(view) = self.view_of(base_offset).filter(|_| self.may_write()) else { return Err(fault) };
+        let current = self.view_of(base_offset).filter(|current| current.id() == view.id());
+        let Some(view) = current.filter(|_| self.may_write()) else { return Err(fault) };
         let (findings, rebuild) = self.scan_segment(backend, budget, view).await;
         if let Some(corruption) = findings.corruptions.iter().find(|corruption| !corruption.in_index) {
             return Err(ReadFault::new(&corruption.file, corruption.position, &corruption.what));
@@ -113,6 +114,7 @@ impl<B: IoBackend> Segments<B> {
         repaired: &mut RepairReport,
     ) -> Result<()> {
         let (base_offset, is_active) = (view.base_offset(), !view.is_sealed());
+        let index_path = self.path_of(view.id(), FileKind::Index);
         let (mut findings, _) = self.scan_segment(backend, budget, view).await;
         let is_too_much = findings.lost.iter().any(|&(_, to)| to > kept_from);
         if findings.corruptions.is_empty() || is_too_much || !self.may_write() {
@@ -120,7 +122,7 @@ impl<B: IoBackend> Segments<B> {
         }
         if findings.in_index() || is_active {
             self.rebuild_index(backend, budget, base_offset).await?;
-            repaired.indexes.extend(findings.in_index().then(|| self.path(base_offset, FileKind::Index)));
+            repaired.indexes.extend(findings.in_index().then_some(index_path));
             let view = self.view_of(base_offset).expect("no segment is trimmed while the write lock is held");
             findings = self.scan_segment(backend, budget, view).await.0;
         }

@@ -3,6 +3,7 @@
 
 pub(super) mod delete;
 mod expiry;
+mod orphans;
 pub(super) mod recycle;
 pub(super) mod retained;
 pub(super) mod trim;

@@ -3,8 +3,9 @@
 //! and no borrow of its state is held across an await.
 
 use crate::segment::cache::Cache;
+use crate::segment::compaction::CompactionState;
 use crate::segment::files::dir_syncs::SyncEpoch;
-use crate::segment::files::{FileKind, OpenFiles, path};
+use crate::segment::files::{FileKind, OpenFiles, SegmentId, path};
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::lost_ranges::LostRanges;
 use crate::segment::format::sealed::SealedSegment;
@@ -68,6 +69,8 @@ impl BatchRef {
 pub struct Segments<B: IoBackend> {
     pub(super) spec: SegmentsSpec<B>,
     pub(super) owner: u64,
+    /// The generation of the segments that this handle writes: 0, except for the output of a replacement.
+    pub(super) generation: u64,
     inner: RefCell<Inner>,
     /// Serializes flushes, fsyncs, trims and index rebuilds.
     pub(super) write_lock: Semaphore,
@@ -75,6 +78,8 @@ pub struct Segments<B: IoBackend> {
     pub(super) bypass_done: Notify,
     /// The staged segments of a running backfill, in the same directory.
     pub(super) staged: RefCell<Option<Rc<Segments<B>>>>,
+    /// The output of a running segment replacement, in the same directory.
+    pub(super) replacement: RefCell<Option<Rc<Segments<B>>>>,
 }
 
 pub(super) struct Inner {
@@ -101,6 +106,8 @@ pub(super) struct Inner {
     pub(super) active: Option<Rc<ActiveSegment>>,
     pub(super) cache: Cache,
     pub(super) bypass: BypassState,
+    /// Allocated on first use.
+    pub(super) compaction: Option<Box<CompactionState>>,
     /// The roll limits of the last flush.
     pub(super) roll: Option<RollLimits>,
     /// The allocated size of the active segment's file; `None` until it is opened.
@@ -132,6 +139,7 @@ impl<B: IoBackend> Segments<B> {
             covered: (0, 0),
             terms: Terms::default(),
             sealed: Vec::new(),
+            horizon: None,
             lost: LostRanges::default(),
             active: None,
             pending: Vec::new(),
@@ -170,6 +178,7 @@ impl<B: IoBackend> Segments<B> {
             active: state.active.clone(),
             cache,
             bypass: BypassState::default(),
+            compaction: state.horizon.map(|horizon| Box::new(CompactionState::restored(horizon))),
             roll: None,
             allocated: None,
             dirty: Vec::new(),
@@ -178,14 +187,15 @@ impl<B: IoBackend> Segments<B> {
             failed: false,
             retired: false,
         };
-        let part = RefCell::new(None);
         Segments {
             spec,
             owner,
+            generation: 0,
             inner: RefCell::new(inner),
             write_lock: Semaphore::new(1),
             bypass_done: Notify::new(),
-            staged: part,
+            staged: RefCell::new(None),
+            replacement: RefCell::new(None),
         }
     }
 
@@ -202,8 +212,28 @@ impl<B: IoBackend> Segments<B> {
         self.inner.borrow_mut()
     }
 
+    /// The identity of a segment that this handle writes.
+    pub(super) fn id(&self, base_offset: u64) -> SegmentId {
+        SegmentId { base_offset, generation: self.generation }
+    }
+
+    /// The path of a file that this handle writes.
     pub(super) fn path(&self, base_offset: u64, kind: FileKind) -> PathBuf {
-        path(&self.spec.dir, base_offset, kind)
+        self.path_of(self.id(base_offset), kind)
+    }
+
+    /// The path of a file of any generation.
+    pub(super) fn path_of(&self, segment: SegmentId, kind: FileKind) -> PathBuf {
+        path(&self.spec.dir, segment, kind)
+    }
+
+    /// Whether a segment is still part of the partition, and was neither trimmed nor replaced.
+    pub(super) fn is_listed(&self, segment: SegmentId) -> bool {
+        let inner = self.inner();
+        match inner.sealed.binary_search_by_key(&segment.base_offset, |sealed| sealed.base_offset) {
+            Ok(at) => inner.sealed[at].id() == segment,
+            Err(_) => inner.active.as_ref().is_some_and(|active| self.id(active.base_offset) == segment),
+        }
     }
 
     /// Appends the next committed batch to the cache.
@@ -245,6 +275,7 @@ impl<B: IoBackend> Segments<B> {
             covered: inner.covered,
             terms: inner.terms.clone(),
             sealed: inner.sealed.clone(),
+            horizon: inner.horizon(),
             lost: inner.lost.clone(),
             active: inner.active.clone(),
             pending: inner.cache.pending().cloned().collect(),
@@ -355,6 +386,10 @@ impl<B: IoBackend> Segments<B> {
         }
         let _write_lock = self.write_lock.acquire(1).await;
         self.inner_mut().retired = true;
+        let replacement = self.replacement.borrow().clone();
+        if let Some(output) = replacement {
+            Box::pin(output.retire()).await;
+        }
         self.wait_for_bypass_writes().await;
         self.spec.open_files.forget_owner(self.owner);
     }
@@ -374,6 +409,12 @@ impl<B: IoBackend> Segments<B> {
 }
 
 impl Inner {
+    /// The base offset of the active segment, or of the one that the next flush starts.
+    pub(super) fn unsealed_from(&self) -> Option<u64> {
+        let pending = || self.cache.pending().next().map(|batch| batch.base_offset);
+        self.active.as_ref().map(|active| active.base_offset).or_else(pending)
+    }
+
     /// Narrows the range of a read so that it excludes lost ranges.
     pub(super) fn around_lost(&self, from: Offset, end: Offset) -> (Offset, Offset) {
         let from = self.lost.skip(from.0);

@@ -188,6 +188,35 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
+    /// Writes two checkpoints of a partition, each in its own journal write, and waits until they are durable.
+    /// Recovery falls back to the previous checkpoint if the newest is corrupt, so only then is it certain
+    /// that no earlier segment list returns. Returns false if the log closes or the partition is removed first.
+    pub(super) async fn checkpoint_twice(
+        &self,
+        log: &Rc<RaftGroupLog<B>>,
+        events: &dyn LogEvents,
+    ) -> Result<bool> {
+        // Checkpoints that captured an earlier list are waiting for their fsync, and are queued before this
+        // one returns.
+        log.segments().expect("only partitions replace segments").sync(&self.backend).await?;
+        let mut durable = 0;
+        while durable < 2 {
+            if self.closing.get() || log.is_removed() {
+                return Ok(false);
+            }
+            let (queued, incarnation) = (log.checkpoints_queued.get(), log.incarnation());
+            self.checkpoint(log, events).await?;
+            if log.checkpoints_queued.get() != queued {
+                self.expedite();
+                self.written().await;
+                durable += 1;
+            } else if log.incarnation() == incarnation {
+                return Ok(false);
+            }
+        }
+        Ok(!self.closing.get() && !log.is_removed())
+    }
+
     /// Queues a checkpoint. A large one is split into parts, so that appends of other Raft groups can
     /// interleave.
     pub(super) fn append_state(&self, raft_group: RaftGroupId, state: &RaftGroupState) {
@@ -201,7 +230,10 @@ impl<B: IoBackend> ShardLog<B> {
     /// Queues all parts of a checkpoint but the last, which it returns.
     pub(super) fn append_parts(&self, raft_group: RaftGroupId, state: &RaftGroupState) -> Frame {
         let whole = state.encode();
-        self.raft_group(raft_group).iter().for_each(|log| log.checkpoint_bytes.set(frame_bytes(whole.len())));
+        if let Some(log) = self.raft_group(raft_group) {
+            log.checkpoint_bytes.set(frame_bytes(whole.len()));
+            log.checkpoints_queued.set(log.checkpoints_queued.get().wrapping_add(1));
+        }
         let point = state.start.clone();
         let sequence = self.next_checkpoint();
         let frame = |kind, part, payload| part_frame(kind, raft_group, &point, sequence, part, payload);

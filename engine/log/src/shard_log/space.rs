@@ -1,6 +1,6 @@
 //! Disk space monitoring. There are three thresholds: one logs a warning, one rejects produce requests, and
-//! the last is a reserve file. The reserve is deleted when a segment flush or a deletion runs out of space,
-//! so that both can finish.
+//! the last is a reserve file. The reserve is deleted when a segment flush, a deletion or a segment
+//! replacement runs out of space, so that it can finish.
 //!
 //! Produce requests are accepted again only once the reserve is recreated. That proves that there is space,
 //! even if a quota is smaller than the filesystem. This module never decides which records are deleted.
@@ -16,6 +16,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+/// A claim on the space of the released reserve file, which is not recreated while one exists.
+pub(super) struct ReserveLoan {
+    _loans: Rc<()>,
+}
+
 /// The disk space state of one shard.
 pub(super) struct DiskSpace<B: IoBackend> {
     /// Produce requests are rejected.
@@ -27,6 +32,8 @@ pub(super) struct DiskSpace<B: IoBackend> {
     is_low: Cell<bool>,
     /// The reserve file is fully allocated. False until the first [`ShardLog::check_disk_space`].
     reserve: Cell<bool>,
+    /// Shared with each [`ReserveLoan`].
+    loans: Rc<()>,
     /// An operation other than a segment flush ran out of space.
     needs_space: Cell<bool>,
     /// The partitions whose segment flush ran out of space.
@@ -40,6 +47,7 @@ impl<B: IoBackend> Default for DiskSpace<B> {
             margin: Cell::default(),
             is_low: Cell::new(false),
             reserve: Cell::new(false),
+            loans: Rc::default(),
             needs_space: Cell::new(false),
             deferred_flushes: RefCell::default(),
         }
@@ -116,7 +124,7 @@ impl<B: IoBackend> ShardLog<B> {
             self.release_reserve().await?;
             self.space.needs_space.set(false);
             self.space.deferred_flushes.take().values().for_each(|log| self.queue_flush(log));
-        } else if !self.space.reserve.get() {
+        } else if !self.space.reserve.get() && Rc::strong_count(&self.space.loans) == 1 {
             self.ensure_reserve(free).await?;
         }
         if free < limits.disk_refuse_bytes {
@@ -141,6 +149,24 @@ impl<B: IoBackend> ShardLog<B> {
                 .await;
         }
         Ok(free)
+    }
+
+    /// Runs an operation of a segment replacement. The first time that one runs out of space, this releases
+    /// the reserve and retries, because compaction needs space before it frees any.
+    pub(super) async fn with_reserve<T, F: Future<Output = Result<T>>>(
+        &self,
+        loan: &mut Option<ReserveLoan>,
+        attempt: impl Fn() -> F,
+    ) -> Result<T> {
+        match attempt().await {
+            Err(error) if error.code == Code::DiskFull && loan.is_none() => {
+                *loan = Some(ReserveLoan { _loans: self.space.loans.clone() });
+                self.space.reject_produce(&error.message);
+                self.release_reserve().await?;
+                attempt().await
+            }
+            result => result,
+        }
     }
 
     /// A journal without a free file has to create one. This closes cached segment files if no file

@@ -1,6 +1,8 @@
 //! The offset ranges whose loss was accepted in a repair, because their stored bytes are corrupt. Ranges are
 //! added only by a repair.
 
+use crate::ranges::without;
+
 /// Half-open offset ranges that are sorted, non-empty and not adjacent.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct LostRanges {
@@ -30,6 +32,11 @@ impl LostRanges {
             to = to.max(touched[touched.len() - 1].1);
         }
         self.ranges.splice(first..end, [(from, to)]);
+    }
+
+    /// Removes the offsets of a range whose segments were replaced.
+    pub(crate) fn remove(&mut self, from: u64, to: u64) {
+        self.ranges = without(&self.ranges, (from, to));
     }
 
     /// Drops the ranges that are entirely below an offset.

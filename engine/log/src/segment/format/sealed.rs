@@ -1,6 +1,7 @@
 //! The metadata of a sealed, immutable segment. The list of these in the partition's checkpoint is the
 //! manifest: a file that is not listed is an orphan. It holds no file descriptor and no index.
 
+use crate::segment::files::SegmentId;
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::index_file::INDEX_BLOCK_ENTRIES;
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
@@ -18,6 +19,12 @@ pub(crate) struct SealedSegment {
     pub(crate) max_timestamp: i64,
     /// The first batch's Raft index.
     pub(crate) first_index: u64,
+    /// 0, or the number of the replacement that wrote it.
+    pub(crate) generation: u64,
+    /// It has no record that a record below this offset supersedes. At least the base offset.
+    pub(crate) cleaned: u64,
+    /// It has no tombstone and no record without a key below this offset. At least the base offset.
+    pub(crate) purged: u64,
 }
 
 impl SealedSegment {
@@ -29,7 +36,15 @@ impl SealedSegment {
             bytes: active.bytes,
             max_timestamp: active.max_timestamp,
             first_index: active.first_index,
+            generation: 0,
+            cleaned: active.base_offset,
+            purged: active.base_offset,
         }
+    }
+
+    /// The identity of its files.
+    pub(crate) fn id(&self) -> SegmentId {
+        SegmentId { base_offset: self.base_offset, generation: self.generation }
     }
 
     /// The size of the data file, in whole blocks.
@@ -51,6 +66,7 @@ impl SealedSegment {
     pub(crate) fn is_valid(&self) -> bool {
         self.base_offset < self.end_offset
             && self.end_offset <= i64::MAX as u64
+            && self.base_offset <= self.cleaned.min(self.purged)
             && (1..=u64::from(u32::MAX)).contains(&self.bytes)
     }
 }

@@ -1,7 +1,16 @@
 //! The seeds of a segment's checksums. They make a chunk or index entry from another data directory,
 //! partition, segment or position fail its check like corrupt data. Seeds are deterministic and not secret.
 
+use crate::segment::files::SegmentId;
 use crc32c::crc32c_append;
+
+/// The seed that takes the place of the partition's seed for the segments of a generation.
+pub(crate) fn generation_seed(partition_seed: u32, generation: u64) -> u32 {
+    match generation {
+        0 => partition_seed,
+        _ => crc32c_append(partition_seed, &generation.to_le_bytes()),
+    }
+}
 
 /// The seed of one segment, derived from the partition's seed and the segment's base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +20,11 @@ impl SegmentSeed {
     /// The seed of the segment that begins at `base_offset`.
     pub(crate) fn new(partition_seed: u32, base_offset: u64) -> SegmentSeed {
         SegmentSeed(crc32c_append(partition_seed, &base_offset.to_le_bytes()))
+    }
+
+    /// The seed of a segment of any generation.
+    pub(crate) fn of(partition_seed: u32, segment: SegmentId) -> SegmentSeed {
+        SegmentSeed::new(generation_seed(partition_seed, segment.generation), segment.base_offset)
     }
 
     /// The initial value of a chunk's checksum.

@@ -16,8 +16,8 @@ use flumen_model::{Code, Error, Result};
 use std::rc::Rc;
 use zerocopy::{FromBytes, IntoBytes};
 
-/// The version this code writes.
-const VERSION: u16 = 1;
+/// The newest version. A partition that was never compacted has version 1.
+const VERSION: u16 = 2;
 const HAS_ACTIVE: u16 = 1;
 const HAS_LOST: u16 = 2;
 const SEALED_BYTES: usize = 40;
@@ -38,6 +38,8 @@ pub struct SegmentsState {
     pub(crate) terms: Terms,
     /// Oldest first.
     pub(crate) sealed: Vec<SealedSegment>,
+    /// The tombstone horizon; `None` if the partition was never compacted.
+    pub(crate) horizon: Option<u64>,
     /// The corrupt ranges whose loss was accepted.
     pub(crate) lost: LostRanges,
     pub(crate) active: Option<Rc<ActiveSegment>>,
@@ -56,7 +58,7 @@ impl SegmentsState {
         let mut out = BytesMut::with_capacity(
             64 + self.sealed.len() * SEALED_BYTES + 2 * INDEX_BLOCK_ENTRIES * ENTRY_BYTES,
         );
-        out.put_u16_le(VERSION);
+        out.put_u16_le(if self.horizon.is_some() { VERSION } else { 1 });
         let has_lost = !self.lost.ranges().is_empty();
         out.put_u16_le(
             if self.active.is_some() { HAS_ACTIVE } else { 0 } | if has_lost { HAS_LOST } else { 0 },
@@ -65,6 +67,7 @@ impl SegmentsState {
         out.put_u64_le(self.end_offset);
         out.put_u64_le(self.covered.0);
         out.put_u32_le(self.covered.1);
+        self.horizon.iter().for_each(|horizon| out.put_u64_le(*horizon));
         out.put_u32_le(self.terms.runs().len() as u32);
         for run in self.terms.runs() {
             out.put_u64_le(run.first_index);
@@ -73,7 +76,7 @@ impl SegmentsState {
         }
         out.put_u32_le(self.sealed.len() as u32);
         for segment in &self.sealed {
-            put_sealed(&mut out, segment);
+            put_sealed(&mut out, segment, self.horizon.is_some());
         }
         if has_lost {
             out.put_u32_le(self.lost.ranges().len() as u32);
@@ -99,11 +102,11 @@ impl SegmentsState {
     pub fn decode(bytes: Bytes) -> Result<SegmentsState> {
         let mut reader = Reader::new(bytes, "the segment state");
         let version = reader.u16()?;
-        if version != VERSION {
+        if !(1..=VERSION).contains(&version) {
             return Err(Error::new(
                 Code::Unsupported,
                 format!(
-                    "the segment state has version {version}, but this build reads {VERSION}; run a \
+                    "the segment state has version {version}, but this build reads up to {VERSION}; run a \
                      newer version of Flumen"
                 ),
             ));
@@ -112,10 +115,12 @@ impl SegmentsState {
         let trimmed_below = reader.u64()?;
         let end_offset = reader.u64()?;
         let covered = (reader.u64()?, reader.u32()?);
+        let horizon = (version > 1).then(|| reader.u64()).transpose()?;
         let terms =
             (0..reader.count(TERM_BYTES)?).map(|_| term_run(&mut reader)).collect::<Result<Vec<_>>>()?;
-        let sealed =
-            (0..reader.count(SEALED_BYTES)?).map(|_| sealed(&mut reader)).collect::<Result<Vec<_>>>()?;
+        let sealed = (0..reader.count(SEALED_BYTES)?)
+            .map(|_| sealed(&mut reader, version > 1))
+            .collect::<Result<Vec<_>>>()?;
         let has_lost = flags & HAS_LOST != 0;
         let lost = (0..if has_lost { reader.count(LOST_BYTES)? } else { 0 })
             .map(|_| Ok((reader.u64()?, reader.u64()?)))
@@ -132,8 +137,17 @@ impl SegmentsState {
         let invalid = || Error::new(Code::Corrupt, "the segment state is inconsistent");
         let lost = LostRanges::from_ranges(lost).filter(|lost| lost.ranges().is_empty() != has_lost);
         let lost = lost.ok_or_else(invalid)?;
-        let state =
-            SegmentsState { trimmed_below, end_offset, covered, terms, sealed, lost, active, pending };
+        let state = SegmentsState {
+            trimmed_below,
+            end_offset,
+            covered,
+            terms,
+            sealed,
+            horizon,
+            lost,
+            active,
+            pending,
+        };
         match flags & !(HAS_ACTIVE | HAS_LOST) == 0 && state.is_valid() {
             true => Ok(state),
             false => Err(invalid()),
@@ -154,12 +168,17 @@ impl SegmentsState {
     }
 }
 
-fn put_sealed(out: &mut BytesMut, segment: &SealedSegment) {
+fn put_sealed(out: &mut BytesMut, segment: &SealedSegment, is_compacted: bool) {
     out.put_u64_le(segment.base_offset);
     out.put_u64_le(segment.end_offset);
     out.put_u64_le(segment.bytes);
     out.put_i64_le(segment.max_timestamp);
     out.put_u64_le(segment.first_index);
+    if is_compacted {
+        out.put_u64_le(segment.generation);
+        out.put_u64_le(segment.cleaned);
+        out.put_u64_le(segment.purged);
+    }
 }
 
 fn put_place(out: &mut BytesMut, place: &BatchPosition) {
@@ -198,13 +217,17 @@ fn term_run(reader: &mut Reader) -> Result<TermRun> {
     Ok(TermRun { first_index: reader.u64()?, last_index: reader.u64()?, term: reader.u32()? })
 }
 
-fn sealed(reader: &mut Reader) -> Result<SealedSegment> {
+fn sealed(reader: &mut Reader, is_compacted: bool) -> Result<SealedSegment> {
+    let base_offset = reader.u64()?;
     Ok(SealedSegment {
-        base_offset: reader.u64()?,
+        base_offset,
         end_offset: reader.u64()?,
         bytes: reader.u64()?,
         max_timestamp: reader.u64()? as i64,
         first_index: reader.u64()?,
+        generation: if is_compacted { reader.u64()? } else { 0 },
+        cleaned: if is_compacted { reader.u64()? } else { base_offset },
+        purged: if is_compacted { reader.u64()? } else { base_offset },
     })
 }
 

@@ -2,7 +2,7 @@
 //! verified, and an invalid one is reported as corruption with its file and position.
 
 use crate::read_retry;
-use crate::segment::files::{Checked, FileKind, ReadFault};
+use crate::segment::files::{Checked, FileKind, ReadFault, SegmentId};
 use crate::segment::format::index_entry::IndexEntry;
 use crate::segment::format::index_file::{IndexBlock, block_position, check_header};
 use crate::segment::format::seed::SegmentSeed;
@@ -60,20 +60,20 @@ impl<B: IoBackend> Segments<B> {
         view: &SegmentView,
         block: u32,
     ) -> Checked<Rc<IndexBlock>> {
-        let base_offset = view.base_offset();
-        if let Some(known) = self.spec.open_files.block(self.owner, base_offset, block) {
+        let segment = view.id();
+        if let Some(known) = self.spec.open_files.block(self.owner, segment, block) {
             return Ok(known);
         }
         let file = self.index_file(backend, view).await?;
         let position = block_position(block);
-        let bytes = self.index_bytes(&file, base_offset, position).await?;
-        let seed = SegmentSeed::new(self.spec.seed, base_offset);
+        let bytes = self.index_bytes(&file, segment, position).await?;
+        let seed = SegmentSeed::of(self.spec.seed, segment);
         let parsed = IndexBlock::parse(&bytes, seed, block, view.entries_in_block(block)).map_err(|at| {
-            let path = self.path(base_offset, FileKind::Index);
+            let path = self.path_of(segment, FileKind::Index);
             ReadFault::new(&path, position + at as u64, "an index entry is corrupt")
         })?;
         let parsed = Rc::new(parsed);
-        self.spec.open_files.put_block(self.owner, base_offset, block, parsed.clone());
+        self.spec.open_files.put_block(self.owner, segment, block, parsed.clone());
         Ok(parsed)
     }
 
@@ -81,10 +81,10 @@ impl<B: IoBackend> Segments<B> {
     pub(in crate::segment) async fn index_bytes(
         &self,
         file: &B::File,
-        base_offset: u64,
+        segment: SegmentId,
         position: u64,
     ) -> Checked<Bytes> {
-        let path = || self.path(base_offset, FileKind::Index);
+        let path = || self.path_of(segment, FileKind::Index);
         let bytes = read_retry::read_at(file, position, BLOCK_BYTES).await;
         let bytes = bytes.map_err(|error| ReadFault::read(&path(), position, &error))?;
         if bytes.len() < BLOCK_BYTES {
@@ -95,29 +95,36 @@ impl<B: IoBackend> Segments<B> {
 
     /// Opens the index file and validates its header.
     pub(in crate::segment) async fn index_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
-        let base_offset = view.base_offset();
-        if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
+        let segment = view.id();
+        if let Some(file) = self.spec.open_files.get(self.owner, segment, FileKind::Index) {
             return Ok(file);
         }
-        let path = self.path(base_offset, FileKind::Index);
+        let path = self.path_of(segment, FileKind::Index);
         let file = self.open_to_read(backend, &path, view).await?;
-        let header = self.index_bytes(&file, base_offset, 0).await?;
-        let seed = SegmentSeed::new(self.spec.seed, base_offset);
-        check_header(&header, seed, base_offset).map_err(|what| ReadFault::new(&path, 0, what))?;
-        self.spec.open_files.put(self.owner, base_offset, FileKind::Index, file.clone());
+        let header = self.index_bytes(&file, segment, 0).await?;
+        let seed = SegmentSeed::of(self.spec.seed, segment);
+        check_header(&header, seed, segment.base_offset).map_err(|what| ReadFault::new(&path, 0, what))?;
+        self.keep_open(segment, FileKind::Index, &file);
         Ok(file)
     }
 
     /// Opens the data file.
     pub(in crate::segment) async fn log_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
-        let base_offset = view.base_offset();
-        if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
+        let segment = view.id();
+        if let Some(file) = self.spec.open_files.get(self.owner, segment, FileKind::Log) {
             return Ok(file);
         }
-        let path = self.path(base_offset, FileKind::Log);
+        let path = self.path_of(segment, FileKind::Log);
         let file = self.open_to_read(backend, &path, view).await?;
-        self.spec.open_files.put(self.owner, base_offset, FileKind::Log, file.clone());
+        self.keep_open(segment, FileKind::Log, &file);
         Ok(file)
+    }
+
+    /// Caches an open file, unless it is about to be deleted: the descriptor would keep its space in use.
+    fn keep_open(&self, segment: SegmentId, kind: FileKind, file: &B::File) {
+        if self.is_listed(segment) {
+            self.spec.open_files.put(self.owner, segment, kind, file.clone());
+        }
     }
 
     async fn open_to_read(&self, backend: &B, path: &Path, view: &SegmentView) -> Checked<B::File> {

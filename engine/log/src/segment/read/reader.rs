@@ -121,13 +121,13 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         for chunk in first..first + len.div_ceil(CHUNK_BYTES) as u32 {
             expected.push(self.segments.entry(self.backend, self.view, chunk).await?.chunk_crc());
         }
-        let base_offset = self.view.base_offset();
+        let segment = self.view.id();
         let read = VerifiedRead {
             backend: self.backend.clone(),
             file: self.segments.log_file(self.backend, self.view).await?,
             budget: self.budget.clone(),
-            seed: SegmentSeed::new(self.segments.spec.seed, base_offset),
-            path: Rc::new(self.segments.path(base_offset, FileKind::Log)),
+            seed: SegmentSeed::of(self.segments.spec.seed, segment),
+            path: Rc::new(self.segments.path_of(segment, FileKind::Log)),
             start,
             len,
             expected,

@@ -66,14 +66,15 @@ impl<B: IoBackend> Segments<B> {
         while let Some(view) = self.view_for_time(next, matches) {
             let found = match self.time_in_view(backend, budget, &view, from, matches).await {
                 Ok(found) => found,
-                // The segment was trimmed during the lookup.
-                Err(_) if self.inner().trimmed_below >= view.end_offset() => None,
+                // The segment was trimmed or replaced during the lookup.
+                Err(_) if !self.is_listed(view.id()) => continue,
                 Err(fault) if index_rebuilt => return Err(self.suspect(&view, fault)),
                 Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
                     Ok(()) => {
                         index_rebuilt = true;
                         continue;
                     }
+                    Err(_) if !self.is_listed(view.id()) => continue,
                     Err(fault) => return Err(self.suspect(&view, fault)),
                 },
             };
@@ -158,7 +159,7 @@ impl<B: IoBackend> Segments<B> {
             let fed = match reader.next().await {
                 Ok(Some(piece)) => {
                     splitter.feed(piece, &mut classify).map_err(|Malformed { position, what }| {
-                        ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
+                        ReadFault::new(&self.path_of(view.id(), FileKind::Log), position, what)
                     })
                 }
                 Ok(None) => break,

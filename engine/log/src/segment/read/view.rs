@@ -1,6 +1,7 @@
 //! A reader's snapshot of one sealed or active segment. Later flushes are not visible in it, and do not
 //! change the bytes that it covers on disk. It does no I/O.
 
+use crate::segment::files::SegmentId;
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::index_entry::IndexEntry;
 use crate::segment::format::index_file::INDEX_BLOCK_ENTRIES;
@@ -28,6 +29,13 @@ impl SegmentView {
         match self {
             SegmentView::Sealed(sealed) => sealed.base_offset,
             SegmentView::Active(active) => active.base_offset,
+        }
+    }
+
+    pub(crate) fn id(&self) -> SegmentId {
+        match self {
+            SegmentView::Sealed(sealed) => sealed.id(),
+            SegmentView::Active(active) => SegmentId { base_offset: active.base_offset, generation: 0 },
         }
     }
 

@@ -88,7 +88,7 @@ impl IndexRebuild {
 
     /// Encodes the complete index file.
     fn index(&self, partition_seed: u32, segment: &SealedSegment) -> Vec<u8> {
-        let seed = SegmentSeed::new(partition_seed, segment.base_offset);
+        let seed = SegmentSeed::of(partition_seed, segment.id());
         let mut entries = Vec::with_capacity(self.entries.len());
         let mut before = BatchPosition::default();
         for chunk in 0..segment.chunks() {
@@ -146,9 +146,9 @@ impl<B: IoBackend> Segments<B> {
         segment: &SealedSegment,
         rebuild: &IndexRebuild,
     ) -> Checked<()> {
-        let base_offset = segment.base_offset;
+        let id = segment.id();
         let index = rebuild.index(self.spec.seed, segment);
-        let new = rebuilt_index_path(&self.spec.dir, base_offset);
+        let new = rebuilt_index_path(&self.spec.dir, id);
         let failed =
             |error: io::Error| ReadFault::new(&new, 0, format_args!("failed to write the index: {error}"));
         let files = &self.spec.open_files;
@@ -159,10 +159,10 @@ impl<B: IoBackend> Segments<B> {
         file.write_at(buf, 0, Durability::Volatile).await.0.map_err(failed)?;
         files.with_descriptor(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
-        let path = self.path(base_offset, FileKind::Index);
+        let path = self.path_of(id, FileKind::Index);
         files.with_descriptor(backend, || backend.rename(&new, &path)).await.map_err(failed)?;
-        files.forget(self.owner, base_offset);
-        self.inner_mut().dirty.retain(|dirty| *dirty != (base_offset, FileKind::Index));
+        files.forget(self.owner, id);
+        self.inner_mut().dirty.retain(|dirty| (self.id(dirty.0), dirty.1) != (id, FileKind::Index));
         files.sync_dir(backend, &self.spec.dir).await.map_err(failed)
     }
 }

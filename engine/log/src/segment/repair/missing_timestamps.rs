@@ -50,8 +50,8 @@ impl<B: IoBackend> Segments<B> {
         for segment in unknown {
             let view = SegmentView::Sealed(segment);
             let times = match self.times(backend, budget, &view).await {
-                // It was trimmed meanwhile.
-                Err(_) if self.view_of(segment.base_offset).is_none() => continue,
+                // It was trimmed or replaced meanwhile.
+                Err(_) if !self.is_listed(segment.id()) => continue,
                 times => times?,
             };
             self.store_timestamps(backend, segment, &times).await?;
@@ -95,7 +95,7 @@ impl<B: IoBackend> Segments<B> {
         };
         while let Some(piece) = reader.next().await? {
             splitter.feed(piece, &mut classify).map_err(|Malformed { position, what }| {
-                ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
+                ReadFault::new(&self.path_of(view.id(), FileKind::Log), position, what)
             })?;
         }
         Ok(times)
@@ -108,7 +108,7 @@ impl<B: IoBackend> Segments<B> {
         self.check_failed()?;
         let place = self.inner().sealed.iter().position(|one| *one == segment);
         let Some(place) = place.filter(|_| !self.inner().retired) else { return Ok(()) };
-        let seed = SegmentSeed::new(self.spec.seed, segment.base_offset);
+        let seed = SegmentSeed::of(self.spec.seed, segment.id());
         let mut rebuild = IndexRebuild::new(segment.base_offset);
         for (chunk, &time) in (0..).zip(times) {
             let entry = self.entry(backend, &SegmentView::Sealed(segment), chunk).await?;
@@ -116,7 +116,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let segment = SealedSegment { max_timestamp, ..segment };
         self.write_rebuilt_index(backend, &segment, &rebuild).await?;
-        self.inner_mut().sealed[place] = segment;
+        self.inner_mut().sealed[place].max_timestamp = max_timestamp;
         Ok(())
     }
 }

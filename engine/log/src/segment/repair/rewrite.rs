@@ -1,6 +1,6 @@
-//! The in-place rewrite of corrupt records with copies from another replica. Batches are byte-identical on
-//! all replicas, so a rewrite only restores the original bytes, and a crash during it is harmless. It never
-//! discards or moves records.
+//! The in-place rewrite of corrupt records with copies from another replica. Without compaction, batches are
+//! byte-identical on all replicas, so a rewrite only restores the original bytes, and a crash during it is
+//! harmless. It never discards or moves records.
 
 use crate::read_retry;
 use crate::segment::files::{FileKind, write_failed};
@@ -32,6 +32,11 @@ impl<B: IoBackend> Segments<B> {
     /// Whether any segment is waiting for a rewrite.
     pub fn needs_rewrite(&self) -> bool {
         !self.inner().rewrites.is_empty()
+    }
+
+    /// The base offset of the first segment that is waiting for a rewrite.
+    pub(crate) fn first_to_rewrite(&self) -> Option<Offset> {
+        self.inner().rewrites.keys().next().copied().map(Offset)
     }
 
     /// The next half-open offset range to pass to [`Segments::rewrite`]; `None` if everything from
@@ -113,6 +118,9 @@ impl<B: IoBackend> Segments<B> {
         else {
             return Ok(());
         };
+        if segment.generation > 0 {
+            return Err(Error::new(Code::Corrupt, "a compacted segment cannot be rewritten in place"));
+        }
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
         let (position, is_last) = (range.position + bytes, end.0 >= range.end_offset);
         if position > range.end || (is_last && position < range.end) {
@@ -151,7 +159,7 @@ impl<B: IoBackend> Segments<B> {
         last_shared: Option<u64>,
     ) -> Result<()> {
         let (path, files) = (self.path(base_offset, FileKind::Log), &self.spec.open_files);
-        files.forget(self.owner, base_offset);
+        files.forget(self.owner, self.id(base_offset));
         let opened = files.with_descriptor(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;
         // The file may have been missing, and was then just created.

@@ -117,7 +117,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
     }
 
     fn fault(&self, position: u64, what: impl std::fmt::Display) -> ReadFault {
-        ReadFault::new(&self.segments.path(self.view.base_offset(), FileKind::Log), position, what)
+        ReadFault::new(&self.segments.path_of(self.view.id(), FileKind::Log), position, what)
     }
 
     /// Records corruption in the data file. Offsets are lost from the next expected one until an intact batch
@@ -133,15 +133,15 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
     /// Reports corruption that affects only the index.
     fn report_index_corruption(&mut self, fault: ReadFault) {
         let ReadFault { file, position, what, .. } = fault;
-        if !self.is_trimmed() {
+        if !self.is_gone() {
             let from = Offset(self.view.base_offset());
             self.visitor.on_corruption(SegmentCorruption { file, position, from, in_index: true, what });
         }
     }
 
-    /// Whether the segment was trimmed during the scan, in which case errors are not corruption.
-    fn is_trimmed(&self) -> bool {
-        self.segments.inner().trimmed_below >= self.view.end_offset()
+    /// Whether the segment was trimmed or replaced during the scan, in which case errors are not corruption.
+    fn is_gone(&self) -> bool {
+        !self.segments.is_listed(self.view.id())
     }
 
     /// Ends the current corrupt range, if any, at an offset. If its loss was already accepted, it is reported
@@ -149,7 +149,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
     fn end_corrupt_range(&mut self, to: u64) {
         let Some((from, corruptions)) = self.corrupt_range.take() else { return };
         self.rebuild.has_losses = true;
-        if self.is_trimmed() {
+        if self.is_gone() {
             return;
         }
         let newly_lost = self.segments.inner().lost.newly_lost(from, to);
@@ -162,10 +162,9 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
 
     /// Reads all index entries, each verified by its own checksum. Corrupt entries are `None`.
     async fn entries(&mut self) -> Vec<Option<IndexEntry>> {
-        let base_offset = self.view.base_offset();
         // Drop the cached blocks, so that the file itself is checked.
-        self.segments.spec.open_files.forget(self.segments.owner, base_offset);
-        let seed = SegmentSeed::new(self.segments.spec.seed, base_offset);
+        self.segments.spec.open_files.forget(self.segments.owner, self.view.id());
+        let seed = SegmentSeed::of(self.segments.spec.seed, self.view.id());
         let file = self.index_file(seed).await;
         let is_own = self.rebuild.is_own;
         let count = self.view.entry_count();
@@ -195,7 +194,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             return None;
         }
         let base_offset = self.view.base_offset();
-        let path = self.segments.path(base_offset, FileKind::Index);
+        let path = self.segments.path_of(self.view.id(), FileKind::Index);
         let file = match self.open(&path).await {
             Ok(file) => file,
             Err(fault) => {
@@ -225,13 +224,13 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
 
     /// Reads the raw bytes of one block of the index file.
     async fn index_bytes(&self, file: &B::File, position: u64) -> Checked<Bytes> {
-        let read = || self.segments.index_bytes(file, self.view.base_offset(), position);
+        let read = || self.segments.index_bytes(file, self.view.id(), position);
         self.segments.spec.open_files.with_descriptor(self.backend, read).await
     }
 
     /// Reads a block of entries, and reports the first invalid one.
     async fn index_block(&mut self, file: Option<&B::File>, seed: SegmentSeed, block: u32) -> Option<Bytes> {
-        let (base_offset, position) = (self.view.base_offset(), block_position(block));
+        let position = block_position(block);
         let bytes = match self.index_bytes(file?, position).await {
             Ok(bytes) => bytes,
             Err(fault) => {
@@ -244,7 +243,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let mut entries = bytes.chunks_exact(ENTRY_BYTES).take(used).zip(first..);
         let wrong = entries.position(|(entry, chunk)| IndexEntry::parse(entry, seed, chunk).is_none());
         if let Some(wrong) = wrong.or((!is_zero(&bytes[used * ENTRY_BYTES..])).then_some(used)) {
-            let path = self.segments.path(base_offset, FileKind::Index);
+            let path = self.segments.path_of(self.view.id(), FileKind::Index);
             let at = position + (wrong * ENTRY_BYTES) as u64;
             self.report_index_corruption(ReadFault::new(&path, at, "an index entry is corrupt"));
         }
@@ -259,7 +258,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let read = || read_retry::read_at(file, start, len);
         let read = self.segments.spec.open_files.with_descriptor(self.backend, read).await;
         drop(permit);
-        let path = || self.segments.path(self.view.base_offset(), FileKind::Log);
+        let path = || self.segments.path_of(self.view.id(), FileKind::Log);
         let mut bytes = read.map_err(|error| ReadFault::read(&path(), start, &error))?;
         let pause = self.visitor.read(bytes.len());
         if !pause.is_zero() {
@@ -268,7 +267,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         if bytes.len() < len {
             return Err(self.fault(start + bytes.len() as u64, "the file is truncated"));
         }
-        let seed = SegmentSeed::new(self.segments.spec.seed, self.view.base_offset());
+        let seed = SegmentSeed::of(self.segments.spec.seed, self.view.id());
         let crc = crc32c_append(seed.chunk(chunk), &bytes);
         match self.rebuild.entry(chunk) {
             Some(entry) if entry.chunk_crc() != crc => {
@@ -345,12 +344,12 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let Some(entries) = entries.collect::<Option<Vec<IndexEntry>>>() else { return };
         let entries_crc = entries.iter().fold(0, |crc, entry| crc32c_append(crc, entry.as_bytes()));
         let position = block_position(segment.index_blocks());
-        let path = self.segments.path(segment.base_offset, FileKind::Index);
+        let path = self.segments.path_of(segment.id(), FileKind::Index);
         let block = match self.open(&path).await {
             Ok(file) => self.index_bytes(&file, position).await,
             Err(fault) => Err(ReadFault { position, ..fault }),
         };
-        let seed = SegmentSeed::new(self.segments.spec.seed, segment.base_offset);
+        let seed = SegmentSeed::of(self.segments.spec.seed, segment.id());
         let what = match block.map(|block| Footer::parse(&block, seed)) {
             Ok(Some(footer)) if footer.matches(&segment, entries_crc, self.batches) => return,
             Ok(Some(_)) => "the index footer does not match the segment",

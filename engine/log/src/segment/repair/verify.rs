@@ -82,7 +82,7 @@ impl Findings {
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Verifies all data that is currently stored, except segments that are trimmed meanwhile.
+    /// Verifies all data that is currently stored, except segments that are trimmed or replaced meanwhile.
     pub async fn verify(&self, backend: &B, budget: &ReadBudget, visitor: &mut impl VerifyVisitor) {
         self.verify_from(backend, budget, Offset(0), visitor).await;
     }
@@ -123,9 +123,12 @@ impl<B: IoBackend> Segments<B> {
         let views: Vec<SegmentView> =
             self.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
         for view in views {
-            let base_offset = view.base_offset();
+            let (base_offset, segment) = (view.base_offset(), view.id());
             let mut findings = Findings::default();
             SegmentScan::new(self, backend, budget, view, &mut findings).run().await;
+            if !self.is_listed(segment) {
+                continue;
+            }
             let lost = findings.lost.iter().find(|&&(_, to)| to > log_start.0);
             // If the index is corrupt and cannot be rebuilt, no offset in the segment can be looked up.
             let from = lost.map(|&(from, _)| if findings.in_index() { base_offset } else { from });

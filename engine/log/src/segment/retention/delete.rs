@@ -2,11 +2,9 @@
 //! unlinked, and a directory is first renamed into the trash. Every step is safe to interrupt by a crash and
 //! to repeat at startup. A step waits if no file descriptor is available.
 
-use crate::segment::files::{FileKind, OpenFiles, path, write_failed};
-use crate::segment::segments::Segments;
+use crate::segment::files::{FileKind, OpenFiles, write_failed};
 use flumen_io::{File, IoBackend, PathKind};
 use flumen_model::Result;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +22,7 @@ pub(in crate::segment) async fn remove_file<B: IoBackend>(
     path: &Path,
 ) -> Result<()> {
     let result = match files.with_descriptor(backend, || backend.path_kind(path)).await {
-        Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(backend, files, path, size).await,
+        Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(backend, files, path).await,
         Ok(_) => Ok(()),
         Err(error) => Err(error),
     };
@@ -38,13 +36,18 @@ pub(in crate::segment) async fn remove_file<B: IoBackend>(
     }
 }
 
-async fn shrink<B: IoBackend>(
+async fn shrink<B: IoBackend>(backend: &B, files: &OpenFiles<B>, path: &Path) -> io::Result<()> {
+    let file = files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
+    shrink_open(backend, files, &file).await
+}
+
+/// Truncates an open file in steps, until it is small enough to unlink.
+pub(in crate::segment) async fn shrink_open<B: IoBackend>(
     backend: &B,
     files: &OpenFiles<B>,
-    path: &Path,
-    mut size: u64,
+    file: &B::File,
 ) -> io::Result<()> {
-    let file = files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
+    let mut size = file.size()?;
     while size > SHRINK_BYTES {
         size -= SHRINK_BYTES;
         files.with_descriptor(backend, || file.truncate(size)).await?;
@@ -54,7 +57,7 @@ async fn shrink<B: IoBackend>(
 }
 
 /// Deletes a directory recursively. A missing directory is not an error.
-async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>, root: &Path) -> Result<()> {
+pub(super) async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>, root: &Path) -> Result<()> {
     let mut todo = vec![(root.to_owned(), false)];
     while let Some((path, emptied)) = todo.pop() {
         if emptied {
@@ -146,36 +149,4 @@ pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash:
         remove_tree(backend, files, &entry).await?;
     }
     Ok(())
-}
-
-impl<B: IoBackend> Segments<B> {
-    /// Deletes the files in the partition's directory that belong to no segment: leftovers of a crash or a
-    /// failed backfill. Files that the journal references are kept. At startup, call it after
-    /// [`Segments::trim`].
-    pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
-        let _write_lock = self.write_lock.acquire(1).await;
-        if self.staged.borrow().is_some() || self.inner().retired {
-            // Some files belong to a running backfill, or to another replica by now. All are kept until the
-            // next restart.
-            return Ok(());
-        }
-        let (dir, files) = (&self.spec.dir, &self.spec.open_files);
-        let entries = list(backend, files, dir).await?;
-        let known: BTreeSet<PathBuf> = {
-            let inner = self.inner();
-            let sealed = inner.sealed.iter().map(|segment| segment.base_offset);
-            // A flush that ran out of disk space has created the next segment's files, and continues with
-            // them while they are open.
-            let begun = || inner.cache.pending().next().map(|batch| batch.base_offset);
-            let bases = sealed.chain(inner.active.as_ref().map(|active| active.base_offset).or_else(begun));
-            bases
-                .chain(inner.bypass.segments().collect::<BTreeSet<_>>())
-                .flat_map(|base| [FileKind::Log, FileKind::Index].map(|kind| path(dir, base, kind)))
-                .collect()
-        };
-        for orphan in entries.iter().filter(|entry| !known.contains(*entry)) {
-            remove_tree(backend, files, orphan).await?;
-        }
-        Ok(())
-    }
 }

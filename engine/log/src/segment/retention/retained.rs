@@ -1,5 +1,6 @@
 //! Queries about the records that remain in the segments: their size after the log start, and offsets lost in a repair.
 
+use crate::segment::files::SegmentId;
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::reader::SegmentReader;
 use crate::segment::read::splitter::{BatchSplitter, Verdict};
@@ -11,8 +12,7 @@ use flumen_model::batch::BatchView;
 /// The batches at the front of a segment that are entirely below the log start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeletedPrefix {
-    /// The segment's base offset.
-    segment: u64,
+    segment: SegmentId,
     /// The offset that was looked up in the segment.
     end_offset: u64,
     bytes: u64,
@@ -27,11 +27,11 @@ impl<B: IoBackend> Segments<B> {
     /// The size of the batches that have records at or after `log_start`. Too high if `deleted` is out of date, never too low.
     pub fn retained_bytes(&self, log_start: Offset, deleted: DeletedPrefix) -> u64 {
         let inner = self.inner();
-        let sealed = inner.sealed.iter().map(|one| (one.base_offset, one.end_offset, one.bytes));
-        let active = inner.active.iter().map(|one| (one.base_offset, one.end_offset(), one.bytes));
-        let in_segments = sealed.chain(active).map(|(base_offset, end_offset, bytes)| match base_offset {
+        let sealed = inner.sealed.iter().map(|one| (one.id(), one.end_offset, one.bytes));
+        let active = inner.active.iter().map(|one| (self.id(one.base_offset), one.end_offset(), one.bytes));
+        let in_segments = sealed.chain(active).map(|(segment, end_offset, bytes)| match segment {
             _ if end_offset <= log_start.0 => 0,
-            base_offset if base_offset == deleted.segment => bytes.saturating_sub(deleted.bytes),
+            segment if segment == deleted.segment => bytes.saturating_sub(deleted.bytes),
             _ => bytes,
         });
         let deleted_pending = inner.cache.pending().take_while(|batch| batch.last_offset < log_start.0);
@@ -48,7 +48,7 @@ impl<B: IoBackend> Segments<B> {
         previous: DeletedPrefix,
     ) -> Option<DeletedPrefix> {
         let view = self.view_at(log_start.0)?;
-        let (segment, end_offset) = (view.base_offset(), log_start.0.min(view.end_offset()));
+        let (segment, end_offset) = (view.id(), log_start.0.min(view.end_offset()));
         if (segment, end_offset) == (previous.segment, previous.end_offset) {
             return Some(previous);
         }

@@ -2,8 +2,7 @@
 //! are then deleted in throttled steps. A segment with any record at or above the log start offset is left
 //! untouched.
 
-use crate::segment::files::FileKind;
-use crate::segment::format::sealed::SealedSegment;
+use crate::segment::files::{FileKind, SegmentId};
 use crate::segment::retention::delete::remove_file;
 use crate::segment::segments::{Inner, Segments};
 use flumen_io::IoBackend;
@@ -12,7 +11,9 @@ use flumen_model::{Offset, Result};
 /// A segment that was dropped from the state, and whose files still exist.
 pub(in crate::segment) struct Trimmed {
     base_offset: u64,
-    /// The size of its data file, if it is sealed and so fully written.
+    generation: u64,
+    /// The size of its data file, if that can be recycled: it is sealed and so fully written, and of
+    /// generation 0.
     sealed_bytes: Option<u64>,
 }
 
@@ -37,12 +38,13 @@ impl<B: IoBackend> Segments<B> {
             }
             to_delete
         };
-        for Trimmed { base_offset, .. } in to_delete {
-            self.spec.open_files.forget(self.owner, base_offset);
+        for Trimmed { base_offset, generation, .. } in to_delete {
+            let segment = SegmentId { base_offset, generation };
+            self.spec.open_files.forget(self.owner, segment);
             // The index is deleted last: an index without its data file is harmless, whereas a data file
             // without its index needs a repair.
             for kind in [FileKind::Log, FileKind::Index] {
-                remove_file(backend, &self.spec.open_files, &self.path(base_offset, kind)).await?;
+                remove_file(backend, &self.spec.open_files, &self.path_of(segment, kind)).await?;
             }
         }
         Ok(())
@@ -65,10 +67,14 @@ impl Inner {
     fn trim_below(&mut self, log_start: u64) -> Vec<Trimmed> {
         let passed = self.sealed.iter().take_while(|segment| segment.end_offset <= log_start);
         // The sealed segments come first in the list of dropped ones.
-        let mut sizes = passed.map(SealedSegment::file_bytes).collect::<Vec<_>>().into_iter();
+        let mut passed = passed.copied().collect::<Vec<_>>().into_iter();
         let forgotten = self.forget_below(log_start).into_iter();
         let mut all = std::mem::take(&mut self.bypass.deferred_deletes);
-        all.extend(forgotten.map(|base_offset| Trimmed { base_offset, sealed_bytes: sizes.next() }));
+        all.extend(forgotten.map(|base_offset| {
+            let sealed = passed.next();
+            let sealed_bytes = sealed.filter(|one| one.generation == 0).map(|one| one.file_bytes());
+            Trimmed { base_offset, generation: sealed.map_or(0, |one| one.generation), sealed_bytes }
+        }));
         let to_delete;
         (to_delete, self.bypass.deferred_deletes) =
             all.into_iter().partition(|one| self.bypass.kept_bytes(one.base_offset).is_none());

@@ -4,7 +4,7 @@
 
 use super::recorder::Recorder;
 use super::support::{DIR, VerifyResults, batches, budget, check_read, read_all, roll, spec};
-use crate::segment::files::{FileKind, path};
+use crate::segment::files::{FileKind, SegmentId, path};
 use crate::segment::format::index_file::block_position;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
@@ -135,13 +135,19 @@ impl Incarnation {
 fn protect(backend: &Recorder, state: &SegmentsState) {
     let dir = Path::new(DIR);
     for sealed in &state.sealed {
-        backend.protect(path(dir, sealed.base_offset, FileKind::Log), u64::MAX);
-        backend.protect(path(dir, sealed.base_offset, FileKind::Index), u64::MAX);
+        backend.protect(path(dir, sealed.id(), FileKind::Log), u64::MAX);
+        backend.protect(path(dir, sealed.id(), FileKind::Index), u64::MAX);
     }
     if let Some(active) = &state.active {
         let indexed = if active.index_blocks > 0 { block_position(active.index_blocks) } else { 0 };
-        backend.protect(path(dir, active.base_offset, FileKind::Log), active.flushed_bytes);
-        backend.protect(path(dir, active.base_offset, FileKind::Index), indexed);
+        backend.protect(
+            path(dir, SegmentId { base_offset: active.base_offset, generation: 0 }, FileKind::Log),
+            active.flushed_bytes,
+        );
+        backend.protect(
+            path(dir, SegmentId { base_offset: active.base_offset, generation: 0 }, FileKind::Index),
+            indexed,
+        );
     }
 }
 

@@ -67,7 +67,7 @@ impl<B: IoBackend> Segments<B> {
         let inner = &mut *self.inner_mut();
         inner.bypass.is_wanted = true;
         let active = inner.active.clone().filter(|active| inner.closed != Some(active.base_offset))?;
-        let file = self.spec.open_files.get(self.owner, active.base_offset, FileKind::Durable)?;
+        let file = self.spec.open_files.get(self.owner, self.id(active.base_offset), FileKind::Durable)?;
         let referenced = inner.planned_references(&active, from_index, bytes_min)?;
         let blocks = referenced.first()?.written.start..referenced.last()?.written.end;
         if inner.retired || blocks.end > inner.allocated? {
@@ -113,7 +113,7 @@ impl<B: IoBackend> Segments<B> {
     /// Opens the active segment's existing file for bypass writes. The caller holds the write lock.
     pub(in crate::segment) async fn open_for_bypass(&self, backend: &B, base_offset: u64) -> Result<()> {
         let files = &self.spec.open_files;
-        if files.get(self.owner, base_offset, FileKind::Durable).is_some() {
+        if files.get(self.owner, self.id(base_offset), FileKind::Durable).is_some() {
             return Ok(());
         }
         if !self.inner().dirty_dirs.is_empty() {
@@ -122,7 +122,7 @@ impl<B: IoBackend> Segments<B> {
         let path = self.path(base_offset, FileKind::Durable);
         // If this fails, the batches go through the journal.
         if let Ok(file) = backend.open(&path, Access { create: false, ..Access::DURABLE }).await {
-            files.put(self.owner, base_offset, FileKind::Durable, file);
+            files.put(self.owner, self.id(base_offset), FileKind::Durable, file);
         }
         Ok(())
     }

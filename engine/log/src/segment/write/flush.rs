@@ -247,7 +247,7 @@ impl<B: IoBackend> Segments<B> {
         // A bypass write may share its first block with the end of the segment.
         self.inner_mut().closed = Some(base_offset);
         self.wait_for_bypass_writes().await;
-        self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
+        self.spec.open_files.close(self.owner, self.id(base_offset), FileKind::Durable);
         let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
         let file = match self.writer(backend, base_offset, active.flushed_bytes).await? {
             OpenOutcome::Open(file) => file,
@@ -299,7 +299,7 @@ impl<B: IoBackend> Segments<B> {
         base_offset: u64,
         flushed_bytes: u64,
     ) -> Result<OpenOutcome<B::File>> {
-        let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
+        let file = match self.spec.open_files.get(self.owner, self.id(base_offset), FileKind::Log) {
             Some(file) => file,
             None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
@@ -330,7 +330,7 @@ impl<B: IoBackend> Segments<B> {
         let path = self.path(base_offset, kind);
         match self.open(backend, &path, FileKind::WRITE_EXISTING).await {
             Ok(file) => {
-                self.spec.open_files.put(self.owner, base_offset, kind, file.clone());
+                self.spec.open_files.put(self.owner, self.id(base_offset), kind, file.clone());
                 Ok(OpenOutcome::Open(file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -363,7 +363,7 @@ impl<B: IoBackend> Segments<B> {
             opened => opened,
         };
         let file = opened.map_err(|error| write_failed(&path, "create", &error))?;
-        self.spec.open_files.put(self.owner, base_offset, kind, file.clone());
+        self.spec.open_files.put(self.owner, self.id(base_offset), kind, file.clone());
         self.note_dirty_dir(&self.spec.dir);
         Ok(file)
     }
@@ -404,8 +404,10 @@ impl<B: IoBackend> Segments<B> {
             return Ok(());
         }
         let ahead = allocated.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
-        // A segment without a size limit is being backfilled, and needs no space beyond `end`.
-        let bound = segment_bytes.checked_next_multiple_of(CHUNK_BYTES as u64).unwrap_or(end);
+        // A segment without a size limit is being backfilled, and needs no space beyond `end`. Nor does a
+        // replacement, which must fit on a nearly full disk.
+        let bound = segment_bytes.checked_next_multiple_of(CHUNK_BYTES as u64);
+        let bound = bound.filter(|_| self.generation == 0).unwrap_or(end);
         let wanted = (allocated + ahead).min(bound).max(end);
         let path = || self.path(base_offset, FileKind::Log);
         let reserve = || file.allocate(allocated, wanted - allocated);
@@ -421,7 +423,7 @@ impl<B: IoBackend> Segments<B> {
         base_offset: u64,
         write: IndexWrite,
     ) -> Result<OpenOutcome<B::File>> {
-        let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
+        let file = match self.spec.open_files.get(self.owner, self.id(base_offset), FileKind::Index) {
             Some(file) => file,
             None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Index).await? {

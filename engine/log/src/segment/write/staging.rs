@@ -71,6 +71,10 @@ impl<B: IoBackend> Segments<B> {
         let Some(first) = staged.inner().sealed.first().map(|first| first.base_offset) else {
             return Ok(true);
         };
+        if first < self.tombstone_horizon().0 {
+            let message = "failed to backfill records below the tombstone horizon: deleted keys could return";
+            return Err(Error::new(Code::NotReady, message));
+        }
         let is_older = |base_offset: u64| base_offset < first;
         if self.inner().cache.pending().next().is_some_and(|batch| is_older(batch.base_offset)) {
             return Ok(false);

@@ -67,7 +67,7 @@ impl<B: IoBackend> Segments<B> {
         };
         for &(base_offset, kind) in dirty {
             let path = self.path(base_offset, kind);
-            let file = match self.spec.open_files.get(self.owner, base_offset, kind) {
+            let file = match self.spec.open_files.get(self.owner, self.id(base_offset), kind) {
                 Some(file) => file,
                 None => {
                     let open = || backend.open(&path, FileKind::WRITE_EXISTING);

@@ -1,0 +1,75 @@
+//! Deletion of orphans: the files in a partition's directory that belong to no segment.
+
+use crate::partition_label::partition_event;
+use crate::segment::files::{FileKind, generation_of};
+use crate::segment::retention::delete::{list, remove_tree};
+use crate::segment::segments::Segments;
+use flumen_io::IoBackend;
+use flumen_model::Result;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+impl<B: IoBackend> Segments<B> {
+    /// Deletes the leftovers of a crash or a failed backfill. Files that the journal references are kept. At
+    /// startup, call it after [`Segments::trim`].
+    ///
+    /// In a compacted partition, the checkpoint before the newest may still list the orphans. They are then
+    /// left to [`ShardLog::delete_replaced`](crate::ShardLog::delete_replaced).
+    pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
+        let _write_lock = self.write_lock.acquire(1).await;
+        if self.staged.borrow().is_some() || self.inner().retired {
+            // Some files belong to a running backfill, or to another replica by now. All are kept until the
+            // next restart.
+            return Ok(());
+        }
+        let files = &self.spec.open_files;
+        let entries = list(backend, files, &self.spec.dir).await?;
+        let orphans = self.orphans_among(&entries);
+        if orphans.is_empty() {
+            return Ok(());
+        }
+        if let Some(missing) = self.missing_after_compaction(&entries) {
+            partition_event!(warn, self.label(), path = %missing.display(), files = orphans.len(),
+                "a segment file is missing; keeping the unlisted files, which may have replaced it");
+            return Ok(());
+        }
+        if let Some(state) = self.inner_mut().compaction.as_mut().filter(|state| state.is_list_recent) {
+            state.has_orphans = true;
+            return Ok(());
+        }
+        for orphan in orphans {
+            remove_tree(backend, files, orphan).await?;
+        }
+        Ok(())
+    }
+
+    fn orphans_among<'a>(&self, entries: &'a [PathBuf]) -> Vec<&'a PathBuf> {
+        let inner = self.inner();
+        // A flush that ran out of disk space has created the next segment's files, and continues with them
+        // while they are open.
+        let written =
+            inner.unsealed_from().into_iter().chain(inner.bypass.segments().collect::<BTreeSet<_>>());
+        let known: BTreeSet<PathBuf> = (inner.sealed.iter().map(|segment| segment.id()))
+            .chain(written.map(|base_offset| self.id(base_offset)))
+            .chain(inner.compaction.iter().flat_map(|state| state.to_delete()))
+            .flat_map(|segment| [FileKind::Log, FileKind::Index].map(|kind| self.path_of(segment, kind)))
+            .collect();
+        let output = self.replacement.borrow().as_ref().map(|output| output.generation);
+        entries
+            .iter()
+            .filter(|entry| !known.contains(*entry) && Some(generation_of(entry)) != output)
+            .collect()
+    }
+
+    /// The data file of a listed segment that is missing from a directory with files of a replacement. The
+    /// newer checkpoints may be lost, and those files may then have the only copy of its records.
+    fn missing_after_compaction(&self, entries: &[PathBuf]) -> Option<PathBuf> {
+        entries.iter().find(|entry| generation_of(entry) > 0)?;
+        let (inner, present) = (self.inner(), entries.iter().collect::<BTreeSet<_>>());
+        let active = inner.active.iter().filter(|active| active.flushed_bytes > 0);
+        (inner.sealed.iter().map(|segment| segment.id()))
+            .chain(active.map(|active| self.id(active.base_offset)))
+            .map(|segment| self.path_of(segment, FileKind::Log))
+            .find(|path| !present.contains(path))
+    }
+}
