@@ -34,6 +34,7 @@ mod scrub;
 mod share_maintenance;
 mod snapshot;
 mod status;
+mod stored_offsets;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};

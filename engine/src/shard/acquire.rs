@@ -2,8 +2,9 @@
 //! acknowledgements are committed to the partition's own log.
 
 use super::Shard;
+use crate::oneshot::Receiver;
 use crate::partition::{Partition, unknown_share_group};
-use crate::shares::{AcknowledgeType, Acquired, Command, Counts, Holder, Member, Rules, Share, Start, Terms};
+use crate::shares::{AcknowledgeType, Acquired, Command, Counts, Holder, Member, RecordState, Rules, Share, Start, StoredOffsets, Terms};
 use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -41,6 +42,15 @@ impl AcquireLimits {
         let bytes_max = self.bytes_max.saturating_sub(records.iter().map(Bytes::len).sum());
         let is_left = records_max > 0 && bytes_max > 0 && !acquired.iter().any(Acquired::is_alone);
         is_left.then_some(AcquireLimits { records_max, bytes_max, has_records: true, ..self })
+    }
+
+    /// The number of records to acquire from `first` on, given the batches that were read.
+    fn records_from(self, first: Offset, stored: &StoredOffsets, records: &[Bytes]) -> u64 {
+        let records_max = u64::from(self.records_max);
+        let mut ends = records.iter().flat_map(|run| Batches::new(run)).map(|batch| batch.next_offset());
+        let limit = stored.end_of(first, records_max).filter(|_| self.whole_batches);
+        let end = limit.and_then(|limit| ends.find(|end| *end >= limit));
+        end.map_or(records_max, |end| stored.count(first..end))
     }
 }
 
@@ -184,15 +194,15 @@ impl<B: IoBackend> Shard<B> {
                 }
                 read => read?,
             };
-            let stored = contiguous_offsets(&records);
-            let gap_end = if stored.is_empty() { partition.gap_end(first) } else { stored.start };
-            if gap_end > first.max(partition.log_start()) {
-                self.acknowledge_gap(partition, &share.name, first..gap_end).await?;
-                continue;
-            }
+            let gap_end = if records.is_empty() { partition.gap_end(first) } else { first };
+            let mut stored = self.stored_offsets(first, &records).await;
+            stored.add_gap_to(gap_end);
             let bytes: usize = records.iter().map(Bytes::len).sum();
-            if bytes == 0 || (limits.has_records && bytes > limits.bytes_max) {
+            if stored.is_empty() || (limits.has_records && bytes > limits.bytes_max) {
                 return Ok(AcquireResult::Nothing(None));
+            }
+            if stored.has_gaps() {
+                self.wait_to_acknowledge().await;
             }
             let acquired = partition.with_acquisitions(
                 &share.name,
@@ -204,44 +214,45 @@ impl<B: IoBackend> Shard<B> {
                     acquisitions.note_times(times, bounds, rules);
                     // Other workers may have acquired some or all of the records during the read.
                     let first = acquisitions.first_free(bounds, rules)?.max(first);
-                    let (mut records_max, ends) =
-                        (u64::from(limits.records_max), || batches().map(|one| one.next_offset()));
-                    if limits.whole_batches {
-                        let end = ends().find(|end| *end >= first.plus(records_max));
-                        records_max = end.map_or(records_max, |end| end.0 - first.0);
-                    }
+                    let records_max = limits.records_from(first, &stored, &records);
                     let rules = &Rules {
                         lock: share.terms.lock_ms.map_or(rules.lock, Duration::from_millis),
                         ..*rules
                     };
-                    Some(acquisitions.acquire(holder, first..stored.end, records_max, bounds, rules))
+                    let acquired = acquisitions.acquire(holder, &stored, records_max, bounds, rules);
+                    Some((acquired, acquisitions.resolve_gaps(&stored)))
                 },
             )?;
-            let acquired = acquired.flatten().unwrap_or_default();
+            let (acquired, gaps) = acquired.flatten().unwrap_or_default();
+            let gaps = self.acknowledge_gaps(partition, &share.name, gaps);
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
+                // The worker does not wait for the gaps. If their commit fails, a later request repeats it.
                 let records = batches_with(records, first.first..last.end);
                 self.share_maintenance.add(partition.raft_group());
                 return Ok(AcquireResult::Records(acquired, records));
             }
-            self.backend.yield_now().await;
+            match gaps? {
+                Some(commit) => self.await_commit(partition, commit).await?,
+                None => self.backend.yield_now().await,
+            }
         }
     }
 
-    /// Acknowledges offsets that have no record, as after `repair --accept-loss`. No worker could acknowledge
-    /// them.
-    async fn acknowledge_gap(
+    /// Proposes the states of offsets that have no record, if there are any.
+    fn acknowledge_gaps(
         &self,
-        partition: &Rc<Partition<B>>,
+        partition: &Partition<B>,
         share: &str,
-        gap: Range<Offset>,
-    ) -> Result<()> {
-        self.wait_to_acknowledge().await;
-        let states =
-            partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
-                acquisitions.skip_gap(gap, bounds)
-            })?;
+        states: Vec<(Range<Offset>, RecordState)>,
+    ) -> Result<Option<Receiver<Result<()>>>> {
+        if states.is_empty() {
+            return Ok(None);
+        }
+        let commit = partition.propose_states(share, states)?;
         self.share_maintenance.add(partition.raft_group());
-        self.await_commit(partition, partition.propose_states(share, states.unwrap_or_default())?).await
+        self.mark_dirty(partition);
+        self.flush();
+        Ok(Some(commit))
     }
 
     /// Rejects acknowledgements of records that the worker does not currently hold, which
@@ -336,17 +347,6 @@ fn check_acknowledgements(acknowledgements: &[(Range<Offset>, AcknowledgeType)])
         "a request may acknowledge at most {SHARE_WINDOW_RECORDS} ranges of records, in offset order"
     );
     Err(Error::new(Code::InvalidRequest, message))
-}
-
-/// The offsets of the batches from the first one up to the first gap.
-fn contiguous_offsets(runs: &[Bytes]) -> Range<Offset> {
-    let mut batches = runs.iter().flat_map(|run| Batches::new(run));
-    let mut offsets =
-        batches.next().map_or_else(Range::default, |first| first.base_offset()..first.next_offset());
-    while let Some(batch) = batches.next().filter(|batch| batch.base_offset() == offsets.end) {
-        offsets.end = batch.next_offset();
-    }
-    offsets
 }
 
 /// The whole batches that contain any of these records.

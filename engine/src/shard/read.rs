@@ -226,7 +226,8 @@ impl<B: IoBackend> Shard<B> {
             return after_batch;
         }
         if view.is_append_time() {
-            return found(offset, view.max_timestamp());
+            let first = self.first_record(view, offset).await;
+            return first.map_or(after_batch, |offset| found(offset, view.max_timestamp()));
         }
         if view.compression() != Compression::None {
             let first = self.find_time_in_compressed(view, offset, time).await;

@@ -4,6 +4,7 @@
 
 mod acquisitions;
 mod command;
+mod gaps;
 mod ledger;
 mod snapshot;
 mod terms;
@@ -12,6 +13,7 @@ mod tests;
 
 pub use acquisitions::{AcknowledgeType, Acquired, Acquisitions, Counts, Holder, Member, PartitionBounds};
 pub use command::{Acknowledge, Command};
+pub use gaps::StoredOffsets;
 pub use ledger::{DeadLetterReason, Ledger, RecordState};
 pub use snapshot::{join, split};
 pub(crate) use snapshot::{put_ledgers, read_ledgers};

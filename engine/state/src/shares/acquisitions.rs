@@ -2,7 +2,8 @@
 //! new leader starts from the ledger, so records that were acquired become available and may be delivered
 //! again. Nothing here is final: new states are computed, committed as a command, and then applied.
 
-use super::{Acknowledge, DeadLetterReason, Ledger, RecordState, Rules};
+use super::gaps::WindowGaps;
+use super::{Acknowledge, DeadLetterReason, Ledger, RecordState, Rules, StoredOffsets};
 use crate::groups::Now;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use rangemap::RangeMap;
@@ -135,6 +136,7 @@ pub struct Acquisitions {
     next: Offset,
     /// The first batch found whose delivery delay had not passed, with its timestamp.
     young: Option<(Offset, UnixMillis)>,
+    gaps: WindowGaps,
 }
 
 impl Acquisitions {
@@ -147,7 +149,7 @@ impl Acquisitions {
             let unknown = Slot::Free { deliveries: 1, due: AT_ONCE };
             ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
         }
-        let mut acquisitions = Acquisitions { slots, next, young: None };
+        let mut acquisitions = Acquisitions { slots, next, young: None, gaps: WindowGaps::default() };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
     }
@@ -183,30 +185,41 @@ impl Acquisitions {
 
     fn fresh_end(&self, bounds: &PartitionBounds, rules: &Rules) -> Offset {
         let end = self.delayed(bounds, rules).map_or(bounds.end, |(first, _)| first);
-        end.min(self.window_start().max(bounds.start).max(bounds.log_start).plus(rules.window))
+        let start = self.window_start(bounds);
+        end.min(start.plus(rules.window + self.gaps.extension(start)))
     }
 
     /// The first record that workers still have to process. A dead-letter record that cannot be written must
     /// not stall them.
-    fn window_start(&self) -> Offset {
+    fn window_start(&self, bounds: &PartitionBounds) -> Offset {
         let mut slots = self.slots.iter().enumerate();
         let first =
             slots.find(|(index, (_, slot))| !matches!(slot, Slot::Dead { .. }) || *index == DEAD_RANGES_MAX);
-        first.map_or(self.next, |(_, (range, _))| range.start)
+        first.map_or(self.next, |(_, (range, _))| range.start).max(bounds.start).max(bounds.log_start)
     }
 
-    /// Moves past any number of offsets that have no record. Returns the states to commit; none if earlier
-    /// records have not been acquired yet, because the share group was reset in the meantime.
-    pub fn skip_gap(
-        &mut self,
-        gap: Range<Offset>,
-        bounds: &PartitionBounds,
-    ) -> Vec<(Range<Offset>, RecordState)> {
-        if gap.start > self.next.max(bounds.log_start) {
-            return Vec::new();
+    /// Moves past a gap of any length, if all earlier records have been acquired. It stays available until
+    /// its acknowledgement is proposed, so that a failed proposal is repeated.
+    fn pass_gap(&mut self, gap: Range<Offset>, bounds: &PartitionBounds, rules: &Rules) {
+        let end = self.delayed(bounds, rules).map_or(gap.end, |(first, _)| first.min(gap.end));
+        let fresh = self.next.max(bounds.log_start)..end;
+        if gap.start <= fresh.start && !fresh.is_empty() {
+            self.gaps.add(&fresh, self.window_start(bounds));
+            self.next = fresh.end;
+            self.slots.insert(fresh, Slot::Free { deliveries: 0, due: AT_ONCE });
         }
-        self.next = self.next.max(gap.end);
-        vec![(gap, RecordState::Acknowledged)]
+    }
+
+    /// Computes the states that acknowledge the gaps which [`Acquisitions::acquire`] has reached, including
+    /// released records that no longer exist. A removed record that a worker holds is left to that worker.
+    pub fn resolve_gaps(&self, stored: &StoredOffsets) -> Vec<(Range<Offset>, RecordState)> {
+        let mut states = Vec::new();
+        for (gap, _) in stored.gaps_and_runs().filter(|(gap, _)| !gap.is_empty()) {
+            let free = self.slots.overlapping(&gap).filter(|(_, slot)| matches!(slot, Slot::Free { .. }));
+            let free = free.map(|(range, _)| range.start.max(gap.start)..range.end.min(gap.end));
+            states.extend(free.map(|range| (range, RecordState::Acknowledged)));
+        }
+        states
     }
 
     /// Takes note of batch timestamps. No record is acquired from the first batch on whose delivery delay has
@@ -252,35 +265,34 @@ impl Acquisitions {
         if is_held { Ok(()) } else { Err(not_acquired(range)) }
     }
 
-    /// Acquires up to `records_max` available records within a range for a worker. A record that was already
+    /// Acquires up to `records_max` available records among `stored` for a worker. A record that was already
     /// delivered twice is delivered alone: it may be crashing its workers, and must not use up the deliveries
     /// of other records.
     pub fn acquire(
         &mut self,
         holder: Holder,
-        within: Range<Offset>,
+        stored: &StoredOffsets,
         records_max: u64,
         bounds: &PartitionBounds,
         rules: &Rules,
     ) -> Vec<Acquired> {
         let (mut left, mut acquired): (u64, Vec<Acquired>) = (records_max, Vec::new());
-        for (range, deliveries) in self.free(within, bounds, rules) {
-            let is_alone = deliveries >= ALONE_AFTER;
-            if left == 0 || (is_alone && !acquired.is_empty()) {
-                break;
-            }
-            let end = range.end.min(range.start.plus(if is_alone { 1 } else { left }));
-            left -= end.0 - range.start.0;
-            acquired.push(Acquired { first: range.start, end, deliveries: deliveries.saturating_add(1) });
-            if is_alone {
-                break;
-            }
-        }
         let (since, until) = (bounds.now.mono, bounds.now.mono.plus(rules.lock));
-        for &Acquired { first, end, deliveries } in &acquired {
-            self.slots
-                .insert(first..end, Slot::Acquired { holder, since, until, lock: rules.lock, deliveries });
-            self.next = self.next.max(end);
+        for (gap, run) in stored.gaps_and_runs() {
+            self.pass_gap(gap, bounds, rules);
+            for (range, deliveries) in self.free(run, bounds, rules) {
+                let is_alone = deliveries >= ALONE_AFTER;
+                if left == 0 || (is_alone && !acquired.is_empty()) {
+                    return acquired;
+                }
+                let (first, deliveries) = (range.start, deliveries.saturating_add(1));
+                let end = range.end.min(first.plus(if is_alone { 1 } else { left }));
+                left = if is_alone { 0 } else { left - (end.0 - first.0) };
+                acquired.push(Acquired { first, end, deliveries });
+                self.slots
+                    .insert(first..end, Slot::Acquired { holder, since, until, lock: rules.lock, deliveries });
+                self.next = self.next.max(end);
+            }
         }
         acquired
     }
@@ -293,7 +305,7 @@ impl Acquisitions {
         rules: &Rules,
     ) -> Vec<(Range<Offset>, u8)> {
         let from = within.start.max(bounds.log_start);
-        // Never acquire beyond a gap, because the state of the records in the gap would be unknown.
+        // Never pass over records that were not acquired, because their state would be unknown.
         if from >= within.end || from > self.next.max(bounds.log_start) {
             return Vec::new();
         }

@@ -52,7 +52,8 @@ pub struct Rules {
     pub retry_ms: u64,
     /// How long a worker holds a record before it is released.
     pub lock: Duration,
-    /// The maximum distance in offsets from the first unacknowledged record to the last acquired one.
+    /// The maximum distance in offsets from the first unacknowledged record to the last acquired one. A gap
+    /// counts as one offset.
     pub window: u64,
     /// Whether undeliverable records go to the dead-letter topic. A group that deletes nothing just skips
     /// them.

@@ -1,5 +1,7 @@
 //! Tests of share group state against a per-record model, across leader changes.
 
+mod gaps;
+
 use super::*;
 use crate::groups::Now;
 use bytes::Bytes;
@@ -148,7 +150,7 @@ impl Model {
                 let Some(first) = self.acquisitions.first_free(&bounds, &RULES) else { return };
                 let within = first..Offset((first.0 + 5).min(RECORDS));
                 let acquired =
-                    self.acquisitions.acquire(holder(member), within, records_max, &bounds, &RULES);
+                    self.acquisitions.acquire(holder(member), &within.into(), records_max, &bounds, &RULES);
                 assert!(!acquired.is_empty(), "an available record can be acquired");
                 assert!(
                     acquired.iter().map(|acquired| acquired.end.0 - acquired.first.0).sum::<u64>()
@@ -248,7 +250,7 @@ proptest! {
 fn acquired(records: u64) -> Model {
     let mut model = Model::new();
     let bounds = model.bounds();
-    let acquired = model.acquisitions.acquire(holder(1), run(0, records), records, &bounds, &RULES);
+    let acquired = model.acquisitions.acquire(holder(1), &run(0, records).into(), records, &bounds, &RULES);
     assert_eq!(acquired, [Acquired { first: Offset(0), end: Offset(records), deliveries: 1 }]);
     model
 }
@@ -283,7 +285,7 @@ fn a_released_record_backs_off_longer_each_time_and_is_dead_after_the_last_deliv
         model.ms += 1;
         assert_eq!(next(&model), Some(Offset(0)));
         let bounds = model.bounds();
-        let again = model.acquisitions.acquire(holder(1), run(0, 1), 1, &bounds, &RULES);
+        let again = model.acquisitions.acquire(holder(1), &run(0, 1).into(), 1, &bounds, &RULES);
         assert_eq!(again[0].deliveries, deliveries);
     }
     let states = model.acquisitions.resolve_acknowledgements(
@@ -308,7 +310,7 @@ fn a_returned_record_does_not_count_as_delivered() {
     model.propose(states);
     model.commit(true);
     let bounds = model.bounds();
-    assert_eq!(model.acquisitions.acquire(holder(2), run(0, 2), 9, &bounds, &RULES)[0].deliveries, 1);
+    assert_eq!(model.acquisitions.acquire(holder(2), &run(0, 2).into(), 9, &bounds, &RULES)[0].deliveries, 1);
 }
 
 #[test]
@@ -321,7 +323,7 @@ fn an_accept_succeeds_after_lock_expiry_or_failover_unless_another_worker_holds_
         [(run(0, 1), RecordState::Acknowledged)]
     );
     let bounds = model.bounds();
-    next.acquire(holder(2), run(0, 1), 1, &bounds, &RULES);
+    next.acquire(holder(2), &run(0, 1).into(), 1, &bounds, &RULES);
     assert_eq!(
         next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap_err().code,
         Code::NotAcquired
@@ -382,7 +384,7 @@ fn a_repeatedly_redelivered_record_is_delivered_alone() {
         model.propose(states);
         model.commit(true);
         let bounds = model.bounds();
-        let again = model.acquisitions.acquire(holder(1), run(0, 6), 9, &bounds, &RULES);
+        let again = model.acquisitions.acquire(holder(1), &run(0, 6).into(), 9, &bounds, &RULES);
         model.ms += 1;
         match again[0].deliveries {
             2 => assert_eq!(again.last().unwrap().end, Offset(6)),
@@ -395,7 +397,7 @@ fn a_repeatedly_redelivered_record_is_delivered_alone() {
 fn nothing_is_acquired_beyond_a_gap() {
     let mut model = Model::new();
     let bounds = model.bounds();
-    assert_eq!(model.acquisitions.acquire(holder(1), run(5, 9), 9, &bounds, &RULES), []);
+    assert_eq!(model.acquisitions.acquire(holder(1), &run(5, 9).into(), 9, &bounds, &RULES), []);
     assert_eq!(model.acquisitions.first_free(&bounds, &RULES), Some(Offset(0)));
 }
 
