@@ -4,7 +4,10 @@
 use super::Shard;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, unknown_share_group};
-use crate::shares::{AcknowledgeType, Acquired, Command, Counts, Holder, Member, RecordState, Rules, Share, Start, StoredOffsets, Terms};
+use crate::shares::{
+    AcknowledgeType, Acquired, Command, Counts, Holder, Member, RecordState, Rules, Share, Start,
+    StoredOffsets, Terms,
+};
 use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};

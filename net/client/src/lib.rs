@@ -14,8 +14,8 @@
 //! [`Producer::flush`]:
 //! records that are unacknowledged when the producer is dropped or the process exits may be lost.
 //!
-//! **Subscriber guarantees**: each record of a partition is returned once, in order and without gaps, across
-//! connection failures.
+//! **Subscriber guarantees**: each record of a partition is returned once and in order, across connection
+//! failures. Offsets need not be consecutive: a compacted topic has gaps.
 //! Records that were read but not committed under the subscription's name are delivered again after a
 //! restart.
 //!

@@ -289,8 +289,10 @@ impl Acquisitions {
                 let end = range.end.min(first.plus(if is_alone { 1 } else { left }));
                 left = if is_alone { 0 } else { left - (end.0 - first.0) };
                 acquired.push(Acquired { first, end, deliveries });
-                self.slots
-                    .insert(first..end, Slot::Acquired { holder, since, until, lock: rules.lock, deliveries });
+                self.slots.insert(
+                    first..end,
+                    Slot::Acquired { holder, since, until, lock: rules.lock, deliveries },
+                );
                 self.next = self.next.max(end);
             }
         }

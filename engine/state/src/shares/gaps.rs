@@ -54,7 +54,8 @@ impl StoredOffsets {
 
     /// The number of records in a range.
     pub fn count(&self, within: Range<Offset>) -> u64 {
-        let count = |run: &Range<Offset>| run.end.min(within.end).0.saturating_sub(run.start.max(within.start).0);
+        let count =
+            |run: &Range<Offset>| run.end.min(within.end).0.saturating_sub(run.start.max(within.start).0);
         self.runs.iter().map(count).sum()
     }
 

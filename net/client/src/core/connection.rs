@@ -10,7 +10,9 @@ use crate::core::receive::ReceiveBuffer;
 use crate::security::Security;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
-use flumen_wire::node::{self, AuthenticateRequest, FEATURE_SECURITY, FEATURE_SKIP, Skip};
+use flumen_wire::node::{
+    self, AuthenticateRequest, Compacted, FEATURE_COMPACTED, FEATURE_SECURITY, FEATURE_SKIP, Skip,
+};
 use flumen_wire::{
     Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, Led, ProduceReply, ProduceRequest,
     Push, Request, Role, VERSION_FOLLOWING, decode_push_end, decode_reply, encode_opening,
@@ -60,6 +62,15 @@ pub enum Event {
     },
 }
 
+/// A frame about the offsets of a subscription that have no record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum GapFrame {
+    /// The subscription continues at this offset: the records before it no longer exist.
+    Skip(Offset),
+    /// The gaps from this offset on are left by compaction.
+    Compacted(Offset),
+}
+
 /// A request that awaits its response.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
@@ -78,8 +89,8 @@ pub struct Connection {
     hello: Option<HelloReply>,
     /// Leader changes that have not been taken yet.
     led: Vec<Leader>,
-    /// Skip frames that the session has not taken yet: handle and offset.
-    skips: Vec<(u32, Offset)>,
+    /// Gap frames that the session has not taken yet, with their handles.
+    gap_frames: Vec<(u32, GapFrame)>,
     /// Only with TLS or a login. The bytes in `outgoing` then pass through it.
     channel: Option<Box<Channel>>,
     /// Responses to [`Connection::send_node`] that have not been taken yet.
@@ -121,14 +132,14 @@ impl Connection {
         Ok(connection)
     }
 
-    /// A connection that also accepts Skip frames. They are no [`Event`], so the owner must call [`Connection::take_skips`].
-    pub(crate) fn open_with_skips(
+    /// A connection that also accepts gap frames. They are no [`Event`], so the owner must call [`Connection::take_gap_frames`].
+    pub(crate) fn open_with_gap_frames(
         hello: HelloRequest,
         security: &Security,
         address: Option<&str>,
         now: Moment,
     ) -> Result<Connection> {
-        let hello = HelloRequest { features: FEATURE_SKIP, ..hello };
+        let hello = HelloRequest { features: FEATURE_SKIP | FEATURE_COMPACTED, ..hello };
         match security.is_enabled() {
             true => Connection::open_secure(&hello, security, address, now),
             false => Connection::greet(&hello),
@@ -168,9 +179,9 @@ impl Connection {
         self.hello.as_ref().is_some_and(|hello| hello.features & FEATURE_SKIP != 0)
     }
 
-    /// The Skip frames that preceded the latest result of [`Connection::next_event`].
-    pub(crate) fn take_skips(&mut self) -> Vec<(u32, Offset)> {
-        std::mem::take(&mut self.skips)
+    /// The gap frames that preceded the latest result of [`Connection::next_event`].
+    pub(crate) fn take_gap_frames(&mut self) -> Vec<(u32, GapFrame)> {
+        std::mem::take(&mut self.gap_frames)
     }
 
     fn greet(hello: &HelloRequest) -> Result<Connection> {
@@ -183,7 +194,7 @@ impl Connection {
             last_correlation: HELLO_CORRELATION,
             hello: None,
             led: Vec::new(),
-            skips: Vec::new(),
+            gap_frames: Vec::new(),
             channel: None,
             node_replies: Vec::new(),
             has_served: false,
@@ -364,7 +375,10 @@ impl Connection {
         match node::FrameKind::of_number(header.kind()) {
             Some((node::FrameKind::Led, Role::Push)) => self.led.extend(Led::get(&body)?.leaders),
             Some((node::FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
-                self.skips.push((correlation, Skip::get(&body)?.offset));
+                self.gap_frames.push((correlation, GapFrame::Skip(Skip::get(&body)?.offset)));
+            }
+            Some((node::FrameKind::Compacted, Role::Push)) if self.reports_gaps() => {
+                self.gap_frames.push((correlation, GapFrame::Compacted(Compacted::get(&body)?.log_start)));
             }
             Some((node::FrameKind::Authenticate, Role::Reply)) if correlation == HELLO_CORRELATION => {
                 return self.login_reply(&body);

@@ -6,7 +6,7 @@
 use crate::core::backoff::Rng;
 use crate::core::bootstrap::BootstrapNodes;
 use crate::core::calls::{CallId, CallOutcome, Calls, OnLoss, Route, is_retriable};
-use crate::core::connection::{Connection, Event};
+use crate::core::connection::{Connection, Event, GapFrame};
 pub use crate::core::link::SocketId;
 use crate::core::link::{BOOTSTRAP, Endpoint, Link};
 use crate::core::moment::{Moment, earlier};
@@ -19,7 +19,7 @@ use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
-use flumen_model::{Code, Error, NodeId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_wire::{
     FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
     decode_reply,
@@ -50,8 +50,8 @@ pub(crate) enum Notice {
     Reply { place: Endpoint, correlation: u32, body: Bytes },
     /// Batches of a subscription.
     Push { handle: u32, push: Push },
-    /// A subscription continues at this offset: the records before it no longer exist.
-    Skip { handle: u32, offset: Offset },
+    /// A frame about the gaps of a subscription.
+    Gap { handle: u32, frame: GapFrame },
     /// The end of a subscription.
     PushEnd { handle: u32, error: Error },
     /// The result of a call.
@@ -177,7 +177,7 @@ impl Session {
             true => HelloRequest::new(id, shard),
             false => HelloRequest::following(id, shard),
         };
-        match Connection::open_with_skips(hello, &self.security, self.address(socket).as_deref(), now) {
+        match Connection::open_with_gap_frames(hello, &self.security, self.address(socket).as_deref(), now) {
             Ok(connection) => {
                 let live = self.live_mut(place);
                 (live.connection, live.last_activity) = (Some(connection), now);
@@ -490,8 +490,8 @@ impl Session {
         let live = self.live_mut(place);
         let connection = live.connection.as_mut().expect("only a connection receives");
         let event = connection.next_event();
-        let (led, skips) = (connection.take_led(), connection.take_skips());
-        self.notices.extend(skips.into_iter().map(|(handle, offset)| Notice::Skip { handle, offset }));
+        let (led, gaps) = (connection.take_led(), connection.take_gap_frames());
+        self.notices.extend(gaps.into_iter().map(|(handle, frame)| Notice::Gap { handle, frame }));
         if self.routes.update_leaders(&led) {
             // Reported before the error that the leader change caused.
             self.notices.push_back(Notice::Routes);

@@ -146,4 +146,8 @@ pub(crate) struct ConsumeArgs {
     /// date, %T milliseconds.
     #[arg(short, long, default_value = "value")]
     pub(crate) format: Format,
+    /// Print a null value (a tombstone) as NULL, or with --null=TEXT as TEXT [default: as an empty value]. JSON
+    /// always has null.
+    #[arg(short = 'Z', long, value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "NULL")]
+    pub(crate) null: Option<String>,
 }

@@ -3,6 +3,7 @@
 //! the output.
 
 mod bounds;
+mod last;
 mod output;
 
 use super::committer::{OffsetCommitter, Offsets, retry_timeout};
@@ -353,7 +354,11 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    fn print(&mut self, record: Record) -> Result<bool> {
+    fn print(&mut self, mut record: Record) -> Result<bool> {
+        // JSON has its own null.
+        if record.value.is_none() && *self.format != Format::Json {
+            record.value = self.args.null.clone().map(Into::into);
+        }
         self.printed += 1;
         self.out.add(record, self.format);
         self.write_while(Output::has_chunk)

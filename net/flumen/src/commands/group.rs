@@ -1,7 +1,7 @@
 //! `flumen group …`: lists, describes, resets and deletes the committed offsets of consumer groups and named
 //! subscriptions.
 
-use super::node_client::{NodeClient, now};
+use super::node_client::{NodeClient, is_compacted, now};
 use super::queue::is_queue;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Align, Table};
@@ -54,6 +54,9 @@ struct GroupDetails {
     offsets: Vec<PartitionLag>,
     members: Vec<String>,
     readers: u32,
+    /// What the lag counts: offsets if a topic is compacted, otherwise records.
+    #[serde(skip)]
+    lag_unit: &'static str,
 }
 
 /// The lag of one partition.
@@ -237,6 +240,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
     let ReadersReply { members, readers, is_group } = readers(node_client, name)?;
     let read = consumed_partitions(&topics, &committed_offsets, is_group);
     let states = node_client.describe(read.iter().map(|(_, _, partition)| *partition))?;
+    let lag_unit = if read.iter().any(|(topic, ..)| is_compacted(topic)) { "offset" } else { "record" };
     let mut lags = Vec::with_capacity(read.len());
     for (topic, number, partition) in read {
         let Some(state) = states.get(&partition.group) else { continue };
@@ -257,6 +261,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
         offsets: lags,
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
         readers,
+        lag_unit,
     };
     output.print(&details, GroupDetails::text);
     Ok(())
@@ -361,7 +366,7 @@ impl GroupDetails {
             ]);
         }
         let known = |text| units::if_known(self.partitions_unavailable == 0, text);
-        let lag = known(units::counted(self.lag_records, "record"));
+        let lag = known(units::counted(self.lag_records, self.lag_unit));
         let members: String =
             self.members.iter().map(|member| format!("member {}\n", member.escape_debug())).collect();
         format!(

@@ -240,7 +240,7 @@ impl ProducerEngine {
             Notice::CallCompleted { .. }
             | Notice::Reply { .. }
             | Notice::Push { .. }
-            | Notice::Skip { .. }
+            | Notice::Gap { .. }
             | Notice::PushEnd { .. } => {}
         }
     }

@@ -1,5 +1,5 @@
 //! The subscriber's engine. It finds each partition's start offset, subscribes at the leader, grants credit
-//! as records are read, and resumes after every failure without gaps or duplicates. Records of a partition
+//! as records are read, and resumes after every failure without losses or duplicates. Records of a partition
 //! are returned in order.
 
 mod committing;
@@ -9,6 +9,7 @@ mod startup;
 
 use crate::core::backoff::Backoff;
 use crate::core::calls::{CallId, is_retriable};
+use crate::core::connection::GapFrame;
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::schedule::Schedule;
@@ -152,7 +153,8 @@ impl SubscriberEngine {
         self.parts.iter().filter_map(position).collect()
     }
 
-    /// The offset ranges that were deleted before they were read, since the last call.
+    /// The offset ranges that were deleted before they were read, since the last call. Records that compaction
+    /// removed are not reported.
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
         let gap = |(id, gap): (PartId, _)| (self.parts[id].topic.clone(), self.parts[id].number, gap);
         std::mem::take(&mut self.gaps).into_iter().map(gap).collect()
@@ -185,7 +187,9 @@ impl SubscriberEngine {
                 let (id, behind) = self.reading.expect("buffered records belong to a partition");
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
                 let wanted = self.parts[id].position.replace(position);
-                self.note_gap(id, wanted, record.offset);
+                let lost_to =
+                    self.parts[id].compacted_from.map_or(record.offset, |from| from.min(record.offset));
+                self.note_gap(id, wanted, lost_to);
                 self.member.iter_mut().for_each(|member| member.is_processing = true);
                 return Some(Read::Record(record));
             }
@@ -363,7 +367,13 @@ impl SubscriberEngine {
             }
             Notice::Reply { place, correlation, body } => self.subscribed(place, correlation, &body, now),
             Notice::Push { handle, push } => self.pushed(handle, push, now),
-            Notice::Skip { handle, offset } => self.skip(handle, offset),
+            Notice::Gap { handle, frame: GapFrame::Skip(offset) } => self.skip(handle, offset),
+            Notice::Gap { handle, frame: GapFrame::Compacted(from) } => {
+                if let Some(&id) = self.handles.get(&handle) {
+                    // The queued batches of an earlier subscription may lie below a later log start offset.
+                    self.parts[id].compacted_from.get_or_insert(from);
+                }
+            }
             Notice::PushEnd { handle, error } => {
                 if let Some(id) = self.handles.remove(&handle) {
                     self.refused(id, error, now);

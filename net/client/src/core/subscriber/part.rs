@@ -48,6 +48,8 @@ pub(crate) struct PartitionState {
     pub(crate) committed: Option<Offset>,
     /// The position that was out of range, until the reset has resolved its new offset.
     pub(crate) reset_from: Option<Offset>,
+    /// The gaps from this offset on are left by compaction, and are not reported.
+    pub(crate) compacted_from: Option<Offset>,
     /// The leader epoch of the last batch read.
     pub(crate) leader_epoch: u32,
     pub(crate) not_before: Moment,
@@ -73,6 +75,7 @@ impl PartitionState {
             position: None,
             committed: None,
             reset_from: None,
+            compacted_from: None,
             leader_epoch: 0,
             not_before: Moment::default(),
             backoff,
@@ -96,7 +99,7 @@ impl PartitionState {
         self.queued_bytes = 0;
         self.target = target;
         self.seeking = true;
-        (self.position, self.reset_from) = (None, None);
+        (self.position, self.reset_from, self.compacted_from) = (None, None, None);
         self.phase = if self.route.is_some() { Phase::NeedsOffset } else { Phase::Unrouted };
         self.not_before = Moment::default();
     }

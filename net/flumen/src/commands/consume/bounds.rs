@@ -1,11 +1,12 @@
 //! The start and end offsets for `--to-end`, `--until` and `--last`, and the buffer of the newest records for
 //! `--last`.
 
+use super::last::start_of_last;
 use super::selected_partitions;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::commands::committer::Offsets;
-use crate::commands::node_client::NodeClient;
+use crate::commands::node_client::{NodeClient, is_compacted};
 use bytes::Bytes;
 use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
@@ -62,11 +63,13 @@ impl Bounds {
             // An empty partition is skipped, unless a committed offset has to pass the deleted records.
             if state.log_start < end || committed.get(&partition.group).is_some_and(|offset| *offset < end) {
                 self.ends.insert(partition.group, end);
-                self.starts.extend(
-                    args.last.map(|last| {
-                        (partition.group, Offset(end.0.saturating_sub(last)).max(state.log_start))
-                    }),
-                );
+                if let Some(last) = args.last {
+                    let start = match is_compacted(topic) {
+                        true => start_of_last(node_client, partition, state.log_start..end, last)?,
+                        false => Offset(end.0.saturating_sub(last)).max(state.log_start),
+                    };
+                    self.starts.insert(partition.group, start);
+                }
             }
         }
         Ok(())
