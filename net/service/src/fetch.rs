@@ -203,7 +203,14 @@ impl<B: IoBackend> ShardService<B> {
         let mut records = match bytes_max == 0 && !is_first {
             true => partition.check_readable(part.offset).map(|()| Vec::new())?,
             false => {
-                self.read(&partition, FetchPart { bytes_max, ..part }, usual, is_first, capacity).await?
+                let mut part = FetchPart { bytes_max, ..part };
+                loop {
+                    let records = self.read(&partition, part, usual, is_first, capacity).await?;
+                    match self.end_of_exhausted_batch(&records, part.offset).await {
+                        Some(end) if end < partition.high_watermark() => part.offset = end,
+                        _ => break records,
+                    }
+                }
             }
         };
         if !is_first && bytes_of(&records) > bytes_max {
@@ -220,6 +227,17 @@ impl<B: IoBackend> ShardService<B> {
         let high_watermark = partition.readable_end()?;
         let is_truncated = next.is_some_and(|next| next < high_watermark);
         Ok(FetchedPart { high_watermark, log_start: partition.log_start(), records, is_truncated })
+    }
+
+    /// The end of the only batch read, if compaction has removed all its records from `from` on. Some Kafka
+    /// clients advance only by records, and would fetch that batch forever.
+    async fn end_of_exhausted_batch(&self, runs: &[Bytes], from: Offset) -> Option<Offset> {
+        let [run] = runs else { return None };
+        let batch =
+            Batches::new(run).next().filter(|batch| batch.has_gaps() && batch.total_bytes() == run.len())?;
+        let is_exhausted =
+            from > batch.base_offset() && Box::pin(self.shard.first_record(batch, from)).await.is_none();
+        is_exhausted.then(|| batch.next_offset())
     }
 
     /// Reads from the in-memory tail, the read-ahead cache or the disk, then reads ahead in chunks of the
@@ -242,12 +260,13 @@ impl<B: IoBackend> ShardService<B> {
             self.read_ahead.start(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
             return Ok(records);
         }
-        let records = match self.read_ahead.take(&part) {
+        let replacements = partition.segment_replacements();
+        let records = match self.read_ahead.take(&part, replacements) {
             Some(reading) => reading.await?,
             None => self.shard.read(partition, part.offset, part.bytes_max).await?,
         };
         if bytes_of(&records) > capacity {
-            self.read_ahead.cache(&self.shard, part, &records);
+            self.read_ahead.cache(&self.shard, part, replacements, &records);
         }
         if let Some(offset) = end_of(&records) {
             self.read_ahead.start(&self.shard, partition, FetchPart { offset, bytes_max: usual, ..part });

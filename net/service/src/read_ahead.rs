@@ -1,6 +1,7 @@
 //! The read-ahead cache. The data that a client will fetch next is read from disk while it processes the last
 //! response, and data that did not fit a response is kept. The cache is bounded in bytes: unclaimed entries
-//! are evicted.
+//! are evicted. An entry is not served once compaction has replaced a segment of its partition: it could hold a
+//! value whose tombstone is gone.
 
 use bytes::Bytes;
 use flumen_engine::{Partition, Shard, TailRead};
@@ -27,6 +28,8 @@ struct Entry {
     bytes_max: usize,
     bytes: usize,
     since: Mono,
+    /// [`Partition::segment_replacements`] before the read.
+    replacements: u64,
     read: PendingRead,
 }
 
@@ -48,17 +51,24 @@ impl ReadAhead {
         let FetchPart { offset: from, bytes_max, .. } = part;
         let is_on_disk = matches!(partition.read_tail(from, 1, &mut Vec::new()), Ok(TailRead::OnDisk));
         if is_on_disk && !self.contains(&part) && self.make_space(shard, bytes_max) {
+            let replacements = partition.segment_replacements();
             let (reader, partition) = (shard.clone(), partition.clone());
             let read = shard.backend().spawn(async move { reader.read(&partition, from, bytes_max).await });
-            self.insert(shard, part, bytes_max, Box::pin(read));
+            self.insert(shard, part, replacements, bytes_max, Box::pin(read));
         }
     }
 
     /// Caches records that were read for `part` but may not fit the response.
-    pub(crate) fn cache<B: IoBackend>(&self, shard: &Rc<Shard<B>>, part: FetchPart, records: &[Bytes]) {
+    pub(crate) fn cache<B: IoBackend>(
+        &self,
+        shard: &Rc<Shard<B>>,
+        part: FetchPart,
+        replacements: u64,
+        records: &[Bytes],
+    ) {
         let bytes = records.iter().map(Bytes::len).sum();
         if !self.contains(&part) && self.make_space(shard, bytes) {
-            self.insert(shard, part, bytes, Box::pin(ready(Ok(records.to_vec()))));
+            self.insert(shard, part, replacements, bytes, Box::pin(ready(Ok(records.to_vec()))));
         }
     }
 
@@ -82,19 +92,34 @@ impl ReadAhead {
         has_space(&entries)
     }
 
-    fn insert<B: IoBackend>(&self, shard: &Shard<B>, part: FetchPart, bytes: usize, read: PendingRead) {
+    fn insert<B: IoBackend>(
+        &self,
+        shard: &Shard<B>,
+        part: FetchPart,
+        replacements: u64,
+        bytes: usize,
+        read: PendingRead,
+    ) {
         let FetchPart { raft_group, offset: from, bytes_max, .. } = part;
         let since = shard.backend().now();
-        self.entries.borrow_mut().push(Entry { raft_group, from, bytes_max, bytes, since, read });
+        self.entries.borrow_mut().push(Entry {
+            raft_group,
+            from,
+            bytes_max,
+            bytes,
+            since,
+            replacements,
+            read,
+        });
     }
 
-    /// Removes the entry for `part` and returns it, if it is within the part's size limit.
-    pub(crate) fn take(&self, part: &FetchPart) -> Option<PendingRead> {
+    /// Removes the entry for `part` and returns it, if it is current and within the part's size limit.
+    pub(crate) fn take(&self, part: &FetchPart, replacements: u64) -> Option<PendingRead> {
         let mut entries = self.entries.borrow_mut();
         let matches = |entry: &Entry| (entry.raft_group, entry.from) == (part.raft_group, part.offset);
         let index = entries.iter().position(matches)?;
         let entry = entries.swap_remove(index);
-        (entry.bytes_max <= part.bytes_max).then_some(entry.read)
+        (entry.bytes_max <= part.bytes_max && entry.replacements == replacements).then_some(entry.read)
     }
 
     /// Drops all entries.
