@@ -12,6 +12,8 @@ mod key_map;
 mod key_table;
 mod offset_set;
 mod reader;
+#[cfg(test)]
+mod tests;
 
 pub use budget::{WorkBudget, run_unpaused};
 pub use filter::{BatchFilter, Filtered, loses_records};
