@@ -26,6 +26,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::batch::{self, BatchView};
+use flumen_model::node::keyless::KeylessRecords;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
 use flumen_model::{
@@ -364,6 +365,10 @@ impl<B: IoBackend> Partition<B> {
                 (None, _) => {}
             }
             return Ok(false);
+        }
+        // The keys of a compressed batch were checked on its connection's core.
+        if settings.is_compacted() {
+            KeylessRecords::of_uncompressed(&view).check().map_err(|error| self.named(error))?;
         }
         if stamp.is_none() {
             timestamps::check(times, now, &settings).map_err(|error| self.named(error))?;

@@ -92,7 +92,8 @@ fn cleaner_keeps_the_newest_records(batch: &BatchView<'_>, bytes_max: usize) {
     };
     let mut scratch = Vec::new();
     let remaining = records::open(&cleaned, &mut scratch, bytes_max).expect("the result can be decompressed");
-    let content = |record: records::Record<'_>| (record.offset, record.timestamp, record.value.map(Vec::from));
+    let content =
+        |record: records::Record<'_>| (record.offset, record.timestamp, record.value.map(Vec::from));
     assert!(remaining.map(|record| record.map(content)).eq(expected.map(|record| Ok(content(record)))));
 }
 

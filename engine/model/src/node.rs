@@ -3,5 +3,6 @@
 
 #[cfg(feature = "compression")]
 pub mod cleaner;
+pub mod keyless;
 pub mod limits;
 pub mod topic;

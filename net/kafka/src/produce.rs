@@ -13,6 +13,10 @@ use flumen_model::Result;
 const IDS_FROM: i16 = 13;
 /// The version from which a response names a new leader.
 const LEADER_FROM: i16 = 10;
+/// The error message of each record in [`ProducePartitionResult::keyless_records`].
+const KEY_MISSING: &str = "a compacted topic needs a key in every record";
+/// The most bytes that one record's error takes in a response.
+pub const RECORD_ERROR_BYTES: usize = 4 + 2 + KEY_MISSING.len();
 
 /// A Produce request.
 #[derive(Debug, PartialEq, Eq)]
@@ -103,6 +107,8 @@ pub struct ProducePartitionResult {
     pub log_start: i64,
     /// The error message.
     pub message: Option<String>,
+    /// The ascending indexes of the records whose missing key caused the error (KIP-467).
+    pub keyless_records: Vec<u32>,
     /// The current leader, if that is another broker.
     pub leader: Option<CurrentLeader>,
 }
@@ -141,8 +147,12 @@ impl ProducePartitionResult {
             writer.out.put_i64(self.log_start);
         }
         if version >= 8 {
-            // No per-record errors: a batch is accepted or rejected as a whole.
-            writer.length(0);
+            writer.length(self.keyless_records.len());
+            for index in &self.keyless_records {
+                writer.out.put_u32(*index);
+                writer.text(Some(KEY_MISSING));
+                writer.no_tags();
+            }
             writer.text(self.message.as_deref());
         }
         writer.leader(0, self.leader.filter(|_| version >= LEADER_FROM));

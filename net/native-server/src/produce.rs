@@ -93,7 +93,9 @@ impl<B: IoBackend> Connection<B> {
         };
         let (Either::Left(result) | Either::Right(result)) =
             select2(self.router.validate_batch(&self.shard, raft_group, batch), flush).await;
-        result
+        result?
+            .check()
+            .map_err(|error| self.shard.partition_name(raft_group).error(error.code, &error.message))
     }
 
     fn produce(

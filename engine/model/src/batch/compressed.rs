@@ -8,6 +8,7 @@ mod tests;
 use super::BatchView;
 use crate::compression::stream::{self, Decoder};
 use crate::error::Result;
+use crate::node::keyless::KeylessRecords;
 use scanner::RecordScanner;
 
 /// The decompressed bytes that one step scans at most.
@@ -30,6 +31,16 @@ impl<'a> CompressedValidator<'a> {
     pub fn new(batch: &BatchView<'a>) -> Result<CompressedValidator<'a>> {
         let decoder = stream::decoder(batch.compression(), batch.payload())?;
         Ok(CompressedValidator { decoder, scanned: 0, scanner: RecordScanner::new(batch) })
+    }
+
+    /// Makes the validation also look for records without a key. Must be called before the first step.
+    pub fn collect_keyless(&mut self) {
+        self.scanner.keyless = Some(KeylessRecords::default());
+    }
+
+    /// The records without a key; none without [`CompressedValidator::collect_keyless`].
+    pub fn into_keyless(self) -> KeylessRecords {
+        self.scanner.keyless.unwrap_or_default()
     }
 
     /// Does the next step, and returns true when the whole batch has proved valid. Fails with `InvalidBatch`, or with

@@ -10,11 +10,14 @@ use bytes::BytesMut;
 use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
 use flumen_io::{IoBackend, Mono};
-use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceRequest, encode_reply};
+use flumen_kafka::produce::{
+    ProducePartition, ProducePartitionResult, ProduceRequest, RECORD_ERROR_BYTES, encode_reply,
+};
 use flumen_kafka::{Api, Header, TopicRef, codes};
-use flumen_model::batch::{BatchView, Compression};
+use flumen_model::batch::{BatchView, Compression, check_produced};
+use flumen_model::node::keyless::{KEYLESS_INDEXES_MAX, KeylessRecords};
 use flumen_model::security::QuotaKind;
-use flumen_model::{Offset, RaftGroupId, Result, ShardId};
+use flumen_model::{Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::Append;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -56,7 +59,8 @@ impl<B: IoBackend> Connection<B> {
         let (mut response, mut appends) =
             self.batches_by_shard(header.version, request, acks.as_ref().err()).await;
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
-        let reservation = self.server.budgets().appends.reserve(bytes + overhead).await;
+        let reservation =
+            self.server.budgets().appends.reserve(bytes + overhead + record_error_bytes(&response)).await;
         drop(received);
         if self.access.version() != rights {
             self.drop_revoked_batches(&mut response, &mut appends)?;
@@ -141,8 +145,11 @@ impl<B: IoBackend> Connection<B> {
     ) -> (ProduceResults, BTreeMap<ShardId, ShardAppend>) {
         let mut appends: BTreeMap<ShardId, ShardAppend> = BTreeMap::new();
         let mut response = ProduceResults::with_capacity(request.topics.len());
+        // One limit for the whole request bounds the response. A batch beyond it fails without per-record errors.
+        let mut record_errors_left = KEYLESS_INDEXES_MAX;
         for (at, requested) in request.topics.into_iter().enumerate() {
             let topic = self.authorized_topic(Api::Produce, &requested.topic);
+            let needs_keys = topic.as_ref().is_ok_and(|topic| topic.settings.is_compacted());
             let mut parts = Vec::with_capacity(requested.partitions.len());
             for ProducePartition { number, mut records } in requested.partitions {
                 let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
@@ -155,11 +162,18 @@ impl<B: IoBackend> Connection<B> {
                 let validated = match (all, here) {
                     (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
                     (Some(refused), _) => Err(refused.clone()),
-                    (None, Ok(to)) => self.prepare(version, to.1, &mut records).await.map(|()| to),
+                    (None, Ok(to)) => {
+                        self.prepare(version, to.1, needs_keys, &mut records).await.map(|()| to)
+                    }
                     (None, refused) => refused,
                 };
                 parts.push(match validated {
-                    Err(refused) => ProducePartitionResult { number, ..refused },
+                    Err(mut refused) => {
+                        refused.keyless_records.truncate(record_errors_left);
+                        refused.keyless_records.shrink_to_fit();
+                        record_errors_left -= refused.keyless_records.len();
+                        ProducePartitionResult { number, ..refused }
+                    }
                     Ok((shard, raft_group)) => {
                         let client = || (self.client_id.borrow().clone(), self.transport.peer_addr());
                         self.shard().warn_of_future_timestamp(raft_group, &records, client);
@@ -208,6 +222,7 @@ impl<B: IoBackend> Connection<B> {
         &self,
         version: i16,
         raft_group: RaftGroupId,
+        needs_keys: bool,
         records: &mut [u8],
     ) -> std::result::Result<(), ProducePartitionResult> {
         let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
@@ -218,11 +233,34 @@ impl<B: IoBackend> Connection<B> {
             return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
         }
         flumen_model::batch::assign(records, Offset(0), 0);
-        self.router().validate_batch(self.shard(), raft_group, records).await.map_err(|error| {
+        let refuse = |error: Error| {
             self.metrics().error_sent(&error);
             produced(0, Err(error))
+        };
+        let keyless = match self.router().validate_batch(self.shard(), raft_group, records).await {
+            Ok(keyless) if needs_keys && keyless.is_empty() => uncompressed_keyless(records),
+            validated => validated.map_err(refuse)?,
+        };
+        keyless.check().map_err(|error| ProducePartitionResult {
+            keyless_records: keyless.into_indexes(),
+            ..refuse(self.shard().partition_name(raft_group).error(error.code, &error.message))
         })
     }
+}
+
+/// The leader refuses these records too, but its error cannot name them. A batch with another fault is left to the leader, so
+/// that corruption in transit stays a checksum error.
+fn uncompressed_keyless(records: &[u8]) -> KeylessRecords {
+    let keyless = BatchView::parse(records).map(|batch| KeylessRecords::of_uncompressed(&batch)).ok();
+    keyless
+        .filter(|keyless| keyless.is_empty() || check_produced(records, usize::MAX).is_ok())
+        .unwrap_or_default()
+}
+
+/// The memory of the per-record errors, once they are encoded.
+fn record_error_bytes(response: &ProduceResults) -> usize {
+    let parts = response.iter().flat_map(|(_, parts)| parts);
+    parts.map(|part| part.keyless_records.len() * RECORD_ERROR_BYTES).sum()
 }
 
 fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
@@ -254,6 +292,7 @@ fn refusal(error: i16, message: String) -> ProducePartitionResult {
         append_time_ms: -1,
         log_start: -1,
         message,
+        keyless_records: Vec::new(),
         leader: None,
     }
 }
@@ -270,6 +309,7 @@ fn produced(number: i32, result: Result<Appended>) -> ProducePartitionResult {
             append_time_ms: appended.append_time.map_or(-1, |time| time.0),
             log_start: signed(appended.log_start.0),
             message: None,
+            keyless_records: Vec::new(),
             leader: None,
         },
     }

@@ -62,6 +62,7 @@ fn a_produce_response_decodes_in_every_version() {
             append_time_ms: 1_700_000_000_000,
             log_start: 5,
             message: Some("too large".to_owned()),
+            keyless_records: vec![0, 300],
             leader: None,
         };
         let moved = ProducePartitionResult { leader: Some(LEADER), ..part.clone() };
@@ -75,6 +76,8 @@ fn a_produce_response_decodes_in_every_version() {
         assert_eq!(part.log_append_time_ms, 1_700_000_000_000);
         assert_eq!(part.log_start_offset, if version >= 5 { 5 } else { -1 });
         assert_eq!(part.error_message.is_some(), version >= 8);
+        let indexes: Vec<_> = part.record_errors.iter().map(|error| error.batch_index).collect();
+        assert_eq!(indexes, if version >= 8 { vec![0, 300] } else { vec![] }, "{version}");
         let leaders = read.responses[0].partition_responses.iter().map(|part| &part.current_leader);
         let leaders: Vec<_> = leaders.map(|leader| (leader.leader_id.0, leader.leader_epoch)).collect();
         assert_eq!(leaders, [if version >= 10 { (2, 9) } else { (-1, -1) }, (-1, -1)], "{version}");

@@ -10,6 +10,7 @@ use flumen_engine::Shard;
 use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
+use flumen_model::node::keyless::KeylessRecords;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -77,6 +78,9 @@ impl<B: IoBackend> Router<B> {
     /// Refuses a transactional batch, and a compressed batch that consumers could not read unless its topic has turned that
     /// check off. `shard` is any shard of this core. All other checks are left to the partition's leader.
     ///
+    /// Returns the records without a key in a compressed batch of a compacted topic. The caller must refuse the batch if there
+    /// are any, since the leader does not decompress it.
+    ///
     /// # Errors
     /// [`Code::InvalidBatch`], or the error that the leader would have found first, such as a wrong checksum.
     pub async fn validate_batch(
@@ -84,55 +88,74 @@ impl<B: IoBackend> Router<B> {
         shard: &Shard<B>,
         raft_group: RaftGroupId,
         bytes: &[u8],
-    ) -> Result<()> {
-        let Ok(batch) = BatchView::parse(bytes) else { return Ok(()) };
+    ) -> Result<KeylessRecords> {
+        let Ok(batch) = BatchView::parse(bytes) else { return Ok(KeylessRecords::default()) };
         if batch.is_transactional() {
             let message = "transactions are not supported; use a producer without transactional.id";
             return check_produced(bytes, usize::MAX).and(Err(Error::new(Code::InvalidBatch, message)));
         }
         if batch.compression() == Compression::None {
-            return Ok(());
+            return Ok(KeylessRecords::default());
         }
         let settings = shard.view().partition(raft_group).map(|(topic, _)| shard.settings_of(topic));
+        let needs_keys = settings.as_ref().is_some_and(|settings| settings.is_compacted());
         let bytes_max = match settings {
-            Some(settings) if !settings.validates_compression() => return Ok(()),
+            Some(settings) if !settings.validates_compression() && !needs_keys => {
+                return Ok(KeylessRecords::default());
+            }
             Some(settings) => settings.batch_bytes_max(shard.limits()),
             None => usize::MAX,
         };
         // First the cheap checks: corruption in transit must stay a checksum error, which clients retry.
         check_produced(bytes, bytes_max)?;
         // Boxed to keep the state out of every connection's task.
-        Box::pin(self.validate_compressed(&batch)).await
+        Box::pin(self.validate_compressed(&batch, needs_keys)).await
     }
 
-    async fn validate_compressed(&self, batch: &BatchView<'_>) -> Result<()> {
+    async fn validate_compressed(&self, batch: &BatchView<'_>, needs_keys: bool) -> Result<KeylessRecords> {
         let Validation { fast, slow, .. } = &self.validation;
+        let start = || -> Result<CompressedValidator<'_>> {
+            let mut validator = CompressedValidator::new(batch)?;
+            if needs_keys {
+                validator.collect_keyless();
+            }
+            Ok(validator)
+        };
         self.yield_if_due().await?;
         let guard = match fast.try_enter() {
             Some(guard) => guard,
-            None if self.run_slice(&mut CompressedValidator::new(batch)?)? => return Ok(()),
-            None => fast.enter().await?,
+            None => {
+                let mut validator = start()?;
+                if self.run_slice(&mut validator)? {
+                    return Ok(validator.into_keyless());
+                }
+                drop(validator);
+                fast.enter().await?
+            }
         };
-        if self.run(batch, FAST_LANE_TIME).await? {
-            return Ok(());
+        if let Some(keyless) = self.run(start()?, FAST_LANE_TIME).await? {
+            return Ok(keyless);
         }
         drop(guard);
         let _guard = slow.enter().await?;
-        self.run(batch, Duration::MAX).await.map(drop)
+        self.run(start()?, Duration::MAX).await.map(Option::unwrap_or_default)
     }
 
-    /// Validates a batch from its start. Returns false when it needs more core time than `time_max`.
-    async fn run(&self, batch: &BatchView<'_>, time_max: Duration) -> Result<bool> {
-        let mut validator = CompressedValidator::new(batch)?;
+    /// Validates a batch from its start. Returns `None` when it needs more core time than `time_max`.
+    async fn run(
+        &self,
+        mut validator: CompressedValidator<'_>,
+        time_max: Duration,
+    ) -> Result<Option<KeylessRecords>> {
         let mut used = Duration::ZERO;
         while !self.run_slice(&mut validator)? {
             used += self.validation.slice_used.get();
             if used > time_max {
-                return Ok(false);
+                return Ok(None);
             }
             self.yield_if_due().await?;
         }
-        Ok(true)
+        Ok(Some(validator.into_keyless()))
     }
 
     /// Does steps for one time slice at most. Returns whether the batch has proved valid.

@@ -3,6 +3,7 @@
 
 use crate::batch::{BatchView, invalid};
 use crate::error::{Error, Result};
+use crate::node::keyless::KeylessRecords;
 use crate::varint::Reader;
 
 const VARINT_BYTES_MAX: usize = 10;
@@ -34,6 +35,8 @@ pub(super) struct RecordScanner {
     /// The start of a field that the last piece ended in.
     partial: [u8; VARINT_BYTES_MAX],
     partial_bytes: usize,
+    /// Present if the topic needs keys.
+    pub(super) keyless: Option<KeylessRecords>,
 }
 
 impl RecordScanner {
@@ -48,6 +51,7 @@ impl RecordScanner {
             skip_bytes: 0,
             partial: [0; VARINT_BYTES_MAX],
             partial_bytes: 0,
+            keyless: None,
         }
     }
 
@@ -104,7 +108,14 @@ impl RecordScanner {
                 true => Field::Key,
                 false => return Err(self.malformed("its offset delta is not its index in the batch")),
             },
-            Field::Key => self.skip_nullable(&mut reader).map(|()| Field::Value)?,
+            Field::Key => {
+                if let Some(keyless) = &mut self.keyless
+                    && Reader::new(bytes).int()? == -1
+                {
+                    keyless.push(self.complete_records);
+                }
+                self.skip_nullable(&mut reader).map(|()| Field::Value)?
+            }
             Field::Value => self.skip_nullable(&mut reader).map(|()| Field::HeaderCount)?,
             Field::HeaderCount => {
                 self.headers_left = reader.len()?;

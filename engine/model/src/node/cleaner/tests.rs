@@ -63,7 +63,10 @@ fn entries(log: &[Vec<u8>]) -> Vec<Entry> {
                 timestamp: record.timestamp.0,
                 key: record.key.map(Vec::from),
                 value: record.value.map(Vec::from),
-                headers: record.headers.map(|header| (header.key.into(), header.value.map(Vec::from))).collect(),
+                headers: record
+                    .headers
+                    .map(|header| (header.key.into(), header.value.map(Vec::from)))
+                    .collect(),
             });
         }
     }
@@ -97,7 +100,8 @@ fn filter_log(log: &[Vec<u8>], map: &KeyMap, horizon: u64) -> Vec<Vec<u8>> {
     let mut filter = BatchFilter::new();
     let remains = |bytes: &Vec<u8>| {
         let filtered = filter_with(&mut filter, bytes, map, horizon).unwrap();
-        let loses = run_unpaused(loses_records(view(bytes), map, Offset(horizon), &mut WorkBudget::new(async || {})));
+        let loses =
+            run_unpaused(loses_records(view(bytes), map, Offset(horizon), &mut WorkBudget::new(async || {})));
         assert_eq!(loses, Ok(filtered != Filtered::Unchanged));
         match filtered {
             Filtered::Unchanged => Some(bytes.clone()),
@@ -118,7 +122,8 @@ fn pass(log: &mut Vec<Vec<u8>>, mut cleaned: u64, up_to: u64, horizon: u64, map_
         let mut map = empty_map(cleaned..up_to, map_bytes);
         let is_full = log.iter().any(|bytes| add(&mut map, bytes).unwrap() == Mapped::Full);
         assert!(!is_full || map.end().0 > cleaned, "every round makes progress");
-        let dirty_records = |log: &[Vec<u8>]| offsets(log).iter().filter(|offset| **offset >= cleaned).count() as u64;
+        let dirty_records =
+            |log: &[Vec<u8>]| offsets(log).iter().filter(|offset| **offset >= cleaned).count() as u64;
         let before = dirty_records(log);
         *log = filter_log(log, &map, horizon);
         assert_eq!(map.superseded(Offset(cleaned)..Offset(u64::MAX)), Some(before - dirty_records(log)));
@@ -131,7 +136,8 @@ fn pass(log: &mut Vec<Vec<u8>>, mut cleaned: u64, up_to: u64, horizon: u64, map_
 /// What a compaction order leaves.
 fn naive(all: &[Entry], up_to: u64, horizon: u64) -> Vec<Entry> {
     let stays = |entry: &&Entry| {
-        let replaces = |later: &Entry| later.key == entry.key && (entry.offset + 1..up_to).contains(&later.offset);
+        let replaces =
+            |later: &Entry| later.key == entry.key && (entry.offset + 1..up_to).contains(&later.offset);
         let is_expired = entry.offset < horizon && (entry.key.is_none() || entry.value.is_none());
         !is_expired && (entry.key.is_none() || !all.iter().any(replaces))
     };

@@ -42,7 +42,8 @@ fn a_rewritten_batch_keeps_its_range_producer_and_codec() {
         let log = filter_log(std::slice::from_ref(&old), &map, 0);
         let header = |bytes| {
             let batch = view(bytes);
-            let producer = (batch.producer_id(), batch.producer_epoch(), batch.base_sequence(), batch.last_sequence());
+            let producer =
+                (batch.producer_id(), batch.producer_epoch(), batch.base_sequence(), batch.last_sequence());
             (batch.base_offset(), batch.next_offset(), batch.leader_epoch(), batch.base_timestamp(), producer)
         };
         assert_eq!((header(&log[0]), view(&log[0]).compression()), (header(&old), codec));
@@ -57,7 +58,10 @@ fn a_rewritten_batch_keeps_its_append_time() {
     batch::stamp_append_time(&mut bytes, UnixMillis(55));
     let mut log = vec![bytes];
     pass(&mut log, 0, 2, 0, 1024);
-    assert_eq!(entries(&log).iter().map(|entry| (entry.offset, entry.timestamp)).collect::<Vec<_>>(), [(1, 55)]);
+    assert_eq!(
+        entries(&log).iter().map(|entry| (entry.offset, entry.timestamp)).collect::<Vec<_>>(),
+        [(1, 55)]
+    );
 }
 
 #[test]
@@ -88,7 +92,9 @@ fn another_copy_of_a_mapped_batch_keeps_its_newest_records() {
 
 #[test]
 fn batches_of_many_blocks_are_rewritten_in_every_codec_and_framing() {
-    let value = |at: usize| Some([incompressible(at % 64 * 8), vec![0; if at == 700 { 200_000 } else { 300 }]].concat());
+    let value = |at: usize| {
+        Some([incompressible(at % 64 * 8), vec![0; if at == 700 { 200_000 } else { 300 }]].concat())
+    };
     // The first removed record lies behind several blocks.
     let pairs = || (0..1_000).map(|at| (put(if at > 500 && at % 2 == 1 { 501 } else { at }).0, value(at)));
     let plain = stored(NONE, 0, pairs());
@@ -116,7 +122,10 @@ fn a_bad_batch_supersedes_nothing_and_stays_whole() {
         (changed(&good, |bytes| bytes[ATTRIBUTES] |= 0x10), Code::Unsupported),
         (changed(&stored(NONE, 1, (1..40_000).map(put)), truncate), Code::InvalidBatch),
     ];
-    cases.extend(Compression::ALL.map(|codec| (changed(&stored(codec, 1, (1..4).map(put)), truncate), Code::InvalidBatch)));
+    cases.extend(
+        Compression::ALL
+            .map(|codec| (changed(&stored(codec, 1, (1..4).map(put)), truncate), Code::InvalidBatch)),
+    );
     let (old, later) = (stored(NONE, 0, [put(1)]), stored(NONE, 50_000, [put(2), put(4), put(4)]));
     let mut filter = BatchFilter::new();
     for (index, (bad, code)) in cases.into_iter().enumerate() {
@@ -128,8 +137,14 @@ fn a_bad_batch_supersedes_nothing_and_stays_whole() {
         assert_eq!(filter_with(&mut filter, &bad, &map, 0), Ok(Filtered::Unchanged));
 
         let map = map_of(50_000, std::slice::from_ref(&later));
-        assert_eq!(filter_with(&mut filter, &bad, &map, 0).map_err(|error| error.code), Err(code), "case {index}");
-        let Ok(Filtered::Rewritten(next)) = filter_with(&mut filter, &later, &map, 0) else { panic!("case {index}") };
+        assert_eq!(
+            filter_with(&mut filter, &bad, &map, 0).map_err(|error| error.code),
+            Err(code),
+            "case {index}"
+        );
+        let Ok(Filtered::Rewritten(next)) = filter_with(&mut filter, &later, &map, 0) else {
+            panic!("case {index}")
+        };
         assert_eq!(offsets(&[next.to_vec()]), [50_000, 50_002], "the filter is usable after an error");
     }
 }
@@ -151,12 +166,19 @@ fn a_batch_that_would_outgrow_the_ordinary_limit_stays_whole() {
     let plain = stored(NONE, 0, [put(0), (put(0).0, Some(value.clone())), (put(1).0, Some(value))]);
     let bytes = compressed_with(&plain, Compression::Zstd, |records| {
         let mut encoder = zstd::stream::Encoder::new(Vec::new(), 1).unwrap();
-        encoder.window_log(24).and(encoder.long_distance_matching(true)).and(encoder.write_all(records)).unwrap();
+        encoder
+            .window_log(24)
+            .and(encoder.long_distance_matching(true))
+            .and(encoder.write_all(records))
+            .unwrap();
         encoder.finish().unwrap()
     });
     assert!(bytes.len() < 3 << 20);
     let (map, mut filter) = (map_of(0, std::slice::from_ref(&bytes)), BatchFilter::new());
-    assert_eq!(filter_with(&mut filter, &bytes, &map, 0).map_err(|error| error.code), Err(Code::BatchTooLarge));
+    assert_eq!(
+        filter_with(&mut filter, &bytes, &map, 0).map_err(|error| error.code),
+        Err(Code::BatchTooLarge)
+    );
     let next = stored(Compression::Zstd, 3, [put(5), put(5)]);
     let filtered = filter_with(&mut filter, &next, &map_of(3, std::slice::from_ref(&next)), 0);
     let Ok(Filtered::Rewritten(next)) = filtered else { panic!("{filtered:?}") };

@@ -41,8 +41,11 @@ fn the_superseded_records_of_any_range_are_counted() {
     // One batch with more records than are staged. Every third key is unique.
     let key = |at: u64| if at.is_multiple_of(3) { at + 1 } else { 0 };
     let map = map_of(50, &[stored(NONE, 100, (0..70_001).map(|at| put(key(at))))]);
-    for (from, to) in [(50, 100), (101, 102), (164, 228), (130, 65_700), (32_868, 65_636), (9_000, 1 << 40), (500, 500)] {
-        let expected = (from..to.min(70_100)).filter(|offset| *offset >= 100 && key(offset - 100) == 0).count();
+    for (from, to) in
+        [(50, 100), (101, 102), (164, 228), (130, 65_700), (32_868, 65_636), (9_000, 1 << 40), (500, 500)]
+    {
+        let expected =
+            (from..to.min(70_100)).filter(|offset| *offset >= 100 && key(offset - 100) == 0).count();
         assert_eq!(map.superseded(Offset(from)..Offset(to)), Some(expected as u64), "{from}..{to}");
     }
     assert_eq!(map.superseded(Offset(49)..Offset(200)), None);
