@@ -2,9 +2,14 @@
 //! carries it out on its own segments in a *pass*. A pass has as many *rounds* as its keys need to fit into the
 //! key map. The I/O is in `shard/compaction`.
 
+pub(crate) mod layout;
+pub(crate) mod planner;
+pub(crate) mod progress;
+mod slots;
 mod status;
 
 pub use flumen_state::compaction::{CompactionOrder, CompactionOrders};
+pub use slots::CleanerSlots;
 pub use status::{
     CompactionHold, CompactionHoldReason, CompactionMetrics, CompactionStatus, PassProgress, PassSummary,
 };

@@ -81,6 +81,8 @@ pub struct Partition<B: IoBackend> {
     shares: ShareState,
     /// `None` until the first compaction order.
     pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
+    /// It has values whose tombstones other replicas may have removed.
+    pub(crate) is_behind_horizon: Cell<bool>,
     /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<PartitionState>>,
     settings: RefCell<Rc<TopicSettings>>,
@@ -133,6 +135,7 @@ impl<B: IoBackend> Partition<B> {
             producers: RefCell::new(machine.producers),
             shares: ShareState::new(machine.shares),
             orders: RefCell::new(machine.orders),
+            is_behind_horizon: Cell::new(false),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
             next_offset,

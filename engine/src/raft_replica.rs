@@ -26,6 +26,10 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn quiesced(&self) -> &Cell<bool>;
     /// The leader and term of the last leadership update.
     fn announced(&self) -> &Cell<(ReplicaId, Term)>;
+    /// Whether it should not take over the leadership before its next compaction pass.
+    fn awaits_compaction(&self) -> bool {
+        false
+    }
     /// Called before these entries are written to the journal.
     fn appending(&self, _: &[Entry]) {}
     /// Called after a committed entry was applied to the log.

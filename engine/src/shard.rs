@@ -8,6 +8,7 @@ mod apply_metadata;
 mod backfill;
 mod boot;
 mod clock;
+mod compaction;
 mod compressed;
 mod disk_health;
 mod epoch;
@@ -39,6 +40,7 @@ mod stored_offsets;
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
+use compaction::Compaction;
 use disk_health::DiskHealth;
 use event_summary::EventSummaries;
 use liveness::PeerLiveness;
@@ -149,6 +151,7 @@ pub struct Shard<B: IoBackend> {
     share_maintenance: ShareMaintenance,
     disk_health: DiskHealth,
     retention: RetentionState,
+    compaction: Compaction<B>,
     /// The largest batch that this directory's journal accepts.
     batch_bytes_max: usize,
 }

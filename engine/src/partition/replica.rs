@@ -101,6 +101,11 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         &self.announced
     }
 
+    fn awaits_compaction(&self) -> bool {
+        // A leader stays: its consumers may have read a value whose tombstone only this replica still has.
+        self.is_behind_horizon.get() && self.role.get() == Role::Follower
+    }
+
     fn appending(&self, entries: &[Entry]) {
         self.track_producers(entries);
     }

@@ -3,6 +3,7 @@
 
 use super::apply_metadata::initial_point;
 use super::clock::RaftClock;
+use super::compaction::Compaction;
 use super::disk_health::DiskHealth;
 use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
@@ -218,6 +219,7 @@ impl<B: IoBackend> Shard<B> {
             events: Rc::new(EventSummaries::new(id)),
             share_maintenance: ShareMaintenance::default(),
             retention: RetentionState::default(),
+            compaction: Compaction::default(),
             disk_health: DiskHealth::default(),
             batch_bytes_max,
         };

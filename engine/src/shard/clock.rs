@@ -8,7 +8,6 @@ use super::liveness::{PeerLiveness, ShardAddress};
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_log::RaftGroupLog;
 use flumen_model::{NodeId, RaftGroupId};
 use flumen_replication::{Candidacy, Driver, Index, LeaderChangeCause, ReplicaId};
 use std::cell::{Cell, RefCell};
@@ -226,14 +225,17 @@ impl<B: IoBackend> Shard<B> {
     /// A replica that is missing records cannot serve, but may be the only one with the newest entries. It
     /// then replicates them, and another replica takes over. With a full disk it can serve reads, but another
     /// leader is better. With a hung disk its vote never becomes durable.
-    fn candidacy(&self, log: &RaftGroupLog<B>, leaderless_ticks: u64) -> Candidacy {
+    fn candidacy(&self, replica: &dyn RaftReplica<B>, leaderless_ticks: u64) -> Candidacy {
+        let log = replica.log();
         let has_free_space = self.has_free_space() || log.raft_group().is_state();
         // A new replica has nothing, and does not know yet what it is missing.
         let has_begun = log.state().start.index > Index(0);
         match (self.disk(), log.is_complete() && has_begun) {
             (DiskState::Hung, _) => Candidacy::Never,
             (_, false) if leaderless_ticks < INCOMPLETE_CAMPAIGN_DELAY_TICKS => Candidacy::Never,
-            (DiskState::Healthy, true) if has_free_space => Candidacy::Willing,
+            (DiskState::Healthy, true) if has_free_space && !replica.awaits_compaction() => {
+                Candidacy::Willing
+            }
             _ => Candidacy::IfNeeded,
         }
     }
@@ -244,7 +246,7 @@ impl<B: IoBackend> Shard<B> {
         if !is_complete {
             self.catch_up.mark_incomplete(replica.log().raft_group());
         }
-        let candidacy = self.candidacy(replica.log(), now_ticks - timer.led_at);
+        let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
         let may_quiesce = is_complete && candidacy == Candidacy::Willing;
         timer.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timer.ticked_at).clamp(1, IDLE_TICKS);

@@ -118,9 +118,17 @@ impl<B: IoBackend> Shard<B> {
 
     /// The time by which committed offsets expire, and their retention; `None` if none may expire now.
     pub(crate) fn offsets_expiry(&self) -> Option<(UnixMillis, u64)> {
-        let policy = self.retention.policy.borrow();
-        let now = policy.time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))?;
-        Some((now, policy.offsets_retention_ms))
+        Some((self.expiry_time()?, self.retention.policy.borrow().offsets_retention_ms))
+    }
+
+    /// The time by which records expire; `None` while the clocks of a majority are unknown.
+    pub(super) fn expiry_time(&self) -> Option<UnixMillis> {
+        self.retention.policy.borrow().time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))
+    }
+
+    /// The longest `limits.retention_grace_ms` of all nodes.
+    pub(super) fn retention_grace_ms(&self) -> u64 {
+        self.retention.policy.borrow().grace_ms.max(self.limits.retention_grace_ms)
     }
 
     pub(super) async fn run_retention(&self) {
@@ -139,6 +147,8 @@ impl<B: IoBackend> Shard<B> {
         for slice in self.partitions().chunks(SLICE) {
             for partition in slice {
                 self.schedule_share_maintenance(partition);
+                // A replica can get an order after its topic's policy has changed back.
+                self.watch_compacted(partition);
                 let key = (partition.raft_group(), partition.log.state().replica);
                 let mut state = before.remove(&key).unwrap_or_default();
                 self.retain(partition, &mut state, &mut pass).await;
@@ -156,7 +166,7 @@ impl<B: IoBackend> Shard<B> {
         let (policy, view) = (self.retention.policy.borrow().clone(), self.view());
         let (mono, local) = (self.backend.now(), UnixMillis(self.backend.wall_ms()));
         // Followers sample too, so that a failover does not restart the grace period.
-        let window = Duration::from_millis(policy.grace_ms.max(self.limits.retention_grace_ms));
+        let window = Duration::from_millis(self.retention_grace_ms());
         state.appends.record(mono, partition.high_watermark(), window);
         // A corrupt partition is read-only: the operator may want what is left.
         let is_writable = partition.is_serving() && partition.corruption().is_none();

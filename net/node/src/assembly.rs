@@ -15,6 +15,7 @@ use crate::security::marker::Marker;
 use crate::security::{self, ModeFollower};
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_engine::Shard;
+use flumen_engine::compaction::CleanerSlots;
 use flumen_engine::controller::MetadataUpdate;
 use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{IoBackend, Listener, Machine};
@@ -50,6 +51,7 @@ pub(crate) struct NodeContext {
     pub(crate) recovered: Arc<AtomicUsize>,
     /// Plaintext peers are refused.
     pub(crate) is_peer_tls_required: Arc<AtomicBool>,
+    pub(crate) cleaner_slots: CleanerSlots,
 }
 
 /// The main function of one core.
@@ -86,6 +88,7 @@ pub fn mains<M: Machine>(
         open_connections: Arc::default(),
         recovered: Arc::default(),
         is_peer_tls_required: Arc::default(),
+        cleaner_slots: CleanerSlots::default(),
     };
     let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {
         let context = context.clone();
