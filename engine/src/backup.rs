@@ -2,9 +2,13 @@
 //! node. Each Raft group has one replica here, which has never voted. If a backup is interrupted, its
 //! previous contents stay readable.
 
-use crate::Records;
+mod compacted;
+
+use crate::compacted_chunk::order_of;
 use crate::metadata::{MetadataView, state_replica};
+use crate::{CompactedChunk, Records};
 use bytes::Bytes;
+use compacted::CompactedCopy;
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_log::recovery::{self, Replay};
@@ -28,6 +32,12 @@ pub trait BackupSource {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> impl Future<Output = Result<Records>>;
+    /// A chunk of a compacted partition, as [`crate::Shard::compacted_records_for_backup`] returns it.
+    fn compacted_records(
+        &mut self,
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> impl Future<Output = Result<CompactedChunk>>;
     /// Announces how many records will be copied, for progress reporting.
     fn expect_records(&mut self, records: u64);
 }
@@ -170,7 +180,7 @@ impl<B: IoBackend> BackupShard<B> {
         Ok(())
     }
 
-    /// Durably copies a partition's records up to its snapshot.
+    /// Durably copies a partition's records up to its snapshot. A compacted partition may end at a newer one.
     ///
     /// # Errors
     /// An error of the source, an I/O error, or diverging histories.
@@ -183,6 +193,9 @@ impl<B: IoBackend> BackupShard<B> {
         let log = self.log.raft_group(raft_group).expect("the metadata was applied first");
         check_history(&log.state(), &snapshot)?;
         self.log.follow_snapshot(&log, &snapshot, log.high_watermark());
+        if order_of(&snapshot)?.is_some() {
+            return Box::pin(CompactedCopy::new(self, &log, source, snapshot)?.run()).await;
+        }
         let mut uncheckpointed_bytes = 0;
         while log.high_watermark() < snapshot.next_offset {
             let from = log.high_watermark();
@@ -198,6 +211,12 @@ impl<B: IoBackend> BackupShard<B> {
                     snapshot.log_start =
                         Some(start.min(snapshot.next_offset)).filter(|start| *start > from).ok_or(error)?;
                     self.log.follow_snapshot(&log, &snapshot, from);
+                }
+                // The partition may have got its first compaction order in the meantime.
+                Err(error) if error.code == Code::Unsupported => {
+                    let newer = RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)?;
+                    order_of(&newer)?.ok_or(error)?;
+                    return Box::pin(self.copy(raft_group, newer, source)).await;
                 }
                 Err(error) => return Err(error),
             }

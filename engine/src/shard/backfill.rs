@@ -1,14 +1,15 @@
 //! Backfill: fetches, in background chunks from other replicas, the records that a replica is missing after a
 //! snapshot install or corruption. Until it has them all, the replica votes but neither leads nor serves.
 
+mod compacted;
 mod source;
 
 use super::Shard;
 use super::event_summary::summarize;
 use super::snapshot::REQUEST_TIMEOUT;
-use crate::metadata::{MetadataView, PartitionReassignment, ThrottleSide};
+use crate::metadata::{MetadataView, PartitionReassignment, ShardAddress, ThrottleSide};
 use crate::partition::Partition;
-use crate::raft_replica::{RaftReplica, Records};
+use crate::raft_replica::{CatchUpSource, RaftReplica, Records, ResponseFuture};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::Backfill;
@@ -88,6 +89,7 @@ impl<B: IoBackend> Shard<B> {
         self.catch_up.lanes[lane as usize].set((next, true));
         let this = self.clone();
         drop(self.backend.spawn(async move {
+            let pause = this.pause_cleaner(next).await;
             if let Err(error) = this.backfill(&partition).await {
                 summarize!(
                     this.events,
@@ -103,6 +105,7 @@ impl<B: IoBackend> Shard<B> {
                 // Requeue it here, because the clock does not visit a quiesced Raft group.
                 this.catch_up.mark_incomplete(next);
             }
+            drop(pause);
             this.catch_up.lanes[lane as usize].set((next, false));
         }));
     }
@@ -110,9 +113,9 @@ impl<B: IoBackend> Shard<B> {
     /// Rewrites corrupt records in place with copies from other replicas.
     async fn repair_corrupt_records(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         let mut failures = 0;
-        while let Some(range) = self.log.next_rewrite_range(&partition.log).await?
-            && !partition.closed.get()
-            && !self.closing.get()
+        while partition.compaction_order().is_none()
+            && let Some(range) = self.log.next_rewrite_range(&partition.log).await?
+            && !self.is_stopping(partition)
         {
             let began = self.backend.now();
             let piece = async {
@@ -135,14 +138,32 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
+    fn is_stopping(&self, partition: &Partition<B>) -> bool {
+        partition.closed.get() || self.closing.get()
+    }
+
     async fn backfill(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+        if partition.compaction_order().is_none() {
+            self.backfill_uncompacted(partition).await?;
+        }
+        if partition.compaction_order().is_some() {
+            Box::pin(self.backfill_compacted(partition)).await?;
+        }
+        if !self.is_stopping(partition) {
+            summarize!(self.events, Info, partition.name(), "backfill finished; the replica has all records");
+        }
+        Ok(())
+    }
+
+    /// Returns early if the partition gets its first compaction order.
+    async fn backfill_uncompacted(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         self.repair_corrupt_records(partition).await?;
         let mut progress = self.log.begin_backfill(&partition.log).await;
         // Keep using a replica that has responded: another may be new too, or offline.
         let (mut failures, mut turn) = (0, 0);
         while let Some(range) = progress.next_range()
-            && !partition.closed.get()
-            && !self.closing.get()
+            && partition.compaction_order().is_none()
+            && !self.is_stopping(partition)
         {
             let began = self.backend.now();
             match self.backfill_chunk(partition, &mut progress, range, turn).await {
@@ -160,12 +181,10 @@ impl<B: IoBackend> Shard<B> {
                 }
             }
         }
-        if partition.closed.get() || self.closing.get() {
+        if self.is_stopping(partition) {
             return Ok(());
         }
-        self.log.commit_backfill(&progress, &**self).await?;
-        summarize!(self.events, Info, partition.name(), "backfill finished; the replica has all records");
-        Ok(())
+        self.log.commit_backfill(&progress, &**self).await
     }
 
     async fn backfill_chunk(
@@ -187,13 +206,23 @@ impl<B: IoBackend> Shard<B> {
         Ok(runs.iter().map(|run| run.len()).sum())
     }
 
-    /// Fetches records from one of the other replicas, chosen by `turn`.
     async fn fetch_from_replica(
         &self,
         partition: &Partition<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<Records> {
+        self.call_replica(partition, turn, |sources, at| sources.records(at, partition.raft_group(), range))
+            .await
+    }
+
+    /// Sends a request to one of the other replicas, chosen by `turn`.
+    async fn call_replica<T>(
+        &self,
+        partition: &Partition<B>,
+        turn: usize,
+        request: impl FnOnce(&dyn CatchUpSource, ShardAddress) -> ResponseFuture<T>,
+    ) -> Result<T> {
         let unavailable = || Error::new(Code::NotReady, "no other replica responds");
         let (mut others, sources, view) =
             (partition.other_replicas(), self.catch_up.sources.borrow().clone(), self.view());
@@ -206,7 +235,7 @@ impl<B: IoBackend> Shard<B> {
             )
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(unavailable)?;
-        let response = sources.ok_or_else(unavailable)?.records(at, partition.raft_group(), range);
+        let response = request(&*sources.ok_or_else(unavailable)?, at);
         timeout(&self.backend, REQUEST_TIMEOUT, response).await.map_err(|_| unavailable())?
     }
 
@@ -220,7 +249,7 @@ impl<B: IoBackend> Shard<B> {
         let paced =
             self.catch_up.paced_until.get().max(began).plus(time_at(self.limits.catch_up_bytes_per_second));
         self.catch_up.paced_until.set(paced);
-        while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
+        while !self.is_stopping(partition) && !blocks_partition(partition) {
             let until = self
                 .reassignment_rate(partition.raft_group())
                 .map_or(paced, |rate| paced.max(began.plus(time_at(rate))));

@@ -4,10 +4,12 @@
 
 use super::Shard;
 use super::event_summary::summarize;
+use crate::compacted_chunk::order_of;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
+use flumen_log::superblock::Feature;
 use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, SnapshotState};
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -185,6 +187,10 @@ impl<B: IoBackend> Shard<B> {
         let snapshot = snapshot.map_err(|_| Error::new(Code::NotReady, "the leader does not respond"))??;
         let bytes = snapshot.len();
         let state = RaftGroupState::decode(snapshot, raft_group)?;
+        // The snapshot may arrive before the metadata that enables its format.
+        if !raft_group.is_state() && order_of(&state)?.is_some() {
+            self.log.enable_feature(Feature::Compaction).await?;
+        }
         if !self.admits(bytes.min(WRITE_GROUP_BYTES_MAX)) {
             return Err(Error::new(Code::Busy, "the journal has no capacity for the snapshot"));
         }

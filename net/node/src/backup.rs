@@ -151,6 +151,7 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
     FEATURES
         .into_iter()
         .chain(names_validation.then_some(Feature::CompressionValidation))
+        .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(view.security().mode().map(|_| Feature::Security))
 }

@@ -12,21 +12,30 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a backup's request defers compaction orders.
-const BACKUP_DEFERRAL: Duration = Duration::from_secs(30);
+/// A backup's request defers compaction orders for this many of the leader's checks.
+const BACKUP_DEFERRAL_CHECKS: u32 = 30;
 
 impl<B: IoBackend> Shard<B> {
     /// Reads stored records for another replica, on a leader or a follower: whole batches from the one that
     /// contains `from`, none of which extends beyond `to`. Returns at least one batch, and up to a chunk.
     ///
     /// # Errors
-    /// [`Code::NotReady`] if this replica is missing them too; otherwise as [`Shard::read`].
+    /// [`Code::NotReady`] if this replica is missing them too, and [`Code::Unsupported`] if the partition has a
+    /// compaction order; otherwise as [`Shard::read`].
     pub async fn records(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> Result<Records> {
-        self.records_within(self.log.budget(), raft_group, range).await
+        let records = self.records_within(self.log.budget(), raft_group, range).await;
+        // Checked after the read, during which the first order may have been carried out.
+        let partition = self.partition(raft_group)?;
+        if partition.compaction_order().is_some() {
+            let message =
+                "the partition is compacted, which this request does not support; upgrade `flumen backup`";
+            return Err(partition.error(Code::Unsupported, message));
+        }
+        records
     }
 
     pub(in crate::shard) async fn records_within(
@@ -48,32 +57,47 @@ impl<B: IoBackend> Shard<B> {
     /// records.
     ///
     /// # Errors
-    /// As [`Shard::records`].
+    /// [`Code::NotReady`] if this replica is missing them too; otherwise as [`Shard::read`].
     pub async fn compacted_records(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
         (from, to): (Offset, Offset),
     ) -> Result<CompactedChunk> {
-        let stored_bytes = self.partition(raft_group)?.bytes();
-        let records = match from < to {
-            true => self.records(raft_group, (from, to)).await?,
-            false => Records { runs: Vec::new(), end: from },
+        let partition = self.partition(raft_group)?;
+        let segments = partition.log.segments().expect("a partition has segments");
+        let records = loop {
+            let replacements = segments.replacements();
+            let records = match from < to {
+                true => self.records_within(self.log.budget(), raft_group, (from, to)).await?,
+                false => Records { runs: Vec::new(), end: from },
+            };
+            // After a swap, the offsets below would describe other segments than those that were read.
+            if segments.replacements() == replacements {
+                break records;
+            }
         };
-        Ok(CompactedChunk { records, cleaned: from, horizon: Offset(0), up_to: Offset(0), stored_bytes })
+        Ok(CompactedChunk {
+            cleaned: segments.cleaned_within(from, records.end).unwrap_or(from),
+            horizon: segments.tombstone_horizon(),
+            up_to: partition.compaction_order().unwrap_or_default().up_to,
+            stored_bytes: segments.stored_bytes(),
+            records,
+        })
     }
 
     /// As [`Shard::compacted_records`]. It also defers compaction orders for a while, or until a request for
     /// an empty range. Each order moves the backup's end, so a slow backup would otherwise never finish.
     ///
     /// # Errors
-    /// As [`Shard::records`].
+    /// As [`Shard::compacted_records`].
     pub async fn compacted_records_for_backup(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
         (from, to): (Offset, Offset),
     ) -> Result<CompactedChunk> {
         self.partition(raft_group)?;
-        let until = self.backend.now().plus(BACKUP_DEFERRAL);
+        let deferral = Duration::from_millis(self.limits.compaction_check_ms) * BACKUP_DEFERRAL_CHECKS;
+        let until = self.backend.now().plus(deferral);
         match from < to {
             true => self.catch_up.backups.borrow_mut().insert(raft_group, until),
             false => self.catch_up.backups.borrow_mut().remove(&raft_group),

@@ -9,12 +9,14 @@ use crate::print::{self, OutputFormat, json_keys, progress, units};
 use bytes::{Bytes, BytesMut};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
-use flumen_engine::Records;
 use flumen_engine::backup::BackupSource;
+use flumen_engine::{CompactedChunk, Records};
+use flumen_model::batch::Batches;
 use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_node::{NodeConfig, on_one_core};
+use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
 use flumen_wire::{CopyReply, CopyRequest, FrameKind, HelloReply};
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -54,11 +56,19 @@ struct RemoteSource {
 }
 
 impl RemoteSource {
-    /// Fetches all pieces of a copy and joins them, with retries.
+    /// Fetches all pieces of a copy and joins them.
     fn fetch(&mut self, raft_group: RaftGroupId, from: Option<Offset>, to: Offset) -> Result<CopyReply> {
+        let request = CopyRequest { group: raft_group, from, to, position: 0 };
+        self.with_retries(|connection| {
+            let first = connection.call(&request)?;
+            join_pieces(connection, &request, first)
+        })
+    }
+
+    fn with_retries<T>(&mut self, call: impl Fn(&mut RawConnection) -> Result<T>) -> Result<T> {
         let began = Instant::now();
         loop {
-            match self.try_fetch(CopyRequest { group: raft_group, from, to, position: 0 }) {
+            match self.try_call(&call) {
                 Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
                     if began.elapsed() >= self.retry_timeout {
                         self.retry_timeout = SHORT_RETRY_TIMEOUT;
@@ -71,7 +81,7 @@ impl RemoteSource {
         }
     }
 
-    fn try_fetch(&mut self, request: CopyRequest) -> Result<CopyReply> {
+    fn try_call<T>(&mut self, call: impl Fn(&mut RawConnection) -> Result<T>) -> Result<T> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => node_client::connect_for(
@@ -86,21 +96,43 @@ impl RemoteSource {
                 "a node of a different cluster responded; give --server the nodes of one cluster",
             ));
         }
-        let mut joined = BytesMut::new();
-        loop {
-            let reply = connection.call(&CopyRequest { position: joined.len() as u64, ..request })?;
-            joined.extend_from_slice(&reply.piece);
-            if joined.len() as u64 >= reply.bytes {
-                self.connection = Some(connection);
-                return Ok(CopyReply { piece: joined.freeze(), ..reply });
-            }
-            if reply.piece.is_empty() || joined.len() > PEER_FRAME_BYTES_MAX {
-                return Err(Error::new(
-                    Code::Corrupt,
-                    "the node's response is truncated or too large; check its log",
-                ));
-            }
+        call(&mut connection).inspect(|_| self.connection = Some(connection))
+    }
+
+    /// Waits until the rate limit allows the next fetch, and returns that time.
+    fn wait_until_due(&self) -> Instant {
+        std::thread::sleep(self.due.saturating_duration_since(Instant::now()));
+        Instant::now()
+    }
+
+    /// Counts a chunk towards the rate limit, the progress bar and the summary.
+    fn count(&mut self, began: Instant, from: Offset, CopyReply { piece, end, .. }: CopyReply) -> Records {
+        self.due = began + Duration::from_micros(piece.len() as u64 * 1_000_000 / self.bytes_per_second);
+        self.copied.bytes += piece.len() as u64;
+        self.copied.records += Batches::new(&piece).map(|batch| batch.record_count() as u64).sum::<u64>();
+        self.bar.inc(end.0.saturating_sub(from.0));
+        // A compacted partition may be copied again as a whole.
+        self.bar.set_length(self.bar.position().max(self.bar.length().unwrap_or_default()));
+        self.bar.set_message(units::bytes(self.copied.bytes));
+        Records { runs: vec![piece], end }
+    }
+}
+
+/// Fetches the pieces that follow the first one.
+fn join_pieces(connection: &mut RawConnection, request: &CopyRequest, first: CopyReply) -> Result<CopyReply> {
+    let (mut joined, mut reply) = (BytesMut::new(), first);
+    loop {
+        joined.extend_from_slice(&reply.piece);
+        if joined.len() as u64 >= reply.bytes {
+            return Ok(CopyReply { piece: joined.freeze(), ..reply });
         }
+        if reply.piece.is_empty() || joined.len() > PEER_FRAME_BYTES_MAX {
+            return Err(Error::new(
+                Code::Corrupt,
+                "the node's response is truncated or too large; check its log",
+            ));
+        }
+        reply = connection.call(&CopyRequest { position: joined.len() as u64, ..*request })?;
     }
 }
 
@@ -111,14 +143,23 @@ impl BackupSource for RemoteSource {
     }
 
     async fn records(&mut self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> Result<Records> {
-        std::thread::sleep(self.due.saturating_duration_since(Instant::now()));
-        let (began, CopyReply { piece, end, .. }) = (Instant::now(), self.fetch(raft_group, Some(from), to)?);
-        self.due = began + Duration::from_micros(piece.len() as u64 * 1_000_000 / self.bytes_per_second);
-        self.copied.bytes += piece.len() as u64;
-        self.copied.records += end.0.saturating_sub(from.0);
-        self.bar.set_position(self.copied.records);
-        self.bar.set_message(units::bytes(self.copied.bytes));
-        Ok(Records { runs: vec![piece], end })
+        let (began, copy) = (self.wait_until_due(), self.fetch(raft_group, Some(from), to)?);
+        Ok(self.count(began, from, copy))
+    }
+
+    async fn compacted_records(
+        &mut self,
+        raft_group: RaftGroupId,
+        (from, to): (Offset, Offset),
+    ) -> Result<CompactedChunk> {
+        let began = self.wait_until_due();
+        let CopyCompactedReply { cleaned, horizon, up_to, stored_bytes, copy } =
+            self.with_retries(|connection| {
+                let reply = connection.call_node(&CopyCompactedRequest { raft_group, from, to })?;
+                let rest = CopyRequest { group: raft_group, from: Some(from), to, position: 0 };
+                Ok(CopyCompactedReply { copy: join_pieces(connection, &rest, reply.copy)?, ..reply })
+            })?;
+        Ok(CompactedChunk { records: self.count(began, from, copy), cleaned, horizon, up_to, stored_bytes })
     }
 
     fn expect_records(&mut self, records: u64) {

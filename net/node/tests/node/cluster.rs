@@ -6,6 +6,7 @@ mod admin_operations;
 mod backup;
 mod catch_up;
 mod client;
+mod compacted;
 mod disks;
 mod features;
 mod growth;

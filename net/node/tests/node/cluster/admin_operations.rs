@@ -2,7 +2,7 @@
 
 use crate::cluster::client::fetch;
 use crate::cluster::nodes::{MACHINES, NATIVE, Nodes, ms};
-use crate::common::raw::{RawClient, request};
+use crate::common::raw::RawClient;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -11,9 +11,9 @@ use flumen_kafka::messages::FetchResponse;
 use flumen_model::batch::Batches;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{Kind, NodeId, Result};
+use flumen_wire::node::{Request, decode_reply, encode_request};
 use flumen_wire::{
-    HelloRequest, MetadataRequest, OrderRequest, RECOVERY_CLIENT_ID, ReplicasRequest, Request, decode_reply,
-    encode_opening,
+    HelloRequest, MetadataRequest, OrderRequest, RECOVERY_CLIENT_ID, ReplicasRequest, encode_opening,
 };
 
 impl Nodes {
@@ -25,7 +25,8 @@ impl Nodes {
                 BytesMut::new(),
             );
             encode_opening(0, &HelloRequest::following(RECOVERY_CLIENT_ID, None), &mut opening).unwrap();
-            raw.send([&opening[..], &request(1, asked)].concat()).await.ok()?;
+            encode_request(1, asked, &mut opening).unwrap();
+            raw.send(opening).await.ok()?;
             raw.frame().await.ok()??;
             Some(decode_reply::<R>(&raw.frame().await.ok()??.body))
         };

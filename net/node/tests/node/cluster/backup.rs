@@ -4,16 +4,17 @@
 use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, ms};
 use bytes::Bytes;
-use flumen_engine::Records;
 use flumen_engine::backup::BackupSource;
 use flumen_engine::metadata::Metadata;
 use flumen_engine::offsets::Offsets;
+use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
 use flumen_io::mem::{DiskTrigger, Link, MemBackend};
 use flumen_log::RaftGroupState;
 use flumen_model::{Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_node::check::check_directory;
+use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
 use flumen_wire::{
     CommitPositionsRequest, CopyRequest, DeleteTopicRequest, MetadataRequest, Position, TrimRequest,
 };
@@ -21,9 +22,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 /// The machine of the backup.
-const SPARE: usize = 3;
+pub const SPARE: usize = 3;
 
-struct Cluster(Rc<Nodes>);
+pub struct Cluster(pub Rc<Nodes>);
 
 impl BackupSource for Cluster {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
@@ -40,6 +41,17 @@ impl BackupSource for Cluster {
             .call_with_retry(&CopyRequest { group: raft_group, from: Some(from), to, position: 0 })
             .await?;
         Ok(Records { runs: vec![reply.piece], end: reply.end })
+    }
+
+    async fn compacted_records(
+        &mut self,
+        raft_group: RaftGroupId,
+        (from, to): (Offset, Offset),
+    ) -> Result<CompactedChunk> {
+        let CopyCompactedReply { cleaned, horizon, up_to, stored_bytes, copy } =
+            self.0.call_with_retry(&CopyCompactedRequest { raft_group, from, to }).await?;
+        let records = Records { runs: vec![copy.piece], end: copy.end };
+        Ok(CompactedChunk { records, cleaned, horizon, up_to, stored_bytes })
     }
 
     fn expect_records(&mut self, _: u64) {}

@@ -5,8 +5,8 @@ use super::fixture::*;
 use crate::common::{MemHost, NativeClient};
 use bytes::Bytes;
 use flumen_access::LoginConfig;
-use flumen_engine::Records;
 use flumen_engine::backup::BackupSource;
+use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
 use flumen_io::mem::DiskTrigger;
 use flumen_model::security::{Operation, ResourceType, SecurityMode};
@@ -246,6 +246,10 @@ impl BackupSource for Source {
         let reply =
             self.0.call(&CopyRequest { group: raft_group, from: Some(from), to, position: 0 }).await?;
         Ok(Records { runs: vec![reply.piece], end: reply.end })
+    }
+
+    async fn compacted_records(&mut self, _: RaftGroupId, _: (Offset, Offset)) -> Result<CompactedChunk> {
+        unreachable!("no topic is compacted")
     }
 
     fn expect_records(&mut self, _: u64) {}

@@ -1,0 +1,146 @@
+//! The backup of a compacted partition. The source no longer has the values that newer records supersede, so
+//! a partial copy could lack live keys. The records are therefore staged, and become the backup's in one
+//! checkpoint, together with their snapshot.
+
+use super::{BackupShard, BackupSource, check_history};
+use crate::CompactedChunk;
+use crate::compacted_chunk::{Admission, NOTHING_STAGED, Receiver, order_of};
+use crate::compaction::CompactionOrder;
+use flumen_io::IoBackend;
+use flumen_log::superblock::Feature;
+use flumen_log::{LogEvents, Origin, RaftGroupLog, RaftGroupState};
+use flumen_model::node::limits::BACKFILL_SEGMENT_BYTES;
+use flumen_model::{Code, Error, Offset, Result};
+use std::rc::Rc;
+
+/// How often the source's compaction may invalidate a snapshot or a copy before the partition is skipped.
+const RETRIES_MAX: usize = 16;
+/// Each incremental run adds a segment. With this many more than its size needs, a partition is copied again.
+const SMALL_SEGMENTS_MAX: u64 = 1_000;
+
+/// One run's copy of one partition.
+pub(super) struct CompactedCopy<'a, B: IoBackend, S> {
+    shard: &'a BackupShard<B>,
+    log: &'a Rc<RaftGroupLog<B>>,
+    source: &'a mut S,
+    /// The state that the copy ends at. A newer compaction order at the source requires a newer one.
+    snapshot: RaftGroupState,
+    order: Option<CompactionOrder>,
+    retries: usize,
+}
+
+impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
+    pub(super) fn new(
+        shard: &'a BackupShard<B>,
+        log: &'a Rc<RaftGroupLog<B>>,
+        source: &'a mut S,
+        snapshot: RaftGroupState,
+    ) -> Result<Self> {
+        Ok(CompactedCopy { shard, log, source, order: order_of(&snapshot)?, snapshot, retries: 0 })
+    }
+
+    /// Durably copies the partition. After an error the backup has its previous records.
+    pub(super) async fn run(mut self) -> Result<()> {
+        let segments = self.log.segments().expect("a partition has segments");
+        self.shard.log.enable_feature(Feature::Compaction).await?;
+        // An interrupted run may have left a whole staged copy.
+        segments.remove_orphans(&self.shard.backend).await?;
+        self.delete_replaced().await?;
+        let source_bytes = self.source_bytes().await?;
+        let mut is_whole = segments.stored_bytes() > source_bytes.saturating_mul(2)
+            || segments.segments() as u64 > SMALL_SEGMENTS_MAX + source_bytes / BACKFILL_SEGMENT_BYTES;
+        loop {
+            let copied = self.copy(is_whole).await;
+            let deleted = self.delete_replaced().await;
+            if deleted.and(copied)? {
+                break;
+            }
+            self.count_retry()?;
+            is_whole = true;
+        }
+        // This only lets the source resume compaction early.
+        drop(self.source_bytes().await);
+        segments.trim(&self.shard.backend, self.log.log_start()).await
+    }
+
+    /// Copies the new records, or all of them. Returns false, and changes nothing, if that could bring a deleted
+    /// key back.
+    async fn copy(&mut self, is_whole: bool) -> Result<bool> {
+        let (shard, log) = (self.shard, self.log);
+        let segments = log.segments().expect("a partition has segments");
+        let from = if is_whole { log.log_start() } else { log.high_watermark() };
+        if from >= self.snapshot.next_offset {
+            return shard.finish(log, &self.snapshot).await.map(|()| true);
+        }
+        let roll = shard.machines.roll_limits(log.raft_group());
+        let mut replacement = shard.log.begin_replacement(log, from, roll).await?;
+        let (mut next, mut staged) = (from, NOTHING_STAGED);
+        while next < self.snapshot.next_offset {
+            let Some(chunk) = self.fetch(next).await? else {
+                next = self.snapshot.log_start;
+                continue;
+            };
+            let older_cleaned = segments.cleaned_within(log.log_start(), from);
+            let receiver = Receiver { cleaned_min: segments.tombstone_horizon(), older_cleaned, staged };
+            staged = match receiver.admit(next, &chunk) {
+                Admission::Accepted(staged) => staged,
+                Admission::StaleReceiver(_) => return Ok(false),
+                Admission::StaleChunk => {
+                    return Err(Error::new(
+                        Code::NotReady,
+                        "the leader has not compacted the partition as far as the backup has; run the backup again later",
+                    ));
+                }
+            };
+            shard.log.append_replacement(&mut replacement, &chunk.records.runs).await?;
+            next = chunk.records.end;
+        }
+        shard.log.commit_replacement(replacement, next, Origin::Backup(staged), &*shard.machines).await?;
+        // There is no await between the swap and the adoption of the snapshot, so a checkpoint has both or neither.
+        shard.finish(log, &self.snapshot).await.map(|()| true)
+    }
+
+    /// The chunk at an offset; `None` if the log start offset has passed it.
+    async fn fetch(&mut self, from: Offset) -> Result<Option<CompactedChunk>> {
+        let range = (from, self.snapshot.next_offset);
+        let chunk = match self.source.compacted_records(self.log.raft_group(), range).await {
+            Err(error) if error.code == Code::OffsetOutOfRange => {
+                self.renew_snapshot().await?;
+                return if self.snapshot.log_start > from { Ok(None) } else { Err(error) };
+            }
+            chunk => chunk?,
+        };
+        chunk.check_range(range)?;
+        while !chunk.is_covered_by(self.order) {
+            self.count_retry()?;
+            self.renew_snapshot().await?;
+        }
+        Ok(Some(chunk))
+    }
+
+    async fn renew_snapshot(&mut self) -> Result<()> {
+        let raft_group = self.log.raft_group();
+        let snapshot = RaftGroupState::decode(self.source.snapshot(raft_group).await?, raft_group)?;
+        check_history(&self.snapshot, &snapshot)?;
+        self.shard.log.follow_snapshot(self.log, &snapshot, self.log.high_watermark());
+        (self.order, self.snapshot) = (order_of(&snapshot)?, snapshot);
+        Ok(())
+    }
+
+    /// The size of the partition at the source. The request also ends the deferral of compaction orders there.
+    async fn source_bytes(&mut self) -> Result<u64> {
+        let nothing = (Offset(i64::MAX as u64), Offset(i64::MAX as u64));
+        Ok(self.source.compacted_records(self.log.raft_group(), nothing).await?.stored_bytes)
+    }
+
+    fn count_retry(&mut self) -> Result<()> {
+        self.retries += 1;
+        let message = "the source compacts the partition faster than it is copied; run the backup again with a higher --rate";
+        if self.retries <= RETRIES_MAX { Ok(()) } else { Err(Error::new(Code::NotReady, message)) }
+    }
+
+    async fn delete_replaced(&self) -> Result<()> {
+        self.shard.wait_for_capacity().await;
+        self.shard.log.delete_replaced(self.log, &*self.shard.machines).await
+    }
+}

@@ -1,0 +1,213 @@
+//! Backups of a compacted partition: incremental, far apart, interrupted, and during compaction.
+
+use super::{KEYS, TOPIC, Table};
+use crate::cluster::backup::{Cluster, SPARE};
+use crate::cluster::each;
+use crate::cluster::nodes::ms;
+use bytes::Bytes;
+use flumen_engine::backup::BackupSource;
+use flumen_engine::{CompactedChunk, Records};
+use flumen_io::IoBackend;
+use flumen_io::mem::{DiskTrigger, MemBackend};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
+use flumen_node::backup::back_up;
+use flumen_wire::{AlterTopicRequest, CopyRequest, MetadataRequest};
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+
+/// What happens at the source before a chunk, which is given by its number.
+type Interference = fn(Rc<Table>, usize) -> Pin<Box<dyn Future<Output = ()>>>;
+
+const UNDISTURBED: Interference = |_, _| Box::pin(async {});
+
+struct Source {
+    table: Rc<Table>,
+    interference: Interference,
+    chunks: usize,
+    bytes: Rc<Cell<usize>>,
+}
+
+impl Source {
+    async fn interfere(&mut self) -> Cluster {
+        (self.interference)(self.table.clone(), self.chunks).await;
+        self.chunks += 1;
+        self.cluster()
+    }
+
+    fn cluster(&self) -> Cluster {
+        Cluster(self.table.nodes.clone())
+    }
+}
+
+impl BackupSource for Source {
+    async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
+        self.cluster().snapshot(raft_group).await
+    }
+
+    async fn records(&mut self, raft_group: RaftGroupId, range: (Offset, Offset)) -> Result<Records> {
+        self.interfere().await.records(raft_group, range).await
+    }
+
+    async fn compacted_records(
+        &mut self,
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> Result<CompactedChunk> {
+        let mut cluster = if range.0 < range.1 { self.interfere().await } else { self.cluster() };
+        let chunk = cluster.compacted_records(raft_group, range).await?;
+        self.bytes.set(self.bytes.get() + chunk.records.runs.iter().map(Bytes::len).sum::<usize>());
+        Ok(chunk)
+    }
+
+    fn expect_records(&mut self, _: u64) {}
+}
+
+impl Table {
+    /// Runs a backup until the power is cut, at a given write or after the end. Returns the bytes fetched.
+    async fn back_up_until(self: &Rc<Self>, changes: u64, interference: Interference) -> usize {
+        let (machine, config, bytes) =
+            (self.nodes.machine(SPARE).clone(), self.nodes.config(SPARE), Rc::default());
+        let mut source = Source { table: self.clone(), interference, chunks: 0, bytes: Rc::clone(&bytes) };
+        let process = machine.start(|_| {
+            vec![move |backend: MemBackend| async move {
+                assert_eq!(back_up(&backend, &config, &mut source).await.unwrap().missing, []);
+            }]
+        });
+        process.at_change(DiskTrigger { path: String::new(), changes, polls: changes % 5 }, move || {
+            machine.cut_power()
+        });
+        process.ended().await;
+        self.nodes.machine(SPARE).cut_power();
+        bytes.get()
+    }
+
+    /// Runs a whole backup, and checks its keys. Returns the bytes fetched.
+    async fn back_up(self: &Rc<Self>, interference: Interference) -> usize {
+        let (end, bytes) = (self.end(), self.back_up_until(u64::MAX, interference).await);
+        assert!(self.assert_consistent(SPARE).await.end >= end);
+        bytes
+    }
+
+    fn backup_bytes(&self) -> u64 {
+        let files = self.nodes.machine(SPARE).world().files();
+        files.iter().filter(|(path, _)| path.to_string_lossy().contains("/t/")).map(|(_, bytes)| bytes).sum()
+    }
+}
+
+#[test]
+fn a_backup_is_copied_again_only_if_it_has_missed_tombstones() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[]).await;
+        nodes.backend.sleep(ms(2_000)).await;
+        let whole = table.back_up(UNDISTURBED).await;
+        table.put(0..4).await;
+        nodes.backend.sleep(ms(2_000)).await;
+        assert!((1..whole / 10).contains(&table.back_up(UNDISTURBED).await));
+        assert_eq!(table.back_up(UNDISTURBED).await, 0);
+        table.delete_and_compact(0).await;
+        assert!(table.back_up(UNDISTURBED).await > whole / 2);
+        assert!(table.backup_bytes() < whole as u64);
+    });
+}
+
+#[test]
+fn a_backup_shrinks_once_it_has_twice_the_bytes_of_its_source() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[]).await;
+        let mut sizes = Vec::new();
+        for _ in 0..4 {
+            nodes.backend.sleep(ms(2_000)).await;
+            table.back_up(UNDISTURBED).await;
+            sizes.push(table.backup_bytes());
+            table.put(0..KEYS / 4 * 3).await;
+        }
+        assert!(sizes[0] < sizes[1] && sizes[1] < sizes[2] && sizes[3] < sizes[1], "{sizes:?}");
+    });
+}
+
+#[test]
+fn an_interrupted_backup_has_the_keys_of_the_previous_run_or_of_the_new_one() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[]).await;
+        table.back_up(UNDISTURBED).await;
+        let previous = table.end();
+        table.delete_and_compact(0).await;
+        let (mut changes, mut interruptions) = (0, 0);
+        while table.assert_consistent(SPARE).await.end == previous {
+            (changes, interruptions) = (changes + 1 + nodes.backend.entropy() % 16, interruptions + 1);
+            table.back_up_until(changes, UNDISTURBED).await;
+        }
+        assert!(interruptions > 1 && table.stored(SPARE).await.end == table.end());
+        table.back_up(UNDISTURBED).await;
+        assert!(table.backup_bytes() < u64::from(KEYS) * super::VALUE_BYTES as u64, "staged files remain");
+    });
+}
+
+#[test]
+fn compaction_during_a_backup_moves_its_end_and_costs_no_key() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[]).await;
+        nodes.backend.sleep(ms(2_000)).await;
+        // The pause outlasts the deferral of compaction orders.
+        table
+            .back_up(|table, chunk| {
+                Box::pin(async move {
+                    if chunk == 1 {
+                        table.put(KEYS - 8..KEYS).await;
+                        table.nodes.backend.sleep(ms(6_000)).await;
+                    }
+                })
+            })
+            .await;
+        nodes.machine(SPARE).replace_disk();
+        table
+            .back_up(|table, chunk| {
+                Box::pin(async move {
+                    if chunk == 1 {
+                        table.delete_and_compact(0).await;
+                    }
+                })
+            })
+            .await;
+    });
+}
+
+#[test]
+fn a_slow_backup_of_a_busy_partition_ends_and_compaction_resumes() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[]).await;
+        nodes.backend.sleep(ms(2_000)).await;
+        let busy: Interference = |table, _| {
+            Box::pin(async move {
+                for _ in 0..4 {
+                    table.churn().await;
+                }
+            })
+        };
+        table.back_up(busy).await;
+        table.delete_and_compact(0).await;
+    });
+}
+
+#[test]
+fn a_topic_that_becomes_compacted_during_a_backup_is_copied_under_the_rule() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[("cleanup.policy", "delete")]).await;
+        let compact: Interference = |table, chunk| {
+            Box::pin(async move {
+                if chunk == 1 {
+                    let settings = vec![("cleanup.policy".into(), "compact".into())];
+                    let request = AlterTopicRequest { name: TOPIC.into(), settings };
+                    table.nodes.call_with_retry(&request).await.unwrap();
+                    table.delete_and_compact(0).await;
+                }
+            })
+        };
+        table.back_up(compact).await;
+        let topics = nodes.call_with_retry(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
+        let group = topics[0].partitions[0].group;
+        let earlier_release = CopyRequest { group, from: Some(Offset(0)), to: Offset(1), position: 0 };
+        assert_eq!(nodes.call_with_retry(&earlier_release).await.unwrap_err().code, Code::Unsupported);
+    });
+}
