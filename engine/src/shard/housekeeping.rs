@@ -114,6 +114,7 @@ impl<B: IoBackend> Shard<B> {
             if let Some(segments) = partition.log.segments().filter(|_| !partition.closed.get()) {
                 segments.trim(&self.backend, partition.log_start()).await?;
                 segments.remove_orphans(&self.backend).await?;
+                self.log.delete_replaced(&partition.log, self).await?;
                 if let Some(index) = segments.last_referenced() {
                     self.clean_up_after_checkpoint(&partition.log, index);
                 }

@@ -6,6 +6,7 @@ mod freeing;
 mod histories;
 mod labels;
 mod outcome;
+mod replacement;
 mod reset;
 mod voters;
 

@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 30_000;
 const PER_SEGMENT: u64 = 34;
 
 /// A large batch whose contents are unique to its term and offset.
-fn large(term: u32, offset: u64) -> Entry {
+pub(super) fn large(term: u32, offset: u64) -> Entry {
     let value: Vec<u8> =
         (0..VALUE_BYTES).map(|at| (at / 7) as u8 ^ offset as u8 ^ (term << 5) as u8).collect();
     Entry { term: Term(term), ..entry_of(offset, &value) }
@@ -55,20 +55,20 @@ impl LogEvents for RecordingReplay {
 }
 
 /// A running log with one partition and a minimal engine.
-struct Fixture {
-    backend: MemBackend,
-    shard: Rc<ShardLog<MemBackend>>,
-    log: Rc<RaftGroupLog<MemBackend>>,
+pub(super) struct Fixture {
+    pub(super) backend: MemBackend,
+    pub(super) shard: Rc<ShardLog<MemBackend>>,
+    pub(super) log: Rc<RaftGroupLog<MemBackend>>,
     recorder: Rc<RecordingReplay>,
     /// The entries that were durable but not known to be committed at startup.
-    open: Vec<Entry>,
+    pub(super) open: Vec<Entry>,
     number: Cell<u64>,
     failure: Rc<Cell<Option<flumen_model::Code>>>,
 }
 
 impl Fixture {
     /// Creates a directory with batches 0 and 1, of which only the first goes through the journal.
-    async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Fixture {
+    pub(super) async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Fixture {
         formatted(backend).await;
         Superblock::enable_feature(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
         let fixture = Fixture::of(backend, spec(), Some(start)).await;
@@ -76,7 +76,7 @@ impl Fixture {
         fixture
     }
 
-    async fn again(backend: &MemBackend) -> Fixture {
+    pub(super) async fn again(backend: &MemBackend) -> Fixture {
         Fixture::of(backend, spec(), None).await
     }
 
@@ -110,7 +110,7 @@ impl Fixture {
         }
     }
 
-    fn segments(&self) -> &crate::segment::Segments<MemBackend> {
+    pub(super) fn segments(&self) -> &crate::segment::Segments<MemBackend> {
         self.log.segments().expect("a partition")
     }
 
@@ -128,31 +128,31 @@ impl Fixture {
     }
 
     /// Makes batches durable without committing them.
-    async fn append(&self, term: u32, offsets: Range<u64>) {
+    pub(super) async fn append(&self, term: u32, offsets: Range<u64>) {
         let number = self.send(term, offsets.map(|offset| large(term, offset)).collect());
         self.shard.written().await;
         assert!(self.is_acked(number));
     }
 
-    async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
+    pub(super) async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
         entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
         self.segments().flush(&self.backend, true, NoopEngine.roll_limits(RAFT_GROUP)).await.expect("space");
     }
 
     /// Makes each batch durable, commits it and flushes it.
-    async fn produce(&self, term: u32, offsets: Range<u64>) {
+    pub(super) async fn produce(&self, term: u32, offsets: Range<u64>) {
         for offset in offsets {
             self.append(term, offset..offset + 1).await;
             self.commit([large(term, offset)]).await;
         }
     }
 
-    async fn checkpoint(&self) {
+    pub(super) async fn checkpoint(&self) {
         self.shard.checkpoint(&self.log, &*self.recorder).await.expect("space");
         self.shard.written().await;
     }
 
-    fn bypassed(&self) -> u64 {
+    pub(super) fn bypassed(&self) -> u64 {
         self.shard.stats().bypass_bytes
     }
 
@@ -177,7 +177,7 @@ impl Fixture {
 }
 
 /// Runs one incarnation that ends with a power loss.
-fn incarnation<F: Future<Output = ()> + 'static>(
+pub(super) fn incarnation<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
     main: impl FnOnce(MemBackend) -> F + Send + 'static,

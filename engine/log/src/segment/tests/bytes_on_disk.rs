@@ -2,6 +2,8 @@
 
 use super::support::{DIR, SEED, batch, batches, empty, roll, run, spec};
 use crate::segment::format::active::ActiveSegment;
+use crate::segment::format::sealed::SealedSegment;
+use crate::segment::format::seed::generation_seed;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemWorld};
@@ -110,6 +112,49 @@ fn a_state_with_lost_ranges_has_these_bytes() {
     assert_eq!(with(first + 16, 0x00), Err(Code::Corrupt), "unsorted ranges");
     assert_eq!(with(first - 4, 0x00), Err(Code::Corrupt), "no ranges although the flag is set");
     assert_eq!(with(first - 1, 0xff), Err(Code::Corrupt), "a count that exceeds the bytes");
+}
+
+#[test]
+fn the_state_of_a_compacted_partition_has_these_bytes() {
+    let segments: Segments<MemBackend> = empty();
+    let mut state = segments.state();
+    (state.end_offset, state.covered, state.horizon) = (1008, (13, 3), Some(950));
+    state.sealed.push(SealedSegment {
+        base_offset: 900,
+        end_offset: 908,
+        bytes: 70,
+        max_timestamp: 5,
+        first_index: 0,
+        generation: 7,
+        cleaned: 1000,
+        purged: 908,
+    });
+    let bytes = state.encode();
+    let expected = concat!(
+        "02000000",         // version, flags
+        "0000000000000000", // trimmed below
+        "f003000000000000", // end
+        "0d00000000000000",
+        "03000000",         // covered
+        "b603000000000000", // tombstone horizon
+        "00000000",         // terms
+        "01000000",         // sealed
+        "8403000000000000",
+        "8c03000000000000",
+        "4600000000000000",
+        "0500000000000000",
+        "0000000000000000",
+        "0700000000000000", // generation
+        "e803000000000000", // cleaned
+        "8c03000000000000", // purged
+        "00000000",         // pending
+    );
+    assert_eq!(hex(&bytes), expected);
+    assert_eq!(SegmentsState::decode(bytes.clone()), Ok(state));
+    let newer = [&[3], &bytes[1..]].concat();
+    assert_eq!(SegmentsState::decode(newer.into()).map_err(|error| error.code), Err(Code::Unsupported));
+    assert_eq!(generation_seed(SEED, 0), SEED);
+    assert_eq!(generation_seed(SEED, 7), crc32c::crc32c_append(SEED, &[7, 0, 0, 0, 0, 0, 0, 0]));
 }
 
 #[test]
