@@ -62,6 +62,7 @@ impl<B: IoBackend> Shard<B> {
         while !self.closing.get() {
             let seen = self.log.check_disk_space().await;
             self.update_free_space();
+            self.report_load_to_cleaners();
             let was_failing = std::mem::replace(&mut is_failing, seen.is_err());
             match seen {
                 Err(error) if !was_failing => {

@@ -48,7 +48,9 @@ fn files(world: &MemWorld) -> Vec<String> {
 }
 
 /// Runs a test on the segments 0..4 and 4..8, and the active segment 8..12.
-fn with_three_segments<F: Future<Output = ()> + 'static>(test: impl FnOnce(Fixture) -> F + Send + 'static) -> MemWorld {
+fn with_three_segments<F: Future<Output = ()> + 'static>(
+    test: impl FnOnce(Fixture) -> F + Send + 'static,
+) -> MemWorld {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let fixture = Fixture::warm(&backend, initial_point()).await;
@@ -64,7 +66,10 @@ fn with_three_segments<F: Future<Output = ()> + 'static>(test: impl FnOnce(Fixtu
 }
 
 /// Runs a test after a restart, which also ends with a power loss.
-fn after_restart<F: Future<Output = ()> + 'static>(world: &MemWorld, test: impl FnOnce(Fixture) -> F + Send + 'static) {
+fn after_restart<F: Future<Output = ()> + 'static>(
+    world: &MemWorld,
+    test: impl FnOnce(Fixture) -> F + Send + 'static,
+) {
     incarnation(world, 2, |backend| async move { test(Fixture::restarted(&backend).await).await });
 }
 
@@ -151,7 +156,8 @@ fn a_read_from_any_offset_returns_the_next_batch_that_is_left() {
             let next = kept.iter().find(|offset| **offset >= from);
             assert_eq!(fixture.read_once(from).await.expect("intact").first(), next, "from {from}");
             let (backend, budget) = (&fixture.backend, fixture.shard.budget());
-            let found = fixture.segments().offset_for_time(backend, budget, Offset(from), UnixMillis(1)).await;
+            let found =
+                fixture.segments().offset_for_time(backend, budget, Offset(from), UnixMillis(1)).await;
             assert_eq!(found.expect("intact").map(|(offset, _)| offset.0), next.copied());
         }
         fixture.verify().await;
@@ -193,7 +199,11 @@ fn a_partition_keeps_its_format_until_it_is_compacted() {
 }
 
 /// Polls a future a number of times, and lets its I/O complete after each.
-async fn advance<T>(backend: &MemBackend, future: &mut Pin<Box<impl Future<Output = T>>>, polls: usize) -> Option<T> {
+async fn advance<T>(
+    backend: &MemBackend,
+    future: &mut Pin<Box<impl Future<Output = T>>>,
+    polls: usize,
+) -> Option<T> {
     for _ in 0..polls {
         if let Poll::Ready(done) = std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
             return Some(done);
@@ -213,7 +223,12 @@ fn readers_continue_when_their_segment_is_replaced_and_deleted() {
                 match kind {
                     0 => assert_eq!(fixture.read_once(2).await, Ok(vec![6, 7, 11])),
                     1 => {
-                        let found = segments.offset_for_time(backend, fixture.shard.budget(), Offset(2), UnixMillis(1));
+                        let found = segments.offset_for_time(
+                            backend,
+                            fixture.shard.budget(),
+                            Offset(2),
+                            UnixMillis(1),
+                        );
                         assert_eq!(found.await, Ok(Some((Offset(6), UnixMillis(1)))));
                     }
                     _ => fixture.verify().await,

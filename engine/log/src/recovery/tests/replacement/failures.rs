@@ -23,7 +23,10 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_segments() {
             let (offsets, files) = (fixture.offsets().await, fixture.files());
             let is_new = offsets == KEPT;
             assert!(is_new || offsets == ALL, "change {changes}: {offsets:?}");
-            assert!(files.iter().all(|name| name.starts_with("1.1.") == is_new), "change {changes}: {files:?}");
+            assert!(
+                files.iter().all(|name| name.starts_with("1.1.") == is_new),
+                "change {changes}: {files:?}"
+            );
             sender.send(is_new).expect("the test waits");
         });
         outcomes.push(received.recv().expect("the run sent a result"));
@@ -38,11 +41,12 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_segments() {
 fn corrupt_checkpoints(fixture: &Fixture, count: usize) {
     let (world, state) = (fixture.backend.world(), fixture.segments().state().encode());
     let writes = world.written().into_iter().filter(|(path, _)| path.starts_with(spec().journal_spec().dir));
-    let checkpoints = writes.filter(|(_, range)| range.end - range.start < 20_000).filter_map(|(path, range)| {
-        let bytes = world.read_range(&path, range.clone()).ok()?;
-        let at = bytes.windows(state.len()).position(|window| window == state)?;
-        Some((path, range.start + at as u64))
-    });
+    let checkpoints =
+        writes.filter(|(_, range)| range.end - range.start < 20_000).filter_map(|(path, range)| {
+            let bytes = world.read_range(&path, range.clone()).ok()?;
+            let at = bytes.windows(state.len()).position(|window| window == state)?;
+            Some((path, range.start + at as u64))
+        });
     let checkpoints: Vec<_> = checkpoints.take(count).collect();
     assert_eq!(checkpoints.len(), count);
     for (path, position) in checkpoints {
@@ -169,7 +173,9 @@ fn a_corrupt_segment_is_repaired_by_a_replacement() {
     after_restart(&world, |fixture| async move {
         let (segments, budget) = (fixture.segments(), fixture.shard.budget());
         assert_eq!(code(fixture.read_once(0).await), Some(Code::Corrupt));
-        segments.mark_for_rewrite(&segments.find_corruption(&fixture.backend, budget, Offset(0)).await.expect("found"));
+        segments.mark_for_rewrite(
+            &segments.find_corruption(&fixture.backend, budget, Offset(0)).await.expect("found"),
+        );
         let range = fixture.shard.next_rewrite_range(&fixture.log).await.expect("healthy").expect("marked");
         let in_place = fixture.shard.rewrite(&fixture.log, range, (&[large(1, 1).data], Offset(2))).await;
         assert_eq!(code(in_place), Some(Code::Corrupt));
