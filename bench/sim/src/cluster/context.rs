@@ -2,6 +2,7 @@
 //! observations outlive the run.
 
 use super::checks::{Disks, Terms};
+use super::compaction::CompactedTopic;
 use super::plan::ClusterPlan;
 use super::sim_node::{self, SimNode};
 use super::{REPLICAS, TOPIC};
@@ -16,7 +17,7 @@ use flumen_node::simulated::ADMIN_PASSWORD;
 use flumen_sasl::Credentials;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// A node that has been down for this long no longer counts as in sync: one election timeout plus messages in
@@ -90,6 +91,8 @@ pub(super) struct ClusterContext {
     leader: Cell<usize>,
     /// The node that last delivered queue records.
     pub(super) queue_leader: Cell<usize>,
+    /// The compacted topic, if the plan has one.
+    pub(super) compacted: RefCell<Weak<CompactedTopic>>,
     /// The group coordinator, as reported to clients.
     coordinator: Cell<usize>,
     /// Counts the events that faults synchronize with: operator requests and member assignments.
@@ -128,6 +131,7 @@ impl ClusterContext {
             bounds: RefCell::default(),
             leader: Cell::new(0),
             queue_leader: Cell::new(0),
+            compacted: RefCell::default(),
             coordinator: Cell::new(0),
             sync_points: Cell::new(0),
             is_near: Cell::new(false),
@@ -219,6 +223,10 @@ impl ClusterContext {
         self.leader.get()
     }
 
+    pub(super) fn compacted(&self) -> Rc<CompactedTopic> {
+        self.compacted.borrow().upgrade().expect("only a plan with a compacted topic aims faults at it")
+    }
+
     pub(super) fn coordinator(&self) -> usize {
         self.coordinator.get()
     }
@@ -256,6 +264,11 @@ impl ClusterContext {
     pub(super) fn heal_links(&self) {
         self.is_near.set(true);
         self.cluster.heal_links();
+    }
+
+    /// Whether the last fault has ended and the links are restored.
+    pub(super) fn are_faults_over(&self) -> bool {
+        self.is_near.get()
     }
 
     pub(super) fn is_over(&self) -> bool {

@@ -65,6 +65,14 @@ pub enum FaultKind {
     WallClock,
     /// Timers fire late, cores stall briefly, and messages between cores are delayed.
     Jitter,
+    /// Reads, writes and fsyncs fail. The process is restarted afterwards.
+    DiskErrors,
+    /// The process is killed during its next segment replacement.
+    KillInPass,
+    /// The machine loses power during its next segment replacement.
+    PowerInPass,
+    /// A bit flips in a segment of the compacted topic. Only one machine per seed is affected.
+    CorruptSegment,
 }
 
 impl FaultKind {
@@ -100,6 +108,8 @@ pub enum Target {
     Coordinator,
     /// The node that last delivered queue records.
     QueueLeader,
+    /// The node that acked last for the compacted topic.
+    CompactedLeader,
     /// The node with this index.
     Node(usize),
     /// The next leader, as soon as it is elected and before it has committed anything.
@@ -132,10 +142,13 @@ impl ClusterFault {
     pub(super) async fn inject(self, context: Rc<ClusterContext>) {
         let before = context.leader();
         let at = match self.target {
-            _ if self.kind == FaultKind::BitRot => context.plan.bit_rot_node,
+            _ if matches!(self.kind, FaultKind::BitRot | FaultKind::CorruptSegment) => {
+                context.plan.bit_rot_node
+            }
             Target::Leader => before,
             Target::Coordinator => context.coordinator(),
             Target::QueueLeader => context.queue_leader.get(),
+            Target::CompactedLeader => context.compacted().leader(),
             Target::Node(node) => node,
             Target::Next | Target::Voter => {
                 let Some(next) = next_leader(&context, before).await else { return };
@@ -155,6 +168,8 @@ impl ClusterFault {
             FaultKind::NewDisk => sim_node.replace_disk(duration),
             FaultKind::PowerAtChange => sim_node.at_change(self.trigger, duration, true),
             FaultKind::Stop => sim_node.stop(duration),
+            FaultKind::KillInPass | FaultKind::PowerInPass => context.compacted().crash_in_pass(at, self),
+            FaultKind::CorruptSegment => context.compacted().corrupt_segment(at, &self),
             FaultKind::Pause => {
                 let process = sim_node.process();
                 process.pause();
@@ -275,6 +290,17 @@ impl ClusterFault {
                 sim_node.change_faults(|faults| (faults.clock, faults.cores) = Default::default());
             }
             FaultKind::HangingDisk => machine.world().hang_disk(duration),
+            FaultKind::DiskErrors => {
+                let rate = |per_million| Rate::per_million(per_million * self.severity).into();
+                sim_node.inject_disk_errors();
+                sim_node.change_faults(|faults| {
+                    (faults.disk.read_error, faults.disk.write_error) = (rate(30), rate(10));
+                    (faults.disk.flush_error, faults.disk.dir_flush_error) = (rate(100), rate(100));
+                });
+                context.backend.sleep(duration).await;
+                sim_node.change_faults(|faults| faults.disk = Default::default());
+                sim_node.kill(Duration::ZERO);
+            }
             FaultKind::FullDisk => {
                 sim_node.set_may_fail(true);
                 machine.world().set_free_space(Some(FREE_BYTES));
@@ -340,6 +366,10 @@ impl fmt::Display for FaultDescription<'_> {
             FaultKind::HangingDisk => write!(f, "the disk of node {at} hangs for {duration:?}"),
             FaultKind::FullDisk => write!(f, "the disk of node {at} is full for {duration:?}"),
             FaultKind::BitRot => write!(f, "the disk of node {at} suffers bit rot for {duration:?}"),
+            FaultKind::DiskErrors => write!(f, "the disk of node {at} returns errors for {duration:?}"),
+            FaultKind::KillInPass => write!(f, "node {at} will be killed in a pass, for {duration:?}"),
+            FaultKind::PowerInPass => write!(f, "node {at} will lose power in a pass, for {duration:?}"),
+            FaultKind::CorruptSegment => write!(f, "a segment of node {at} is corrupted"),
             FaultKind::WallClock => {
                 write!(
                     f,

@@ -9,6 +9,7 @@
 //! - `partition_client` finds leaders. `producer`, `reader`, `member`, `group` and `operator` are the
 //!   clients. `verify` has the final checks.
 //! - `queue` adds a queue and its workers.
+//! - `compaction` adds a compacted topic, its clients and backups.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
 //! - [`scale`] measures the cost of a very large cluster, without faults or seeds.
@@ -19,6 +20,7 @@
 
 pub mod campaign;
 mod checks;
+mod compaction;
 mod context;
 pub mod fault;
 mod group;
@@ -38,6 +40,8 @@ mod sim_node;
 mod targeted;
 pub mod topology;
 mod verify;
+
+pub use compaction::CompactionPlan;
 
 use std::time::Duration;
 

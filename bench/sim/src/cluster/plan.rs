@@ -1,6 +1,7 @@
 //! The plan of a cluster seed: node sizes, clients, and the schedule of faults. It is derived from seed and
 //! scenario. Shrinking removes parts of a plan and leaves the rest unchanged.
 
+use super::compaction::{self, CompactionPlan};
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
@@ -12,6 +13,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+/// The seeds that must find the injected bugs. They never draw a scenario with a compacted topic.
+const INJECTED_BUG_SEEDS: u64 = 1_000;
 /// The maximum number of faults per seed.
 const FAULTS_MAX: u64 = 8;
 /// The maximum interval between the starts of two faults.
@@ -80,13 +83,21 @@ const MIXES: [ClusterScenario; 7] = [
 
 /// All scenarios, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
+    uncompacted_scenarios().chain(&compaction::SCENARIOS)
+}
+
+fn uncompacted_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
     MIXES.iter().chain(&TARGETED).chain(&TOPOLOGY_SCENARIOS).chain([&security::SCENARIO])
 }
 
 impl ClusterScenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
-        let count = scenarios().count() as u64;
+        let mut rng = rng::stream(seed, 0xc5d0);
+        if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
+            return &compaction::SCENARIOS[rng.index(compaction::SCENARIOS.len())];
+        }
+        let count = uncompacted_scenarios().count() as u64;
         // The last scenario has a draw of its own, so that the seeds which do not get it keep their scenario.
         let drawn = match rng::stream(seed, 0xc5cf).one_in(count) {
             true => count - 1,
@@ -184,6 +195,8 @@ pub struct ClusterPlan {
     pub workers: u32,
     /// The nodes enforce security, and an operator grants and revokes rights.
     pub has_security: bool,
+    /// The parameters of an additional compacted topic.
+    pub compaction: Option<CompactionPlan>,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,
     /// Invariants that are known to be violated, and are ignored.
@@ -229,6 +242,7 @@ impl ClusterPlan {
             has_sticky_producers: false,
             workers: 0,
             has_security: false,
+            compaction: None,
             faults,
             except: Vec::new(),
         };

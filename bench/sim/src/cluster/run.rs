@@ -1,6 +1,7 @@
 //! Runs one cluster seed, from empty disks to the final checks.
 
 use super::checks::{ExpectedPartition, judge_copies};
+use super::compaction::CompactedTopic;
 use super::context::{ClusterContext, Observations};
 use super::fault::ClusterFault;
 use super::group::Committer;
@@ -177,6 +178,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     }
     let queue = Queue::begin(context).await;
     let tenants = security::begin(context).await;
+    let compacted = CompactedTopic::begin(context).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }
@@ -186,6 +188,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let mut clients = begin_clients(context);
     let steady = clients.clone();
     clients.extend(tenants);
+    clients.extend(compacted.as_ref().and_then(|topic| topic.progress()));
     if context.plan.has_operator {
         let (operator, progress) = Operator::new(context);
         drop(backend.spawn(operator.run()));
@@ -198,6 +201,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
         return;
     }
     let topology_changed = backend.spawn(TopologyChanger::new(context).run());
+    let workload = compacted.clone().map(|topic| backend.spawn(topic.run_workload()));
     let mut under_way = Vec::new();
     for fault in context.plan.faults.clone() {
         if !context.wait(fault.after).await {
@@ -220,6 +224,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
     for fault in under_way {
         fault.await;
     }
+    if let Some(workload) = workload {
+        workload.await;
+    }
     context.log(|| "all faults have ended".to_string());
     context.heal_links();
     context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
@@ -234,6 +241,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
     verify::all_requests_resolved(context, &clients).await;
     if let Some(queue) = queue {
         queue.finish().await;
+    }
+    if let Some(topic) = compacted {
+        topic.finish().await;
     }
     verify::all_replicas_caught_up(context).await;
     verify::all_records_readable(context).await;
@@ -343,7 +353,7 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observati
         }
     }
     let mut report = |invariant, what| observed.oracle.borrow_mut().report(invariant, what);
-    let compared = judge_copies(&found, &wanted, REPLICAS, &mut report);
+    let compared = judge_copies(&found, &wanted, REPLICAS.min(plan.nodes), &mut report);
     observed.stats.borrow_mut().count("bytes compared between replicas", compared);
 }
 

@@ -48,6 +48,8 @@ pub(super) struct SimNode {
     may_fail: Cell<bool>,
     /// The disk has suffered bit rot.
     has_bit_rot: Cell<bool>,
+    /// The disk has returned errors.
+    has_disk_errors: Cell<bool>,
     /// When the disk was last replaced with an empty one.
     disk_lost_at: Cell<Option<u64>>,
     faults: RefCell<Faults>,
@@ -158,6 +160,10 @@ fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     if number == 1 && plan.changes.is_empty() {
         config.topic_defaults.set("retention.ms", "1").expect("a valid setting");
     }
+    if let Some(compaction) = &plan.compaction {
+        config.limits = compaction.limits(config.limits);
+    }
+    config.cluster = config.cluster.filter(|_| plan.nodes > 1);
     config.security = plan.has_security.then(|| security(LoginConfig::default()));
     config
 }
@@ -197,6 +203,7 @@ impl SimNode {
             down_until: Cell::new(0),
             may_fail: Cell::new(false),
             has_bit_rot: Cell::new(false),
+            has_disk_errors: Cell::new(false),
             disk_lost_at: Cell::new(None),
             faults: RefCell::default(),
             slowness: plan.slowness,
@@ -224,6 +231,12 @@ impl SimNode {
     /// Marks the disk as subject to bit rot: from now on the node may permanently refuse its data.
     pub(super) fn inject_bit_rot(&self) {
         self.has_bit_rot.set(true);
+        self.may_fail.set(true);
+    }
+
+    /// Marks the disk as failing: from now on the node may exit with an error.
+    pub(super) fn inject_disk_errors(&self) {
+        self.has_disk_errors.set(true);
         self.may_fail.set(true);
     }
 
@@ -320,7 +333,7 @@ impl SimNode {
     }
 
     pub(super) fn set_may_fail(&self, may_fail: bool) {
-        self.may_fail.set(may_fail || self.has_bit_rot());
+        self.may_fail.set(may_fail || self.has_bit_rot() || self.has_disk_errors.get());
     }
 
     /// Ends all faults on this machine.

@@ -6,7 +6,7 @@ use super::context::ClusterContext;
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
 use super::targeted::targeted;
-use super::{REPLICAS, TOPIC, sim_node};
+use super::{REPLICAS, TOPIC, compaction, sim_node};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
 use crate::transport::{NativeClient, Response};
@@ -22,7 +22,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The faults that may occur meanwhile.
-const KINDS: [FaultKind; 17] = [
+pub(super) const KINDS: [FaultKind; 17] = [
     FaultKind::Kill,
     FaultKind::KillAtChange,
     FaultKind::Stop,
@@ -88,7 +88,12 @@ pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
     }),
 ];
 
-fn plan_changes(rng: &mut Rng, plan: &mut ClusterPlan, initial_nodes: usize, changes: Vec<Change>) {
+pub(super) fn plan_changes(
+    rng: &mut Rng,
+    plan: &mut ClusterPlan,
+    initial_nodes: usize,
+    changes: Vec<Change>,
+) {
     plan.nodes = initial_nodes + changes.iter().filter(|change| **change == Change::Join).count();
     (plan.cores, plan.producers, plan.replicas_min, plan.large) =
         (plan.cores.min(2), 1, 1, plan.large.min(5));
@@ -215,8 +220,9 @@ impl TopologyChanger {
     }
 
     async fn reassign_randomly(&mut self, replicas: usize) -> Option<()> {
+        let topic = if self.context.plan.compaction.is_some() { compaction::TOPIC } else { TOPIC };
         let metadata = self
-            .until(&MetadataRequest { topics: vec![TOPIC.to_owned()] }, |metadata| {
+            .until(&MetadataRequest { topics: vec![topic.to_owned()] }, |metadata| {
                 !metadata.topics.is_empty()
             })
             .await?;

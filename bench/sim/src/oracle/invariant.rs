@@ -91,6 +91,20 @@ pub enum Invariant {
     RevocationHolds,
     /// A client without rights neither reads nor writes.
     NoAccessWithoutRights,
+    /// A compacted partition has the latest value of each key.
+    LatestValuePresent,
+    /// No disk holds, and no consumer that keeps up is left with, a value whose tombstone is gone.
+    NoDeletedKeyReturns,
+    /// A replica lacks only records that a compaction order which it has applied removes.
+    NoRemovalWithoutOrder,
+    /// Records stay for `min.compaction.lag.ms`, and tombstones for `delete.retention.ms`.
+    NoEarlyRemoval,
+    /// A replica's tombstone horizon and cleaned offsets are true, and the horizon is not above any of them.
+    TombstoneHorizonHolds,
+    /// A consumer gets from any offset of a compacted partition to its end.
+    ConsumersReachTheEnd,
+    /// After faults end, every replica holds exactly what the naive model leaves, and no replaced file.
+    CompactionCompletes,
     /// The simulated process never panics.
     NoPanic,
     /// The same seed gives the same trace.

@@ -5,6 +5,7 @@
 mod acked;
 mod bounded;
 mod commit;
+pub mod compaction;
 mod corruption;
 mod delivery;
 mod duplicates;

@@ -8,6 +8,7 @@ use flumen_sim::oracle::{
 use flumen_sim::payload::{FetchedBatches, RecordId, SeenRecord};
 use std::time::Duration;
 
+mod compaction;
 mod groups;
 
 const PRODUCER: u32 = 1;

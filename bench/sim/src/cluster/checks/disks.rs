@@ -3,6 +3,7 @@
 //! whether a power loss could still lose those bytes.
 
 use flumen_io::mem::MemWorld;
+use flumen_model::RaftGroupId;
 use flumen_model::batch::BATCH_HEADER_BYTES;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::path::{Path, PathBuf};
 const FRAME_HEAD_BYTES: usize = 64;
 const MAGIC: &[u8] = b"LF";
 const KIND_BATCH: u8 = 1;
+const KIND_CHECKPOINT: u8 = 7;
 const KIND_REFERENCE: u8 = 12;
 /// The size of segment, position and length, which precede the batch header in a reference frame.
 const LOCATION_BYTES: usize = 16;
@@ -98,22 +100,43 @@ fn is_journal(path: &Path) -> bool {
     path.parent().is_some_and(|folder| folder.ends_with("journal"))
 }
 
-/// The batches in a journal write, with the byte ranges of their frames.
-fn batches(write: &[u8]) -> impl Iterator<Item = (BatchName, Range<usize>)> + '_ {
+/// The file and position of the payload of a Raft group's newest checkpoint, if it is among the last writes.
+pub(in crate::cluster) fn newest_checkpoint(
+    world: &MemWorld,
+    raft_group: RaftGroupId,
+) -> Option<(PathBuf, u64)> {
+    world.written().into_iter().filter(|(path, _)| is_journal(path)).find_map(|(path, place)| {
+        let write = world.read_range(&path, place.clone()).ok()?;
+        let is_its = |(kind, frame): &(u8, Range<usize>)| {
+            *kind == KIND_CHECKPOINT && write[frame.start + 32..][..8] == raft_group.0.to_le_bytes()
+        };
+        let (_, frame) = frames(&write).filter(is_its).last()?;
+        Some((path, place.start + (frame.start + FRAME_HEAD_BYTES) as u64))
+    })
+}
+
+/// The kind and byte range of each frame in a journal write.
+fn frames(write: &[u8]) -> impl Iterator<Item = (u8, Range<usize>)> + '_ {
     let mut at = 0;
-    let frames = std::iter::from_fn(move || {
+    std::iter::from_fn(move || {
         let head = write.get(at..at + FRAME_HEAD_BYTES).filter(|head| head[4..6] == *MAGIC)?;
         let payload = u32::from_le_bytes(head[24..28].try_into().expect("four bytes")) as usize;
         let place = at..at + FRAME_HEAD_BYTES + payload;
         at = place.end.next_multiple_of(8);
         Some((head[7], place))
-    });
-    frames.filter(|(kind, _)| [KIND_BATCH, KIND_REFERENCE].contains(kind)).filter_map(|(kind, place)| {
-        let payload = write.get(place.start + FRAME_HEAD_BYTES..place.end)?;
-        let head = payload
-            .get(if kind == KIND_REFERENCE { LOCATION_BYTES } else { 0 }..)?
-            .get(..BATCH_HEADER_BYTES)?;
-        let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
-        (producer >= 0).then_some(((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)), place))
     })
+}
+
+/// The batches in a journal write, with the byte ranges of their frames.
+fn batches(write: &[u8]) -> impl Iterator<Item = (BatchName, Range<usize>)> + '_ {
+    frames(write).filter(|(kind, _)| [KIND_BATCH, KIND_REFERENCE].contains(kind)).filter_map(
+        |(kind, place)| {
+            let payload = write.get(place.start + FRAME_HEAD_BYTES..place.end)?;
+            let head = payload
+                .get(if kind == KIND_REFERENCE { LOCATION_BYTES } else { 0 }..)?
+                .get(..BATCH_HEADER_BYTES)?;
+            let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
+            (producer >= 0).then_some(((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)), place))
+        },
+    )
 }

@@ -8,7 +8,7 @@ mod revocations;
 mod terms;
 
 pub(super) use acquisitions::{AckType, Acquisitions, Delivery};
-pub(super) use disks::Disks;
+pub(super) use disks::{Disks, newest_checkpoint};
 pub(super) use replicas::{ExpectedPartition, check as judge_copies};
 pub(super) use revocations::Revocations;
 pub(super) use terms::Terms;
