@@ -50,6 +50,17 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} holds back deletion ({{ $labels.reason }}), so its disk may fill: flumen cluster status"}
+      - alert: FlumenCompactionHeld
+        expr: sum by (instance, reason) (flumen_compaction_held_partitions{reason=~"corrupt|disk_full|bad_batch|failed"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot compact some partitions ({{ $labels.reason }}), so replaced and deleted values stay: flumen topic describe"}
+      - alert: FlumenCompactionDelayed
+        # The other holds end by themselves, unless backups run back to back, for example.
+        expr: max by (instance) (flumen_compaction_delay_seconds > 3600 or flumen_compaction_held_partitions{reason=~"backup|clock|incomplete"} > 0)
+        for: 3h
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has been behind with compaction for over 3 hours: flumen topic describe"}
       - alert: FlumenClockSkew
         expr: abs(flumen_clock_skew_seconds) > 10
         for: 5m

@@ -3,6 +3,7 @@
 
 #[cfg(feature = "compression")]
 pub mod cleaner;
+pub mod compaction_report;
 pub mod keyless;
 pub mod limits;
 pub mod topic;

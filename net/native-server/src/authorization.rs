@@ -49,6 +49,8 @@ impl<B: IoBackend> Connection<B> {
             }
             R::DeleteTopic(request) => self.authorize_on_cluster_or_topic(Delete, &request.name),
             R::GrowTopic(request) => access.authorize(Alter, Topic(&request.name)),
+            R::Compact(request) => access.authorize(Delete, Topic(&request.topic)),
+            R::DescribeCompaction(request) => access.authorize(Describe, Topic(&request.topic)),
             R::Replicas(request) => access.authorize(Describe, Topic(&request.topic)),
 
             R::CommitPositions(request) => self.authorize_commit(&request.subscription, &request.positions),

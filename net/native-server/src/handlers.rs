@@ -18,7 +18,9 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{
     DeleteRecords, DescribePartitions, NewProducer, OffsetsByTime, PartitionDescription, single_result,
 };
-use flumen_wire::node::{AnyRequest, FrameKind, Request, encode_reply};
+use flumen_wire::node::{
+    AnyRequest, CompactRequest, DescribeCompactionRequest, FrameKind, Request, encode_reply,
+};
 use flumen_wire::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -201,6 +203,13 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Describe(request) => {
                 Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
             }
+            AnyRequest::Compact(request) => {
+                Ok(reply::<CompactRequest>(correlation, &self.compact(&request).await?))
+            }
+            AnyRequest::DescribeCompaction(request) => Ok(reply::<DescribeCompactionRequest>(
+                correlation,
+                &self.describe_compaction(&request).await?,
+            )),
             AnyRequest::FetchPositions(request) => {
                 Ok(reply::<FetchOffsetsRequest>(correlation, &self.fetch_offsets(request).await?))
             }

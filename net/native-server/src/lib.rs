@@ -6,6 +6,7 @@
 mod acceptor;
 mod authorization;
 mod backup;
+mod compaction;
 mod connection;
 mod forward;
 mod framing;

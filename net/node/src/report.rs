@@ -4,6 +4,7 @@
 mod groups;
 
 use crate::Handle;
+use flumen_engine::compaction::CompactionMetrics;
 use flumen_engine::metrics::Counts;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
@@ -53,6 +54,8 @@ pub struct ShardReport {
     pub records_missing: u64,
     /// What its last retention pass held back.
     pub retention: RetentionStatus,
+    /// The state and the counters of compaction.
+    pub compaction: CompactionMetrics,
     /// The counters of segment flushes, checkpoints and deletions.
     pub log: LogStats,
     /// The shard rejects produced records for lack of disk space.
@@ -133,6 +136,7 @@ async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
         records_missing: shard.records_missing(),
         journal_files_free: journal.free_files(),
         retention: shard.retention_status(),
+        compaction: shard.compaction_metrics(),
         log: log.stats(),
         is_full: log.is_full(),
         native: metrics.native.counts(),

@@ -190,6 +190,8 @@ kinds! {
     40 Reassign;
     41 ReaderHeartbeat;
     42 ChangeSecurity;
+    47 Compact;
+    48 DescribeCompaction;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

@@ -34,7 +34,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         AnyRequest::Groups(AnyGroupRequest::AuthenticatedHeartbeat(request)),
         AnyResponse::Groups(AnyGroupResponse::AuthenticatedHeartbeat(response)),
     ));
-    samples.extend(pairs! { CompactedRecords });
+    samples.extend(pairs! { CompactedRecords Compact DescribeCompaction });
     samples
 }
 

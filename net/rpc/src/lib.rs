@@ -9,6 +9,7 @@
 mod channels;
 mod cluster;
 mod codec;
+mod compaction;
 mod fetch;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -26,6 +27,7 @@ mod share;
 
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
 pub use cluster::{ElectPreferred, ForceReconfigure, Reassign};
+pub use compaction::{Compact, DescribeCompaction};
 pub use fetch::{FetchBounds, FetchId, REFUSED_WAIT, single_result};
 pub use handler::{AppendOutcome, PendingResponse, RequestHandler};
 pub use isr::{OutOfSync, OutOfSyncReport};

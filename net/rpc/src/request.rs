@@ -3,6 +3,7 @@
 //! A new request needs a row in the table below, a kind number in `codec.rs` and a handler in `flumen-service`.
 
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
+use crate::compaction::{Compact, DescribeCompaction};
 use crate::fetch::FetchId;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
@@ -16,6 +17,7 @@ use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records, groups};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
+use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::topic::Change;
 use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -320,6 +322,8 @@ requests! {
     OutOfSync(OutOfSync) -> OutOfSyncReport;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
     CompactedRecords(CompactedRecords) -> CompactedChunk;
+    Compact(Compact) -> Vec<Result<(Offset, Offset)>>;
+    DescribeCompaction(DescribeCompaction) -> Vec<Result<CompactionReport>>;
     // Handled by shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.

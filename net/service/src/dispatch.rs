@@ -65,6 +65,8 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 ForceReconfigure => force_reconfigure,
                 PollLeaderships => leaderships,
                 OutOfSync => out_of_sync,
+                Compact => compact,
+                DescribeCompaction => describe_compaction,
                 ExchangeDefaults => exchange_defaults,
                 Groups => coordinator_request,
             }

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod append;
+mod compaction;
 mod dead_letters;
 mod defaults;
 mod dispatch;

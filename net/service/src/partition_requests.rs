@@ -19,7 +19,7 @@ const YIELD_EVERY: usize = 256;
 
 impl<B: IoBackend> ShardService<B> {
     /// Handles the items of a request one by one. An error for one item does not affect the others.
-    async fn each<Q, A>(
+    pub(crate) async fn each<Q, A>(
         &self,
         requests: Vec<Q>,
         handle: impl AsyncFn(Q) -> Result<A>,

@@ -5,6 +5,7 @@
 
 mod aliases;
 mod cluster;
+mod compaction;
 mod fetch;
 mod fields;
 pub mod frame;

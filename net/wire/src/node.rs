@@ -8,6 +8,7 @@ use crate::*;
 use bytes::{Bytes, BytesMut};
 use flumen_model::{Error, Offset, RaftGroupId, Result};
 
+pub use crate::compaction::*;
 pub use crate::security::*;
 
 /// The feature bit with which a client accepts [`Skip`] frames.
@@ -48,6 +49,10 @@ kinds! {
         SecurityStatus = 44, SecurityStatusRequest => SecurityStatusReply, Answered, Any, since 1;
         /// Starts a copy of a compacted partition's records, for a backup.
         CopyCompacted = 45, CopyCompactedRequest => CopyCompactedReply, Answered, First, since 4;
+        /// Starts the compaction of partitions.
+        Compact = 49, CompactRequest => CompactReply, Answered, Any, since 1;
+        /// Returns the state of compaction on each replica.
+        DescribeCompaction = 50, DescribeCompactionRequest => DescribeCompactionReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -1,6 +1,6 @@
 //! Arguments of `flumen topic` and `flumen group`.
 
-use super::values::{KeyValue, OffsetSpec, offset, partition};
+use super::values::{KeyValue, OffsetSpec, duration_ms, offset, partition};
 use clap::{Args, Subcommand};
 use flumen_model::{Offset, PartitionNumber};
 
@@ -12,6 +12,7 @@ pub(crate) enum TopicCommand {
 Examples:
   flumen topic create orders --partitions 8
   flumen topic create jobs --partitions 8 --queue
+  flumen topic create prices --compact
   flumen topic create audit --partitions 1 --set retention.ms=-1")]
     Create(CreateTopic),
     /// List the topics.
@@ -30,6 +31,15 @@ Examples:
   flumen topic alter orders --partitions 16 --replicas 3
   flumen topic alter orders --unset retention.ms")]
     Alter(AlterTopic),
+    /// Compact a topic now, and wait until all replicas have finished.
+    #[command(after_help = "\
+Removes every record that a newer one with the same key has replaced, except under min.compaction.lag.ms. Exits with 75 and
+lists the causes if a replica is offline or cannot finish. Compaction continues after that, and after Ctrl-C.
+
+Examples:
+  flumen topic compact prices
+  flumen topic compact prices --timeout 10m")]
+    Compact(CompactTopic),
     /// Permanently delete a partition's records before an offset.
     #[command(after_help = "\
 Examples:
@@ -70,6 +80,9 @@ pub(crate) struct CreateTopic {
     /// Create a queue, whose records are deleted once workers acknowledge them. Same as --set queue=true
     #[arg(long)]
     pub(crate) queue: bool,
+    /// Create a compacted topic, which keeps the newest record of each key. Same as --set cleanup.policy=compact
+    #[arg(long, conflicts_with = "queue")]
+    pub(crate) compact: bool,
     /// A topic setting. Can be repeated. `flumen topic describe` lists the settings.
     #[arg(short = 'c', long, aliases = ["config", "topic-config"], value_name = "KEY=VALUE")]
     pub(crate) set: Vec<KeyValue>,
@@ -111,6 +124,19 @@ impl AlterTopic {
         let set = self.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
         set.chain(self.unset.iter().map(|key| (key.clone(), String::new()))).collect()
     }
+}
+
+/// `flumen topic compact`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct CompactTopic {
+    /// The topic.
+    pub(crate) name: String,
+    /// Exit once the leaders have accepted the request.
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+    /// Stop waiting after this time, such as 90s or 10m [default: wait while a replica is cleaning].
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms, conflicts_with = "no_wait")]
+    pub(crate) timeout: Option<u64>,
 }
 
 /// `flumen topic trim`

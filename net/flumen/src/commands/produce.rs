@@ -4,6 +4,7 @@
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
 use super::node_client::{NodeClient, client};
 use super::status;
+use super::topic::is_compacted;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
 use crate::exit::Exit;
@@ -59,6 +60,7 @@ struct Warned {
     lost_bytes: bool,
     carriage_return: bool,
     missing_separator: bool,
+    empty_value: bool,
 }
 
 impl Input {
@@ -120,6 +122,7 @@ struct LineProducer {
     /// The fields that all records share.
     template: NewRecord,
     separator: Option<String>,
+    is_compacted: bool,
     /// A larger record may be rejected, so it is sent synchronously. That way its line number is known, and
     /// no later line is written.
     safe_record_bytes: usize,
@@ -159,6 +162,7 @@ impl LineProducer {
             producer,
             template: pattern,
             separator,
+            is_compacted: is_compacted(&topic),
             safe_record_bytes: safe_record_bytes.saturating_sub(args.header.iter().map(header_bytes).sum()),
             sent: 0,
             sent_bytes: 0,
@@ -171,6 +175,14 @@ impl LineProducer {
     fn send(&mut self, key: Option<&[u8]>, value: &[u8], args: &ProduceArgs) -> Result<()> {
         let mut record = self.template.clone();
         record.key = key.map(|key| key.to_vec().into()).or(record.key);
+        // The node would reject the whole batch, and not know the line number.
+        if self.is_compacted && record.key.is_none() {
+            let message = format!(
+                "the record has no key, which the compacted topic {} requires; give it one with --key-separator or --key",
+                args.topic
+            );
+            return Err(Error::new(Code::InvalidBatch, message));
+        }
         record.value =
             (args.null.as_deref().map(str::as_bytes) != Some(value)).then(|| value.to_vec().into());
         let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
@@ -206,6 +218,7 @@ impl LineProducer {
         let (key, value) = split(line, self.separator.as_deref().map(str::as_bytes));
         let lacks_separator =
             key.is_none() && self.separator.as_ref().is_some_and(|separator| !separator.is_empty());
+        let may_mean_tombstone = self.is_compacted && value.is_empty() && args.null.is_none();
         let sent = self.send(key, value, args);
         input.warn_of_carriage_return(has_carriage_return);
         sent.map_err(|error| {
@@ -215,6 +228,12 @@ impl LineProducer {
             let text =
                 format_args!("had {lost} removed, and later lines may too; use --raw to keep every byte");
             input.warn_once(|warned| &mut warned.lost_bytes, text);
+        }
+        if may_mean_tombstone {
+            let text = format_args!(
+                "has an empty value, which does not delete its key; use --null to produce tombstones"
+            );
+            input.warn_once(|warned| &mut warned.empty_value, text);
         }
         // With --key, a line without the separator is expected.
         if lacks_separator && args.key.is_none() {

@@ -1,4 +1,10 @@
-//! `flumen topic …`: creates, lists, describes, alters, trims and deletes topics.
+//! `flumen topic …`: creates, lists, describes, alters, compacts, trims and deletes topics.
+
+mod compact;
+mod compaction_state;
+mod warnings;
+
+pub(super) use compaction_state::is_compacted;
 
 use super::admin_operations;
 use super::node_client::{self, NodeClient};
@@ -6,10 +12,13 @@ use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, Tri
 use crate::cli::values::pattern;
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
+use compaction_state::{Replica, State};
 use flumen_client::Servers;
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
-use flumen_model::node::topic::{Effective, TopicSettings};
+use flumen_model::node::topic::{
+    CLEANUP_POLICY, COMPACTION_KEYS, Effective, TopicSettings, includes_compact,
+};
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest, ListOffsetsRequest,
@@ -30,6 +39,8 @@ struct TopicSummary {
     health: Health,
     /// Partitions that `records` and `bytes` leave out.
     partitions_unavailable: usize,
+    #[serde(skip)]
+    is_compacted: bool,
 }
 
 #[derive(Serialize)]
@@ -44,6 +55,9 @@ struct TopicDetails {
     id: String,
     settings: Vec<Setting>,
     partitions: Vec<Partition>,
+    /// The replicas of a compacted topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compaction: Option<Vec<Replica>>,
 }
 
 #[derive(Serialize)]
@@ -141,6 +155,7 @@ pub(crate) fn run(command: &TopicCommand, servers: &Servers, output: OutputForma
         TopicCommand::List => list(&mut node_client, output),
         TopicCommand::Describe { name } => describe(&mut node_client, name.as_ref(), output),
         TopicCommand::Alter(args) => alter(&mut node_client, args, output),
+        TopicCommand::Compact(args) => compact::run(&mut node_client, servers, args, output),
         TopicCommand::Trim(args) => trim(&mut node_client, args, output),
         TopicCommand::Delete(args) => delete(&mut node_client, args, output),
     }
@@ -184,7 +199,14 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
     let queue = args.queue.then(|| ("queue".to_owned(), "true".to_owned()));
     let set = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
     let replicas = args.replicas.map(|replicas| ("replication.factor".to_owned(), replicas.to_string()));
-    let settings = queue.into_iter().chain(replicas).chain(set).collect();
+    let policy = args.set.iter().rfind(|pair| pair.key == CLEANUP_POLICY);
+    if args.compact && policy.is_some_and(|policy| !includes_compact(&policy.value)) {
+        let message = "--compact contradicts a cleanup.policy without compact; omit one of them";
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    let compact =
+        (args.compact && policy.is_none()).then(|| (CLEANUP_POLICY.to_owned(), "compact".to_owned()));
+    let settings = queue.into_iter().chain(compact).chain(replicas).chain(set).collect();
     let request =
         CreateTopicRequest { name: args.name.clone(), partitions: args.partitions.unwrap_or(1), settings };
     let by_default = match args.partitions {
@@ -203,6 +225,7 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
 }
 
 fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) -> Result<()> {
+    let warnings = warnings::of_change(node_client, args)?;
     // Adding partitions needs another right than changing settings.
     if !args.changes().is_empty() || args.partitions.is_none() {
         node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
@@ -216,6 +239,7 @@ fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) 
             &node_client::settings(),
         )?;
     }
+    warnings.iter().for_each(|warning| print::note(&format!("warning: {warning}")));
     if let Some(replicas) = args.replicas {
         admin_operations::submit_and_wait(
             node_client,
@@ -244,6 +268,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
         let states: Vec<&PartitionDescription> =
             topic.partitions.iter().filter_map(|partition| states.get(&partition.group)).collect();
         TopicSummary {
+            is_compacted: is_compacted(&topic),
             name: topic.name,
             id: topic.id.to_string(),
             partitions: topic.partitions.len(),
@@ -273,7 +298,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
                 units::count(topic.partitions as u64),
                 units::if_known(
                     topic.partitions_unavailable == 0,
-                    units::record_count(topic.records, topic.bytes),
+                    record_count(topic.records, topic.bytes, topic.is_compacted),
                 ),
                 units::if_known(topic.partitions_unavailable == 0, units::bytes(topic.bytes)),
                 topic.health.text().to_owned(),
@@ -321,7 +346,9 @@ fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicD
         }
         partitions.push(shown);
     }
+    let compaction = is_compacted(topic).then(|| compaction_state::fetch(node_client, topic)).transpose()?;
     Ok(TopicDetails {
+        compaction: compaction.map(|all| all.iter().map(|one| Replica::new(one, State::of(one))).collect()),
         name: topic.name.clone(),
         id: topic.id.to_string(),
         settings: settings(&topic.settings),
@@ -332,6 +359,7 @@ fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicD
 /// Every setting with its effective value. Values that depend on the node's limits are not known here.
 fn settings(set: &[(String, String)]) -> Vec<Setting> {
     let none = TopicSettings::default();
+    let is_compacted = set.iter().any(|(key, value)| key == CLEANUP_POLICY && includes_compact(value));
     let (some, others) =
         (Limits::production(), Limits { segment_bytes: 1, batch_bytes_max: 1, ..Limits::small() });
     let defaults = none.effective(&some).into_iter().zip(none.effective(&others));
@@ -344,7 +372,8 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
             None if is_known => "default",
             None => "node",
         };
-        (one.has_effect || set.is_some()).then(|| Setting {
+        let applies = one.has_effect && (is_compacted || !COMPACTION_KEYS.contains(&one.key));
+        (applies || set.is_some()).then(|| Setting {
             key: one.key,
             value: set.or_else(|| is_known.then_some(one.value)),
             source,
@@ -403,6 +432,12 @@ fn records(description: &PartitionDescription) -> u64 {
     description.high_watermark.0.saturating_sub(description.log_start.0)
 }
 
+/// A difference of offsets as a number of records. For a compacted topic it is an upper bound.
+fn record_count(offsets: u64, bytes: u64, is_compacted: bool) -> String {
+    let count = units::record_count(offsets, bytes);
+    if is_compacted && offsets > 0 && count != units::UNKNOWN { format!("<={count}") } else { count }
+}
+
 impl Partition {
     fn of(number: u32, partition: &PartitionMetadata, state: Option<&PartitionDescription>) -> Partition {
         Partition {
@@ -458,7 +493,7 @@ impl TopicDetails {
                 partition.raft_group.to_string(),
                 known(partition.log_start.to_string()),
                 known(partition.high_watermark.to_string()),
-                known(units::record_count(partition.records, partition.bytes)),
+                known(record_count(partition.records, partition.bytes, self.compaction.is_some())),
                 known(units::bytes(partition.bytes)),
                 match partition.corrupt_from {
                     Some(offset) => format!("{} from offset {offset}", Health::Corrupt.text()),
@@ -469,7 +504,15 @@ impl TopicDetails {
                 },
             ]);
         }
-        format!("{}  {}\n\n{settings}\n{partitions}{}", self.name, self.id, self.future_timestamps())
+        let compaction =
+            self.compaction.as_ref().map(|replicas| format!("\n{}", compaction_state::table(replicas)));
+        let compaction = compaction.unwrap_or_default();
+        format!(
+            "{}  {}\n\n{settings}\n{partitions}{compaction}{}",
+            self.name,
+            self.id,
+            self.future_timestamps()
+        )
     }
 
     fn future_timestamps(&self) -> String {

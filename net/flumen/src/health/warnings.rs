@@ -3,6 +3,7 @@
 use super::snapshot::{Cluster, held_bytes, number, strings};
 use crate::print::units::{bytes, counted, duration, names};
 use flumen_engine::HoldReason;
+use flumen_engine::compaction::CompactionHoldReason;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -37,7 +38,18 @@ pub(crate) fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
     let capped = topics(shards(), "min_insync_capped").map(|topics| {
         format!("min.insync.replicas exceeds the assigned replicas and is capped at their number: {topics}")
     });
-    mismatches.chain(shards().filter_map(clock_skew)).chain(held).chain(future).chain(capped).collect()
+    let compaction =
+        CompactionHoldReason::ALL.map(CompactionHoldReason::name).into_iter().filter_map(|reason| {
+            let held: u64 = shards().map(|shard| number(&shard["compaction_held"][reason], "")).sum();
+            (held > 0).then(|| {
+                format!(
+                    "the compaction of {} is held ({reason}); see `flumen topic describe`",
+                    counted(held, "replica")
+                )
+            })
+        });
+    let clocks = shards().filter_map(clock_skew);
+    mismatches.chain(clocks).chain(held).chain(compaction).chain(future).chain(capped).collect()
 }
 
 fn clock_skew(shard: &Value) -> Option<String> {

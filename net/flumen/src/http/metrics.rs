@@ -2,6 +2,7 @@
 //! documented in docs/metrics.md; a test compares the two. No I/O.
 
 mod cluster;
+mod compaction;
 mod process;
 mod security;
 
@@ -116,6 +117,7 @@ pub(super) fn text(
     families.extend(of_groups(cores, lags));
     families.extend(of_shards(cores));
     families.extend(of_retention(cores));
+    families.extend(compaction::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));
     families.extend(security.into_iter().flat_map(security::families));

@@ -37,5 +37,6 @@ mod space;
 mod start;
 mod stop;
 mod systemd;
+mod topic_compact;
 mod usability;
 mod warnings;

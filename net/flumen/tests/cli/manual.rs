@@ -85,6 +85,7 @@ fn the_single_node_examples_run_as_written() {
     {
         assert_output(&paste(block), 0, "");
     }
+    assert_output(&paste(&blocks("docs/compaction.md", "sh")[0]), 0, " now\n2 apple 3\n3 pear DELETED\n");
 }
 
 /// Runs a script that leaves nodes running, and stops them.

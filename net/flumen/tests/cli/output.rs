@@ -112,6 +112,8 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
         ("group describe", &["billing"]),
         ("topic trim", &["orders", "--partition", "0", "--before", "0"]),
         ("group delete", &["billing"]),
+        ("topic create", &["prices", "--compact"]),
+        ("topic compact", &["prices"]),
         ("topic create", &["jobs", "--queue"]),
         ("queue stats", &[]),
         ("queue purge", &["jobs"]),

@@ -4,6 +4,7 @@
 use super::{RpcFrame, malformed};
 use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
+use crate::compaction::{Compact, DescribeCompaction};
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -31,6 +32,7 @@ use flumen_engine::shares::Acquired;
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
+use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::{Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
@@ -84,7 +86,9 @@ archived! {
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
+    Compact, DescribeCompaction,
     // Responses.
+    Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>,
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<ReplicaReport>, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
     Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,

@@ -4,6 +4,7 @@ use super::NOW;
 use crate::FetchId;
 use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
+use crate::compaction::{Compact, DescribeCompaction};
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -35,6 +36,7 @@ use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_io::rng::Rng;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
+use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
 use flumen_model::security::{Acl, Operation, ResourceType};
@@ -112,9 +114,13 @@ tuples! { (A B) (A B C) }
 wrappers! {
     RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
-    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity
+    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
 }
 structs! {
+    CompactionReport {
+        ordered_up_to ordered_horizon passed cleaned horizon bytes dirty_bytes is_pending pass_bytes_done pass_bytes_total last_pass
+        last_pass_bytes_freed hold hold_detail
+    }
     DefaultsRequest { announcement digest }
     DefaultsResponse { time announcements holds }
     Announcement { node version retention offsets_retention_ms grace_ms settings }

@@ -43,6 +43,18 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "0000 0300000000000000 0400000000000000 0500000000000000 0600000000000000 \
          0700000000000000 0800000000000000 0900000000000000 01000000 74",
     ),
+    (
+        FrameKind::Compact,
+        "01000000 74 01000000 02000000",
+        "0000 01000000 02000000 01000000 65 0300000000000000 0400000000000000",
+    ),
+    (
+        FrameKind::DescribeCompaction,
+        "01000000 74 01000000 02000000",
+        "0000 01000000 02000000 03000000 00000000 0100000000000000 0200000000000000 0300000000000000 \
+         0400000000000000 0500000000000000 0600000000000000 0700000000000000 01 0800000000000000 \
+         0900000000000000 0a00000000000000 0b00000000000000 01000000 68 01000000 64",
+    ),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -157,6 +169,38 @@ fn the_copy_of_a_compacted_partition_is_golden() {
             stored_bytes: 6,
             copy,
         },
+    );
+}
+
+#[test]
+fn the_start_and_the_state_of_compaction_are_golden() {
+    let (topic, partition) = (|| "t".to_owned(), flumen_model::PartitionNumber(2));
+    let target =
+        CompactionTarget { partition, error: "e".into(), up_to: Offset(3), high_watermark: Offset(4) };
+    check(
+        CompactRequest { topic: topic(), partitions: vec![partition] },
+        CompactReply { partitions: vec![target] },
+    );
+    let report = flumen_model::node::compaction_report::CompactionReport {
+        ordered_up_to: Offset(1),
+        ordered_horizon: Offset(2),
+        passed: Offset(3),
+        cleaned: Offset(4),
+        horizon: Offset(5),
+        bytes: 6,
+        dirty_bytes: 7,
+        is_pending: true,
+        pass_bytes_done: 8,
+        pass_bytes_total: 9,
+        last_pass: Some(UnixMillis(10)),
+        last_pass_bytes_freed: 11,
+        hold: "h".into(),
+        hold_detail: "d".into(),
+    };
+    let replicas = vec![ReplicaCompaction { partition, node: NodeId(3), error: String::new(), report }];
+    check(
+        DescribeCompactionRequest { topic: topic(), partitions: vec![partition] },
+        DescribeCompactionReply { replicas },
     );
 }
 

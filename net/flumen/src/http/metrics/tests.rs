@@ -2,6 +2,7 @@
 //! the alerts.
 
 use super::*;
+use flumen_engine::compaction::{CompactionHoldReason, CompactionMetrics};
 use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
@@ -55,6 +56,19 @@ fn shard(number: u16) -> ShardReport {
         retention: RetentionStatus {
             held_bytes: BTreeMap::from([(HoldReason::Clock, 15)]),
             future_timestamp_partitions: 16,
+        },
+        compaction: CompactionMetrics {
+            partitions: 17,
+            pending: 18,
+            dirty_bytes: 19,
+            pending_for: Duration::from_secs(20),
+            held: BTreeMap::from([(CompactionHoldReason::BadBatch, 21)]),
+            passes: 22,
+            failures: 23,
+            bytes_read: 24,
+            bytes_written: 25,
+            bytes_freed: 26,
+            records_removed: 27,
         },
         log: LogStats {
             segment_flush_bytes: 11,
@@ -164,4 +178,13 @@ fn a_renamed_metric_has_the_same_samples_under_its_former_name() {
         assert_eq!((samples(former).len(), samples(former)), (2, samples(name)), "{name}");
         assert!(!ALERTS.contains(former) && !DASHBOARD.contains(former), "{former}");
     }
+}
+
+#[test]
+fn an_alert_covers_exactly_the_compaction_holds_that_need_an_operator() {
+    let faults = CompactionHoldReason::ALL.into_iter().filter(|reason| reason.is_fault());
+    let names: Vec<_> = faults.map(CompactionHoldReason::name).collect();
+    assert!(
+        ALERTS.contains(&format!("flumen_compaction_held_partitions{{reason=~\"{}\"}}", names.join("|")))
+    );
 }

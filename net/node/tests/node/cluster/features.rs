@@ -68,11 +68,11 @@ impl FakeNode {
     }
 }
 
-/// Whether both superblock copies of a node have the queue feature.
-fn has_enabled_queues(nodes: &Nodes, node: usize) -> bool {
+/// Whether both superblock copies of a node have a feature.
+fn has_enabled(nodes: &Nodes, node: usize, feature: u64) -> bool {
     ["super.A", "super.B"].iter().all(|copy| {
         let block = nodes.machine(node).world().read_file(format!("/data/{copy}")).unwrap();
-        u64::from_le_bytes(block[32..40].try_into().unwrap()) & QUEUES != 0
+        u64::from_le_bytes(block[32..40].try_into().unwrap()) & feature != 0
     })
 }
 
@@ -153,6 +153,38 @@ fn a_cluster_formed_with_a_node_of_an_older_release_starts_without_features() {
     });
 }
 
+fn compacted_topic() -> CreateTopicRequest {
+    let settings = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
+    CreateTopicRequest { name: "prices".to_owned(), partitions: 1, settings }
+}
+
+#[test]
+fn a_cluster_with_a_node_of_an_older_release_rejects_a_compacted_topic() {
+    each_unstarted(1, |nodes| async move {
+        let _old = nodes.form_with_older_release().await;
+        let error = nodes.call_with_retry(&compacted_topic()).await.unwrap_err();
+        assert_eq!(error.code, Code::Unsupported);
+        assert!(
+            error.message.starts_with("node 3 ") && error.message.contains("compacted topics"),
+            "{error}"
+        );
+        assert_eq!(nodes.identity_of(0).await.features_needed, 0);
+        assert_eq!(nodes.partitions_of(0, "prices").await, None);
+    });
+}
+
+#[test]
+fn nodes_that_join_a_node_with_a_compacted_topic_enable_the_feature() {
+    each_unstarted(1, |nodes| async move {
+        nodes.start_with(0, |config| config.cluster = None);
+        nodes.wait_ready().await;
+        nodes.call_with_retry(&compacted_topic()).await.unwrap();
+        nodes.kill(0);
+        nodes.grow_to(3).await;
+        assert!((0..3).all(|node| has_enabled(&nodes, node, Feature::Compaction as u64)));
+    });
+}
+
 #[test]
 fn a_new_cluster_of_fewer_than_three_nodes_still_admits_release_0_1_0() {
     each_unstarted(1, |nodes| async move {
@@ -186,17 +218,17 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         nodes.backend.sleep(Duration::from_secs(5)).await;
         let message = old.finalize(QUEUES).await.unwrap_err().message;
         assert!(message.starts_with(&format!("node {third_id} is unreachable")), "{message}");
-        assert!((0..3).all(|node| !has_enabled_queues(&nodes, node)), "a rejected request enabled nothing");
+        assert!((0..3).all(|node| !has_enabled(&nodes, node, QUEUES)), "a rejected request enabled nothing");
 
         nodes.start(third);
         nodes.wait_ready().await;
         nodes.backend.sleep(Duration::from_secs(2)).await;
         let new = FakeNode::start(&nodes, today, place);
         assert_eq!(new.finalize(QUEUES).await, Ok(()));
-        assert!(has_enabled_queues(&nodes, controller), "what comes next may need it");
+        assert!(has_enabled(&nodes, controller, QUEUES), "what comes next may need it");
         assert_eq!(new.finalize(QUEUES).await, Ok(()), "it is on already");
         nodes.backend.sleep(Duration::from_secs(3)).await;
-        assert!((0..3).all(|node| has_enabled_queues(&nodes, node)));
+        assert!((0..3).all(|node| has_enabled(&nodes, node, QUEUES)));
 
         assert!(old.finalize(QUEUES).await.is_err(), "its connection has ended");
         let cluster = today.cluster.unwrap();

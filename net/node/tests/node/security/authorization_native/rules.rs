@@ -48,6 +48,13 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Fetch => on_topic(R::Fetch(fetch(group, 0, 0)), Read),
         K::Subscribe => on_topic(R::Subscribe(subscribe(group, 0)), Read),
         K::Trim => on_topic(R::Trim(TrimRequest { group, before_offset: Offset(0) }), Delete),
+        K::Compact => {
+            on_topic(R::Compact(node::CompactRequest { topic: text("t"), partitions: vec![] }), Delete)
+        }
+        K::DescribeCompaction => {
+            let request = node::DescribeCompactionRequest { topic: text("t"), partitions: vec![] };
+            on_topic(R::DescribeCompaction(request), Describe)
+        }
         K::AlterTopic => {
             let settings = new_topic("t", false).settings;
             on_topic(R::AlterTopic(AlterTopicRequest { name: text("t"), settings }), AlterConfigs)
@@ -175,6 +182,8 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
         Some(Code::Unsupported | Code::InvalidRequest) if matches!(request, R::Order(_) | R::Recover(_)) => {
             true
         }
+        // The topic is not compacted.
+        Some(Code::InvalidRequest) if matches!(request, R::Compact(_) | R::DescribeCompaction(_)) => true,
         Some(code) => panic!("{request:?} failed with {code:?}"),
     }
 }
