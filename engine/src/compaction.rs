@@ -7,6 +7,8 @@ pub(crate) mod planner;
 pub(crate) mod progress;
 mod slots;
 mod status;
+#[cfg(test)]
+mod tests;
 
 pub use flumen_state::compaction::{CompactionOrder, CompactionOrders};
 pub use slots::CleanerSlots;

@@ -16,6 +16,7 @@ mod brokers;
 mod checkpoints;
 mod cluster;
 mod common;
+mod compaction;
 mod deletion;
 mod descriptors;
 mod fetch;
