@@ -13,7 +13,7 @@ use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
-use flumen_wire::node::{FEATURE_SKIP, encode_skip};
+use flumen_wire::node::{FEATURE_COMPACTED, FEATURE_SKIP, encode_compacted, encode_skip};
 use flumen_wire::{
     PushHead, SubscribeReply, SubscribeRequest, encode_push_end_led, encode_push_header, frame,
 };
@@ -47,6 +47,8 @@ struct Subscription<B: IoBackend> {
     queued: bool,
     /// A read from disk or from another node is in flight.
     reading: bool,
+    /// The client has been notified that the partition is compacted.
+    sent_compacted: bool,
 }
 
 /// The subscriptions of one connection, by client handle.
@@ -151,6 +153,7 @@ impl<B: IoBackend> Connection<B> {
             credit: i64::from(credit),
             queued: false,
             reading: false,
+            sent_compacted: false,
         };
         subscriptions.by_handle.insert(request.handle, one);
         subscriptions.wake(request.handle);
@@ -414,12 +417,32 @@ impl<B: IoBackend> Connection<B> {
             one.credit -= bytes as i64;
         }
         self.pause_pushes(self.charge_fetch(slices));
+        self.notify_if_compacted(round, log_start);
         let head = PushHead::new(round.raft_group, high_watermark, log_start);
         self.send(|out| {
             out.pack(|pack| encode_push_header(round.handle, head, bytes, pack));
             slices.drain(..).for_each(|slice| out.slice(slice));
         });
         is_all
+    }
+
+    /// Notifies the client once that the gaps in the following batches are no loss. A topic can become
+    /// compacted at any time.
+    fn notify_if_compacted(self: &Rc<Self>, round: &PushRound<B>, log_start: Offset) {
+        let is_compacted = || match &round.local {
+            Some(partition) => partition.is_compacted(),
+            None => {
+                self.shard.view().partition(round.raft_group).is_some_and(|(topic, _)| topic.settings.is_compacted())
+            }
+        };
+        if self.features & FEATURE_COMPACTED == 0 || !is_compacted() {
+            return;
+        }
+        match self.subscriptions.borrow_mut().get_mut(round) {
+            Some(one) if !one.sent_compacted => one.sent_compacted = true,
+            _ => return,
+        }
+        self.send(|out| out.pack(|pack| encode_compacted(round.handle, log_start, pack)));
     }
 
     /// Whether the client may still read a subscription. If not, ends it.
