@@ -431,9 +431,11 @@ impl<B: IoBackend> Connection<B> {
     fn notify_if_compacted(self: &Rc<Self>, round: &PushRound<B>, log_start: Offset) {
         let is_compacted = || match &round.local {
             Some(partition) => partition.is_compacted(),
-            None => {
-                self.shard.view().partition(round.raft_group).is_some_and(|(topic, _)| topic.settings.is_compacted())
-            }
+            None => self
+                .shard
+                .view()
+                .partition(round.raft_group)
+                .is_some_and(|(topic, _)| topic.settings.is_compacted()),
         };
         if self.features & FEATURE_COMPACTED == 0 || !is_compacted() {
             return;

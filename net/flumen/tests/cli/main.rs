@@ -15,6 +15,7 @@ mod common;
 mod audit;
 mod backup;
 mod commands;
+mod compacted_reads;
 mod consume;
 mod corruption;
 mod descriptors;

@@ -2,5 +2,5 @@
 
 mod acquisition;
 mod admins;
-mod fixture;
+pub(crate) mod fixture;
 mod sessions;
