@@ -100,12 +100,13 @@ impl<B: IoBackend> Shard<B> {
         job: Job,
         progress: &mut Progress,
     ) -> Result<()> {
-        let roll = self.roll_limits(partition.raft_group());
-        let bytes_max = match job.cause {
-            Cause::Missing => roll.segment_bytes.min(BACKFILL_SEGMENT_BYTES),
-            Cause::Corrupt | Cause::Stale => u64::MAX,
+        // Missing records are committed one segment at a time. A replaced segment may become several.
+        let limit = self.roll_limits(partition.raft_group()).segment_bytes;
+        let (bytes_max, segment_bytes) = match job.cause {
+            Cause::Missing => (limit.min(BACKFILL_SEGMENT_BYTES), u64::MAX),
+            Cause::Corrupt | Cause::Stale => (u64::MAX, limit),
         };
-        let roll = RollLimits { segment_ms: u64::MAX, ..roll };
+        let roll = RollLimits { segment_bytes, segment_ms: u64::MAX };
         let replacement = self.log.begin_replacement(&partition.log, job.from, roll).await?;
         let mut staging = Staging { replacement, next: job.from, offsets: NOTHING_STAGED };
         let mut staged = Ok(true);

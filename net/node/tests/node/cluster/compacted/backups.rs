@@ -1,6 +1,6 @@
 //! Backups of a compacted partition: incremental, far apart, interrupted, and during compaction.
 
-use super::{KEYS, TOPIC, Table};
+use super::{KEYS, TOPIC, Table, VALUE_BYTES};
 use crate::cluster::backup::{Cluster, SPARE};
 use crate::cluster::each;
 use crate::cluster::nodes::ms;
@@ -12,7 +12,8 @@ use flumen_io::mem::{DiskTrigger, MemBackend};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_wire::{AlterTopicRequest, CopyRequest, MetadataRequest};
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -21,11 +22,21 @@ type Interference = fn(Rc<Table>, usize) -> Pin<Box<dyn Future<Output = ()>>>;
 
 const UNDISTURBED: Interference = |_, _| Box::pin(async {});
 
+/// What a backup run has done.
+#[derive(Default)]
+struct Run {
+    /// The bytes of compacted records that it has fetched, and the compaction orders that came with them.
+    fetched: usize,
+    orders: BTreeSet<Offset>,
+    /// The size of the segment files afterwards.
+    stored: usize,
+}
+
 struct Source {
     table: Rc<Table>,
     interference: Interference,
     chunks: usize,
-    bytes: Rc<Cell<usize>>,
+    run: Rc<RefCell<Run>>,
 }
 
 impl Source {
@@ -56,7 +67,9 @@ impl BackupSource for Source {
     ) -> Result<CompactedChunk> {
         let mut cluster = if range.0 < range.1 { self.interfere().await } else { self.cluster() };
         let chunk = cluster.compacted_records(raft_group, range).await?;
-        self.bytes.set(self.bytes.get() + chunk.records.runs.iter().map(Bytes::len).sum::<usize>());
+        let mut run = self.run.borrow_mut();
+        run.fetched += chunk.records.runs.iter().map(Bytes::len).sum::<usize>();
+        run.orders.extend((range.0 < range.1).then_some(chunk.up_to));
         Ok(chunk)
     }
 
@@ -64,11 +77,11 @@ impl BackupSource for Source {
 }
 
 impl Table {
-    /// Runs a backup until the power is cut, at a given write or after the end. Returns the bytes fetched.
-    async fn back_up_until(self: &Rc<Self>, changes: u64, interference: Interference) -> usize {
-        let (machine, config, bytes) =
+    /// Runs a backup until the power is cut, at a given write or after the end.
+    async fn back_up_until(self: &Rc<Self>, changes: u64, interference: Interference) -> Run {
+        let (machine, config, run) =
             (self.nodes.machine(SPARE).clone(), self.nodes.config(SPARE), Rc::default());
-        let mut source = Source { table: self.clone(), interference, chunks: 0, bytes: Rc::clone(&bytes) };
+        let mut source = Source { table: self.clone(), interference, chunks: 0, run: Rc::clone(&run) };
         let process = machine.start(|_| {
             vec![move |backend: MemBackend| async move {
                 assert_eq!(back_up(&backend, &config, &mut source).await.unwrap().missing, []);
@@ -78,20 +91,19 @@ impl Table {
             machine.cut_power()
         });
         process.ended().await;
-        self.nodes.machine(SPARE).cut_power();
-        bytes.get()
-    }
-
-    /// Runs a whole backup, and checks its keys. Returns the bytes fetched.
-    async fn back_up(self: &Rc<Self>, interference: Interference) -> usize {
-        let (end, bytes) = (self.end(), self.back_up_until(u64::MAX, interference).await);
-        assert!(self.assert_consistent(SPARE).await.end >= end);
-        bytes
-    }
-
-    fn backup_bytes(&self) -> u64 {
+        // Measured first, because a power loss may undo deletions.
         let files = self.nodes.machine(SPARE).world().files();
-        files.iter().filter(|(path, _)| path.to_string_lossy().contains("/t/")).map(|(_, bytes)| bytes).sum()
+        let segments = files.iter().filter(|(path, _)| path.to_string_lossy().contains("/t/"));
+        let stored = segments.map(|(_, bytes)| *bytes as usize).sum();
+        self.nodes.machine(SPARE).cut_power();
+        Run { stored, ..run.take() }
+    }
+
+    /// Runs a whole backup, and checks its keys.
+    async fn back_up(self: &Rc<Self>, interference: Interference) -> Run {
+        let (end, run) = (self.end(), self.back_up_until(u64::MAX, interference).await);
+        assert!(self.assert_consistent(SPARE).await.end >= end);
+        run
     }
 }
 
@@ -100,14 +112,14 @@ fn a_backup_is_copied_again_only_if_it_has_missed_tombstones() {
     each(1, |nodes| async move {
         let table = Table::create(&nodes, &[]).await;
         nodes.backend.sleep(ms(2_000)).await;
-        let whole = table.back_up(UNDISTURBED).await;
+        let whole = table.back_up(UNDISTURBED).await.fetched;
         table.put(0..4).await;
         nodes.backend.sleep(ms(2_000)).await;
-        assert!((1..whole / 10).contains(&table.back_up(UNDISTURBED).await));
-        assert_eq!(table.back_up(UNDISTURBED).await, 0);
+        assert!((1..whole / 10).contains(&table.back_up(UNDISTURBED).await.fetched));
+        assert_eq!(table.back_up(UNDISTURBED).await.fetched, 0);
         table.delete_and_compact(0).await;
-        assert!(table.back_up(UNDISTURBED).await > whole / 2);
-        assert!(table.backup_bytes() < whole as u64);
+        let again = table.back_up(UNDISTURBED).await;
+        assert!(again.fetched > whole / 2 && again.stored < whole);
     });
 }
 
@@ -118,8 +130,7 @@ fn a_backup_shrinks_once_it_has_twice_the_bytes_of_its_source() {
         let mut sizes = Vec::new();
         for _ in 0..4 {
             nodes.backend.sleep(ms(2_000)).await;
-            table.back_up(UNDISTURBED).await;
-            sizes.push(table.backup_bytes());
+            sizes.push(table.back_up(UNDISTURBED).await.stored);
             table.put(0..KEYS / 4 * 3).await;
         }
         assert!(sizes[0] < sizes[1] && sizes[1] < sizes[2] && sizes[3] < sizes[1], "{sizes:?}");
@@ -139,8 +150,8 @@ fn an_interrupted_backup_has_the_keys_of_the_previous_run_or_of_the_new_one() {
             table.back_up_until(changes, UNDISTURBED).await;
         }
         assert!(interruptions > 1 && table.stored(SPARE).await.end == table.end());
-        table.back_up(UNDISTURBED).await;
-        assert!(table.backup_bytes() < u64::from(KEYS) * super::VALUE_BYTES as u64, "staged files remain");
+        let stored = table.back_up(UNDISTURBED).await.stored;
+        assert!(stored < usize::from(KEYS) * VALUE_BYTES, "staged files remain");
     });
 }
 
@@ -174,7 +185,7 @@ fn compaction_during_a_backup_moves_its_end_and_costs_no_key() {
 }
 
 #[test]
-fn a_slow_backup_of_a_busy_partition_ends_and_compaction_resumes() {
+fn a_slow_backup_defers_compaction_orders_until_it_ends() {
     each(1, |nodes| async move {
         let table = Table::create(&nodes, &[]).await;
         nodes.backend.sleep(ms(2_000)).await;
@@ -185,7 +196,7 @@ fn a_slow_backup_of_a_busy_partition_ends_and_compaction_resumes() {
                 }
             })
         };
-        table.back_up(busy).await;
+        assert_eq!(table.back_up(busy).await.orders.len(), 1);
         table.delete_and_compact(0).await;
     });
 }
