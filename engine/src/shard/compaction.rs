@@ -148,7 +148,9 @@ impl<B: IoBackend> CompactedReplica<B> {
 
     fn status(&self, layout: &Layout) -> CompactionStatus {
         let state = &mut *self.state.borrow_mut();
-        let is_pending = self.is_pending(state, layout) || self.has_order_in_flight(state);
+        let is_pending = self.is_pending(state, layout)
+            || self.has_order_in_flight(state)
+            || self.segments().has_files_to_delete();
         let passed = state.progress.passed(layout);
         CompactionStatus {
             order: self.partition.compaction_order().unwrap_or_default(),

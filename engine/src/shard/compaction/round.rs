@@ -130,9 +130,14 @@ impl<B: IoBackend, P: AsyncFnMut()> Round<'_, B, P> {
     async fn map_keys(&mut self, map: &mut KeyMap) -> Result<()> {
         let (dirty, layout) = (self.done.dirty.clone(), self.replica.layout());
         self.set_progress(0, layout.bytes_in(dirty.clone()) + layout.bytes_in(Offset(0)..self.reach()));
-        let mut reader = self.reader(dirty);
+        // The range can end inside a batch, and a read returns only batches that lie within its own range.
+        let last = layout.sealed.iter().rfind(|segment| segment.base_offset < dirty.end && !dirty.is_empty());
+        let mut reader = self.reader(dirty.start..last.map_or(dirty.start, |last| last.end_offset));
         'reading: while let Some(runs) = self.read(&mut reader).await? {
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
+                if batch.base_offset() >= dirty.end {
+                    break 'reading;
+                }
                 match map.add(batch, &mut self.work).await {
                     Ok(Mapped::Added) => {}
                     Ok(Mapped::Full) => {

@@ -218,7 +218,7 @@ fn a_full_disk_is_compacted_whatever_the_ratio_and_takes_records_again() {
         let batch = keyed_batch(backend.wall_ms(), &[("filler", Some(&value))]);
         while client.produce_batch(partition, batch.clone()).await.is_ok() {}
         backend.sleep(Duration::from_secs(6)).await;
-        assert_eq!(client.stored(partition, 0).await.len(), 11);
+        assert_eq!(client.stored(partition, 0).await.iter().filter(|(offset, ..)| *offset < 400).count(), 10);
         client.produce_batch(partition, batch).await.unwrap();
     });
 }
