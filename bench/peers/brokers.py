@@ -44,6 +44,8 @@ log.segment.delete.delay.ms=1000
 class Brokers:
     """Processes that together serve Kafka's clients at `address`, which names them all."""
 
+    address: str
+
     def __init__(self):
         self.processes = []
         self.load_environment: dict[str, str] = {}
@@ -76,13 +78,15 @@ class Brokers:
 
 
 class Kafka(Brokers):
+    java_options: tuple[str, ...] = ()
+
     def start(self, jars, directory, nodes, settings=()):
         free = free_ports(3 * nodes)
         ports, controllers, internals = free[:nodes], free[nodes : 2 * nodes], free[2 * nodes :]
         self.internal_address = f"127.0.0.1:{internals[0]}"
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
         voters = ",".join(f"{number}@127.0.0.1:{port}" for number, port in enumerate(controllers, 1))
-        java, outputs = ["java", *JVM.split(), "-cp", f"{jars}/*"], []
+        java, outputs = ["java", *JVM.split(), *self.java_options, "-cp", f"{jars}/*"], []
         for number, (port, controller) in enumerate(zip(ports, controllers), 1):
             own = f"{directory}/{number}"
             os.makedirs(own)
@@ -99,6 +103,7 @@ class Kafka(Brokers):
                 subprocess.run([*java, *format], check=True, **told)
                 self.processes.append(subprocess.Popen([*java, "kafka.Kafka", file], **told))
                 outputs.append(output.name)
+        self.outputs = outputs
         # They need each other before they serve.
         for process, port, output in zip(self.processes, ports, outputs):
             wait_for(process, port, output)

@@ -6,6 +6,7 @@
  * arguments it says which librdkafka it is.
  */
 #include <librdkafka/rdkafka.h>
+#include <poll.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
@@ -307,6 +308,109 @@ static void idle(const char *address, const char *name, int groups, int members,
     printf("{\"records\": 0, \"seconds\": %d}\n", seconds);
 }
 
+/* Replaces all settings of a topic by these NAME=VALUE words. */
+static void configure(const char *address, const char *name, char **settings) {
+    rd_kafka_t *admin = client(RD_KAFKA_PRODUCER, address, NULL);
+    rd_kafka_queue_t *responses = rd_kafka_queue_new(admin);
+    rd_kafka_ConfigResource_t *topic = rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, name);
+    for (; *settings; settings++) {
+        const char *key = strsep(settings, "=");
+        if (!*settings || rd_kafka_ConfigResource_set_config(topic, key, *settings)) die("%s: give NAME=VALUE", key);
+    }
+    rd_kafka_AlterConfigs(admin, &topic, 1, NULL, responses);
+    rd_kafka_event_t *response = rd_kafka_queue_poll(responses, PATIENCE_SECONDS * 1000);
+    if (!response) die("%s: no response", name);
+    if (rd_kafka_event_error(response)) die("%s: %s", name, rd_kafka_event_error_string(response));
+    size_t count;
+    const rd_kafka_ConfigResource_t *result =
+        rd_kafka_AlterConfigs_result_resources(rd_kafka_event_AlterConfigs_result(response), &count)[0];
+    if (rd_kafka_ConfigResource_error(result)) die("%s: %s", name, rd_kafka_ConfigResource_error_string(result));
+}
+
+/* Random words from a small vocabulary, which compress about as well as JSON. */
+static char *random_text(size_t bytes) {
+    enum { WORD_BYTES = 16, WORDS = 256 };
+    char *text = malloc(bytes);
+    for (size_t at = 0; at + WORD_BYTES <= bytes; at += WORD_BYTES)
+        memcpy(text + at, record + random() % WORDS * WORD_BYTES, WORD_BYTES);
+    return text;
+}
+
+/*
+ * To partition 0: each key once, then random keys. One more key follows, stamped half an hour ahead: with a shorter
+ * segment.ms it makes Kafka roll the active segment, which Kafka never cleans.
+ */
+static void keyed(const char *address, const char *name, long keys, long records, size_t bytes, const char *codec) {
+    enum { KEY_BYTES = 16, TEXT_BYTES = 16 << 20, AHEAD_SECONDS = 1800 };
+    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "compression.type", codec, NULL);
+    rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
+    char *text = random_text(TEXT_BYTES), key[32];
+    begin();
+    for (long at = 0; at < records; at++) {
+        snprintf(key, sizeof key, "key-%012ld", at < keys ? at : random() % keys);
+        char *value = text + random() % (TEXT_BYTES - bytes);
+        while (rd_kafka_produce(topic, 0, 0, value, bytes, key, KEY_BYTES, NULL)) {
+            if (rd_kafka_last_error() != RD_KAFKA_RESP_ERR__QUEUE_FULL)
+                die("refused: %s", rd_kafka_err2str(rd_kafka_last_error()));
+            rd_kafka_poll(producer, 1);
+        }
+    }
+    rd_kafka_flush(producer, PATIENCE_SECONDS * 1000);
+    rd_kafka_producev(producer, RD_KAFKA_V_RKT(topic), RD_KAFKA_V_PARTITION(0), RD_KAFKA_V_KEY("end", 3),
+                      RD_KAFKA_V_VALUE(text, 1), RD_KAFKA_V_TIMESTAMP((time(NULL) + AHEAD_SECONDS) * 1000), RD_KAFKA_V_END);
+    rd_kafka_flush(producer, PATIENCE_SECONDS * 1000);
+    if (delivered != records + 1) die("%ld of %ld records were acked", delivered, records + 1);
+    printf("{\"bytes\": %zu}\n", records * (KEY_BYTES + bytes));
+}
+
+/* The records that partition 0 holds. */
+static void count_records(const char *address, const char *name) {
+    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "enable.partition.eof", "true", "fetch.wait.max.ms", "10",
+                                  "queued.min.messages", "10000000", "queued.max.messages.kbytes", "1000000", NULL);
+    rd_kafka_topic_t *topic = rd_kafka_topic_new(consumer, name, NULL);
+    rd_kafka_consume_start(topic, 0, RD_KAFKA_OFFSET_BEGINNING);
+    begin();
+    long count = 0;
+    for (;; count++) {
+        rd_kafka_message_t *message = rd_kafka_consume(topic, 0, PATIENCE_SECONDS * 1000);
+        if (!message) die("%s: no end after %ld records", name, count);
+        if (message->err == RD_KAFKA_RESP_ERR__PARTITION_EOF) break;
+        if (message->err) die("%s", rd_kafka_message_errstr(message));
+        rd_kafka_message_destroy(message);
+    }
+    printf("{\"records\": %ld}\n", count);
+}
+
+/* Like open_loop, but until standard input closes. Prints each record's due time on CLOCK_MONOTONIC and its latency, in ns. */
+static void probe(const char *address, const char *name, int partitions, size_t bytes, int rate) {
+    enum { SECONDS_MAX = 600 };
+    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "linger.ms", "0", "socket.nagle.disable", "true", NULL);
+    rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
+    times = calloc((size_t)rate * SECONDS_MAX, sizeof *times);
+    for (int at = 0; at < partitions; at++) produce(topic, producer, at, bytes, NULL);
+    await(producer, partitions);
+    pthread_t reports;
+    pthread_create(&reports, NULL, take_reports, producer);
+    prctl(PR_SET_TIMERSLACK, 1);
+    begin();
+    int64_t began = now();
+    long count = 0;
+    for (struct pollfd input = {.fd = 0, .events = POLLIN}; !poll(&input, 1, 0); count++) {
+        if (count == (long)rate * SECONDS_MAX) die("the probe was not stopped within %d s", SECONDS_MAX);
+        int64_t due = began + count * SECOND / rate;
+        struct timespec wake = {due / SECOND, due % SECOND};
+        while (now() < due) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &wake, NULL);
+        times[count] = due;
+        produce(topic, producer, count % partitions, bytes, &times[count]);
+    }
+    await(producer, partitions + count);
+    if (delivered != partitions + count) die("%ld of %ld records were acked", delivered - partitions, count);
+    printf("[");
+    for (long at = 0; at < count; at++)
+        printf("%s[%lld, %lld]", at ? ", " : "", (long long)(began + at * SECOND / rate), (long long)times[at]);
+    puts("]");
+}
+
 int main(int count, char **words) {
     if (count < 4) {
         printf("librdkafka %s\n", rd_kafka_version_str());
@@ -325,7 +429,11 @@ int main(int count, char **words) {
     else if (!strcmp(verb, "read")) read_back(address, topic, number[0], number[1]);
     else if (!strcmp(verb, "open")) open_loop(address, topic, number[0], number[1], number[2], number[3]);
     else if (!strcmp(verb, "idle")) idle(address, topic, number[0], number[1], number[2]);
-    else die("use: load ADDRESS create|delete|single|bulk|read|open|idle TOPIC [NUMBER...]");
+    else if (!strcmp(verb, "configure")) configure(address, topic, words + 4);
+    else if (!strcmp(verb, "keyed") && count == 8) keyed(address, topic, number[0], number[1], number[2], words[7]);
+    else if (!strcmp(verb, "count")) count_records(address, topic);
+    else if (!strcmp(verb, "probe")) probe(address, topic, number[0], number[1], number[2]);
+    else die("use: load ADDRESS create|delete|single|bulk|read|open|idle|configure|keyed|count|probe TOPIC [ARGUMENT...]");
     /* What the client still holds goes with the process. */
     fflush(stdout);
     _Exit(0);

@@ -34,7 +34,8 @@ class Load:
         self.program, self.broker, self.nodes, self.limit = program, broker, nodes, limit
         self.speaks_kafka = isinstance(broker, Kafka | Bare | Flumen)
 
-    def __call__(self, verb: str, topic: str, *numbers: float, meanwhile: Callable[[], None] = lambda: None) -> dict[str, float]:
+    def __call__(self, verb: str, topic: str, *numbers: float | str,
+                 meanwhile: Callable[[], None] = lambda: None) -> dict[str, float]:
         """What the load printed, and the broker's processor seconds from its "begin" to its end."""
         words = [verb, topic, *map(str, numbers)]
         command, environment = [*self.program, self.broker.address, *words], os.environ | self.broker.load_environment
