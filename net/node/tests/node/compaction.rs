@@ -1,6 +1,7 @@
 //! Tests of log compaction on simulated nodes, and the fixture that they share.
 
 mod cleaner;
+mod keys;
 mod readers;
 
 use crate::common::{MemHost, NativeClient};
