@@ -26,7 +26,7 @@ pub use partition_label::PartitionLabel;
 pub use raft_group_log::RaftGroupLog;
 pub use raft_group_state::{CorruptRange, RaftGroupState};
 pub use recovery::{Recovered, RecoveredRaftGroup};
-pub use segment::{Cleaning, HorizonConflict, Origin, SegmentInfo, SourceOffsets, UnsealedInfo};
+pub use segment::{Cleaning, Origin, SegmentInfo, SourceOffsets, UnsealedInfo};
 pub use shard_log::{
     Backfill, LogEvents, LogStats, Pieces, Replacement, RollLimits, ShardLog, ShardLogSpec, SnapshotState,
 };

@@ -30,7 +30,7 @@ mod write;
 mod tests;
 
 pub use compaction::info::{SegmentInfo, UnsealedInfo};
-pub use compaction::swap::{Cleaning, HorizonConflict, Origin, SourceOffsets};
+pub use compaction::swap::{Cleaning, Origin, SourceOffsets};
 pub use files::OpenFiles;
 pub(crate) use files::write_failed;
 pub use format::index_file::fuzz_index;

@@ -13,6 +13,7 @@ use crate::segment::format::state::SegmentsState;
 use crate::segment::format::terms::Terms;
 use crate::segment::repair::rewrite::RewriteRange;
 use crate::segment::write::bypass_state::BypassState;
+use crate::segment::write::staging::Staging;
 use crate::semaphore::Semaphore;
 use crate::{PartitionLabel, RollLimits};
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use flumen_io::local::Notify;
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_replication::Entry;
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{OnceCell, Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -69,17 +70,13 @@ impl BatchRef {
 pub struct Segments<B: IoBackend> {
     pub(super) spec: SegmentsSpec<B>,
     pub(super) owner: u64,
-    /// The generation of the segments that this handle writes: 0, except for the output of a replacement.
-    pub(super) generation: u64,
     inner: RefCell<Inner>,
     /// Serializes flushes, fsyncs, trims and index rebuilds.
     pub(super) write_lock: Semaphore,
     /// Notified when a bypass write completes.
     pub(super) bypass_done: Notify,
-    /// The staged segments of a running backfill, in the same directory.
-    pub(super) staged: RefCell<Option<Rc<Segments<B>>>>,
-    /// The output of a running segment replacement, in the same directory.
-    pub(super) replacement: RefCell<Option<Rc<Segments<B>>>>,
+    /// Allocated on first use.
+    pub(super) staging: OnceCell<Box<Staging<B>>>,
 }
 
 pub(super) struct Inner {
@@ -190,12 +187,10 @@ impl<B: IoBackend> Segments<B> {
         Segments {
             spec,
             owner,
-            generation: 0,
             inner: RefCell::new(inner),
             write_lock: Semaphore::new(1),
             bypass_done: Notify::new(),
-            staged: RefCell::new(None),
-            replacement: RefCell::new(None),
+            staging: OnceCell::new(),
         }
     }
 
@@ -214,7 +209,7 @@ impl<B: IoBackend> Segments<B> {
 
     /// The identity of a segment that this handle writes.
     pub(super) fn id(&self, base_offset: u64) -> SegmentId {
-        SegmentId { base_offset, generation: self.generation }
+        SegmentId { base_offset, generation: self.generation() }
     }
 
     /// The path of a file that this handle writes.
@@ -380,14 +375,12 @@ impl<B: IoBackend> Segments<B> {
     /// Stops all writing before a partition is deleted. It waits for running operations, and turns later
     /// flushes, fsyncs and trims into no-ops. The directory can then be deleted.
     pub async fn retire(&self) {
-        let part = self.staged.borrow().clone();
-        if let Some(part) = part {
+        if let Some(part) = self.backfill_output() {
             Box::pin(part.retire()).await;
         }
         let _write_lock = self.write_lock.acquire(1).await;
         self.inner_mut().retired = true;
-        let replacement = self.replacement.borrow().clone();
-        if let Some(output) = replacement {
+        if let Some(output) = self.replacement_output() {
             Box::pin(output.retire()).await;
         }
         self.wait_for_bypass_writes().await;

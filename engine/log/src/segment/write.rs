@@ -5,5 +5,5 @@ pub(super) mod batch_stream;
 pub(super) mod bypass;
 pub(super) mod bypass_state;
 pub(super) mod flush;
-mod staging;
+pub(super) mod staging;
 mod sync;

@@ -26,11 +26,6 @@ pub struct Replacement<B: IoBackend> {
 }
 
 impl<B: IoBackend> Replacement<B> {
-    /// The start of the replaced range.
-    pub fn from(&self) -> Offset {
-        self.from
-    }
-
     /// The total size of the appended batches.
     pub fn bytes(&self) -> u64 {
         self.output.stored_bytes()

@@ -316,7 +316,8 @@ fn an_aborted_or_invalid_replacement_changes_nothing() {
         fixture.delete_replaced().await;
         assert_eq!(fixture.files(), ["0.idx", "0.log", "4.idx", "4.log", "8.idx", "8.log"]);
         assert_eq!(fixture.offsets().await, ALL);
-        assert!(!fixture.segments().is_compacted() && !fixture.segments().has_files_to_delete());
+        assert_eq!(fixture.segments().state().encode()[0], 1, "the format is unchanged");
+        assert!(!fixture.segments().has_files_to_delete());
     });
 }
 

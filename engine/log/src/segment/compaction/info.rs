@@ -100,11 +100,6 @@ impl<B: IoBackend> Segments<B> {
         sealed.chain(unsealed).min().map(Offset)
     }
 
-    /// Whether a segment was ever replaced or marked as cleaned.
-    pub fn is_compacted(&self) -> bool {
-        self.inner().horizon().is_some()
-    }
-
     /// The number of swaps since startup. Batches that were read before it changed may no longer be stored.
     pub fn replacements(&self) -> u64 {
         self.inner().compaction.as_ref().map_or(0, |state| state.replacements)

@@ -7,6 +7,7 @@ use crate::segment::format::sealed::SealedSegment;
 use crate::segment::format::seed::generation_seed;
 use crate::segment::retention::delete::list;
 use crate::segment::segments::{Segments, SegmentsSpec};
+use crate::segment::write::staging::Staging;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
@@ -44,7 +45,7 @@ impl<B: IoBackend> Segments<B> {
     pub(crate) async fn begin_replacement(&self, backend: &B) -> Result<Rc<Segments<B>>> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_writable()?;
-        if self.replacement.borrow().is_some() {
+        if self.replacement_output().is_some() {
             return Err(Error::new(Code::NotReady, "another segment replacement is running; retry"));
         }
         let generation = self.highest_generation(backend).await? + 1;
@@ -56,10 +57,10 @@ impl<B: IoBackend> Segments<B> {
             seed: generation_seed(*seed, generation),
             open_files: open_files.clone(),
         });
-        output.generation = generation;
+        output.staging = Staging::new(generation).into();
         output.inner_mut().dir_made = self.inner().dir_made;
         let output = Rc::new(output);
-        *self.replacement.borrow_mut() = Some(output.clone());
+        *self.staging().replacement.borrow_mut() = Some(output.clone());
         Ok(output)
     }
 
@@ -86,7 +87,7 @@ impl<B: IoBackend> Segments<B> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_writable()?;
         let log_start = check()?;
-        let stamp = |segment: &SealedSegment| SealedSegment { generation: output.generation, ..*segment };
+        let stamp = |segment: &SealedSegment| SealedSegment { generation: output.generation(), ..*segment };
         let sealed = output.inner().sealed.iter().map(stamp).collect();
         self.inner_mut().swap(from.0..to.0, sealed, origin, log_start.0)?;
         output.inner_mut().sealed.clear();
@@ -95,7 +96,7 @@ impl<B: IoBackend> Segments<B> {
 
     /// Ends the replacement. Output that was not swapped in is queued for deletion.
     pub(crate) fn end_replacement(&self) {
-        let Some(output) = self.replacement.take() else { return };
+        let Some(output) = self.staging().replacement.take() else { return };
         let left = output.inner();
         let bases = left.sealed.iter().map(|segment| segment.base_offset).chain(left.unsealed_from());
         self.inner_mut().compaction_mut().aborted.extend(bases.map(|base_offset| output.id(base_offset)));

@@ -44,15 +44,6 @@ pub enum Origin {
     Backup(SourceOffsets),
 }
 
-/// The reason why storing records from another replica could bring a deleted key back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HorizonConflict {
-    /// They may lack tombstones for records of the segment with this base offset. It must be replaced first.
-    OlderSegment(Offset),
-    /// They may include records whose tombstones this replica lacks.
-    StaleRecords,
-}
-
 fn refused(cause: impl std::fmt::Display) -> Error {
     Error::new(Code::NotReady, format!("failed to update the segment list: {cause}"))
 }
@@ -72,23 +63,6 @@ impl Marks {
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Checks in advance whether records from another replica may replace a half-open range.
-    pub fn horizon_conflict(
-        &self,
-        log_start: Offset,
-        (from, to): (Offset, Offset),
-        source: SourceOffsets,
-    ) -> Option<HorizonConflict> {
-        let inner = self.inner();
-        let horizon = inner.copied_marks(from.0..to.0, source).horizon;
-        if source.cleaned.max(from).0 < horizon {
-            return Some(HorizonConflict::StaleRecords);
-        }
-        let older = inner.less_cleaned(horizon, inner.overlapping(from.0, to.0), log_start.0);
-        let unsealed = inner.unsealed_from().filter(|base| *base < from.0.min(horizon));
-        older.or(unsealed).map(|base_offset| HorizonConflict::OlderSegment(Offset(base_offset)))
-    }
-
     /// Raises the horizon toward an offset, as far as the rule allows.
     pub(crate) fn raise_horizon(&self, to: Offset) {
         let to = to.min(self.lowest_cleaned());

@@ -17,7 +17,7 @@ impl<B: IoBackend> Segments<B> {
     /// left to [`ShardLog::delete_replaced`](crate::ShardLog::delete_replaced).
     pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
         let _write_lock = self.write_lock.acquire(1).await;
-        if self.staged.borrow().is_some() || self.inner().retired {
+        if self.backfill_output().is_some() || self.inner().retired {
             // Some files belong to a running backfill, or to another replica by now. All are kept until the
             // next restart.
             return Ok(());
@@ -54,7 +54,7 @@ impl<B: IoBackend> Segments<B> {
             .chain(inner.compaction.iter().flat_map(|state| state.to_delete()))
             .flat_map(|segment| [FileKind::Log, FileKind::Index].map(|kind| self.path_of(segment, kind)))
             .collect();
-        let output = self.replacement.borrow().as_ref().map(|output| output.generation);
+        let output = self.replacement_output().map(|output| output.generation());
         entries
             .iter()
             .filter(|entry| !known.contains(*entry) && Some(generation_of(entry)) != output)

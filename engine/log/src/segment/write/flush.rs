@@ -407,7 +407,7 @@ impl<B: IoBackend> Segments<B> {
         // A segment without a size limit is being backfilled, and needs no space beyond `end`. Nor does a
         // replacement, which must fit on a nearly full disk.
         let bound = segment_bytes.checked_next_multiple_of(CHUNK_BYTES as u64);
-        let bound = bound.filter(|_| self.generation == 0).unwrap_or(end);
+        let bound = bound.filter(|_| self.generation() == 0).unwrap_or(end);
         let wanted = (allocated + ahead).min(bound).max(end);
         let path = || self.path(base_offset, FileKind::Log);
         let reserve = || file.allocate(allocated, wanted - allocated);

@@ -4,9 +4,42 @@
 use crate::segment::segments::{Segments, SegmentsSpec};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
+use std::cell::RefCell;
 use std::rc::Rc;
 
+/// The state of a handle that takes part in a backfill or a segment replacement.
+pub(in crate::segment) struct Staging<B: IoBackend> {
+    /// The generation that this handle writes: 0, unless it is the output of a replacement.
+    generation: u64,
+    /// The outputs of a running backfill and of a running replacement, in the same directory.
+    backfill: RefCell<Option<Rc<Segments<B>>>>,
+    pub(in crate::segment) replacement: RefCell<Option<Rc<Segments<B>>>>,
+}
+
+impl<B: IoBackend> Staging<B> {
+    pub(in crate::segment) fn new(generation: u64) -> Box<Staging<B>> {
+        Box::new(Staging { generation, backfill: RefCell::default(), replacement: RefCell::default() })
+    }
+}
+
 impl<B: IoBackend> Segments<B> {
+    pub(in crate::segment) fn staging(&self) -> &Staging<B> {
+        self.staging.get_or_init(|| Staging::new(0))
+    }
+
+    /// The generation of the segments that this handle writes.
+    pub(in crate::segment) fn generation(&self) -> u64 {
+        self.staging.get().map_or(0, |staging| staging.generation)
+    }
+
+    pub(in crate::segment) fn backfill_output(&self) -> Option<Rc<Segments<B>>> {
+        self.staging.get()?.backfill.borrow().clone()
+    }
+
+    pub(in crate::segment) fn replacement_output(&self) -> Option<Rc<Segments<B>>> {
+        self.staging.get()?.replacement.borrow().clone()
+    }
+
     /// Sets the missing ranges. The active segment rolls at each of them, so that backfilled segments fit in
     /// between.
     pub fn set_missing(&self, missing: &[(Offset, Offset)]) {
@@ -29,13 +62,13 @@ impl<B: IoBackend> Segments<B> {
         };
         let staged = Rc::new(Segments::empty(spec));
         staged.inner_mut().retired = self.inner().retired;
-        *self.staged.borrow_mut() = Some(staged.clone());
+        *self.staging().backfill.borrow_mut() = Some(staged.clone());
         staged
     }
 
     /// Ends staging. Staged files that were not merged stay on disk until the next restart.
     pub fn end_staging(&self) {
-        self.staged.take();
+        self.staging().backfill.take();
     }
 
     /// Seals the active segment and makes everything that was flushed durable.

@@ -1,7 +1,6 @@
 //! Tests of the rule that the tombstone horizon is never above a segment's cleaned offset.
 
 use super::*;
-use crate::HorizonConflict;
 use crate::shard_log::SnapshotState;
 
 impl Fixture {
@@ -70,11 +69,8 @@ fn a_returning_replica_replaces_its_old_segments_before_it_backfills() {
         assert_eq!(code(fixture.finish(interrupted, 4, cleaner(12)).await), Some(Code::NotReady));
         fixture.produce(1, 20..21).await;
 
-        let (hole, ahead) = ((Offset(12), Offset(20)), source(20, 18));
-        let conflict = |source| fixture.segments().horizon_conflict(Offset(0), hole, source);
-        assert_eq!(conflict(source(12, 12)), None, "no tombstone of the hole is gone");
+        let ahead = source(20, 18);
         for (older, kept) in [(0..4, &[1][..]), (4..8, &[]), (8..12, &[11])] {
-            assert_eq!(conflict(ahead), Some(HorizonConflict::OlderSegment(Offset(older.start))));
             assert_eq!(code(fixture.swap(12..20, &[19], Origin::Replica(ahead)).await), Some(Code::NotReady));
             fixture.swap(older.clone(), kept, Origin::Replica(ahead)).await.expect("front to back");
             assert_eq!(fixture.marks().1, older.end);
@@ -88,8 +84,6 @@ fn a_returning_replica_replaces_its_old_segments_before_it_backfills() {
         assert!(fixture.log.is_complete());
         assert_eq!(fixture.marks(), (vec![20, 20, 20], 18));
         let behind = source(4, 0);
-        let conflict = fixture.segments().horizon_conflict(Offset(0), (Offset(0), Offset(4)), behind);
-        assert_eq!(conflict, Some(HorizonConflict::StaleRecords));
         assert_eq!(code(fixture.swap(0..4, &[0, 1], Origin::Replica(behind)).await), Some(Code::NotReady));
         assert_eq!(fixture.offsets().await[..3], [1, 11, 19]);
     });
