@@ -7,8 +7,8 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemBackend;
 use flumen_log::RaftGroupLog;
-use flumen_model::Offset;
 use flumen_model::batch::Batches;
+use flumen_model::{Code, Offset};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,5 +153,19 @@ fn the_scrubber_finds_and_repairs_unread_corruption_on_leaders_and_followers() {
         drop(shard.backend().spawn(shard.clone().run_scrubber()));
         cluster.sleep(8_000, 8_001).await;
         assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].raft_group).await).count(), 40);
+    });
+}
+
+#[test]
+fn deleted_records_are_served_for_a_repair_in_place_but_never_as_a_compacted_chunk() {
+    some(1, |cluster| async move {
+        let topic = stored(&cluster).await;
+        cluster.trim(&topic, Offset(6)).await;
+        let shard = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
+        let (raft_group, end) = (topic.partitions[0].raft_group, Offset(9));
+        assert_eq!(shard.records(raft_group, (Offset(0), end)).await.unwrap().end, end);
+        let refused = shard.compacted_records(raft_group, (Offset(0), end)).await.unwrap_err();
+        assert_eq!(refused.code, Code::OffsetOutOfRange);
+        assert_eq!(shard.compacted_records(raft_group, (Offset(6), end)).await.unwrap().records.end, end);
     });
 }

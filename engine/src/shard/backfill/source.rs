@@ -57,7 +57,8 @@ impl<B: IoBackend> Shard<B> {
     /// records.
     ///
     /// # Errors
-    /// [`Code::NotReady`] if this replica is missing them too; otherwise as [`Shard::read`].
+    /// [`Code::NotReady`] if this replica is missing them too, and [`Code::OffsetOutOfRange`] below the log start
+    /// offset; otherwise as [`Shard::read`].
     pub async fn compacted_records(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
@@ -76,6 +77,11 @@ impl<B: IoBackend> Shard<B> {
                 break records;
             }
         };
+        // A pass maps keys only from the log start offset, so the cleaned offsets say nothing about earlier records.
+        if from < to && from < partition.log_start() {
+            let message = format!("offset {from} has been deleted; continue at the log start offset");
+            return Err(partition.error(Code::OffsetOutOfRange, &message));
+        }
         Ok(CompactedChunk {
             cleaned: segments.cleaned_within(from, records.end).unwrap_or(from),
             horizon: segments.tombstone_horizon(),
