@@ -1,8 +1,9 @@
 //! `flumen group …`: lists, describes, resets and deletes the committed offsets of consumer groups and named
 //! subscriptions.
 
-use super::node_client::{NodeClient, is_compacted, now};
+use super::node_client::{NodeClient, now};
 use super::queue::is_queue;
+use super::topic::is_compacted;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, escape, json_keys, label, units};

@@ -6,7 +6,6 @@ use super::credentials::{is_denied, security};
 use crate::cli::values::{OffsetSpec, pattern};
 use flumen_client::blocking::{Client, RawConnection};
 use flumen_client::{Servers, Settings};
-use flumen_model::node::topic::includes_compact;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
@@ -51,11 +50,6 @@ fn connect_with_latest_protocol(server: &str, settings: &Settings) -> Result<Raw
 pub(crate) fn now() -> UnixMillis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
-
-/// Whether a topic's cleanup policy includes compaction, so that a difference of offsets is no record count.
-pub(crate) fn is_compacted(topic: &TopicMetadata) -> bool {
-    topic.settings.iter().any(|(key, value)| key == "cleanup.policy" && includes_compact(value))
 }
 
 /// Sends one request to a node over a new connection with the latest protocol version.
