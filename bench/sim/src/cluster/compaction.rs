@@ -68,7 +68,7 @@ impl CompactedTopic {
         for node in 0..context.plan.nodes {
             drop(backend.spawn(topic.clone().check_disk_after_exits(node)));
         }
-        if topic.plan.crash_stride.is_none() {
+        if !topic.plan.crashes_at_each_step {
             drop(backend.spawn(Writer::new(&topic).run()));
             drop(backend.spawn(topic.clone().check_disks_at_random()));
             drop(backend.spawn(topic.clone().follow()));
@@ -82,7 +82,7 @@ impl CompactedTopic {
 
     /// The writer's progress, if it writes throughout the seed.
     pub(super) fn progress(&self) -> Option<Rc<Progress>> {
-        self.plan.crash_stride.is_none().then(|| self.progress.clone())
+        (!self.plan.crashes_at_each_step).then(|| self.progress.clone())
     }
 
     /// The node that acked last.
@@ -92,9 +92,9 @@ impl CompactedTopic {
 
     /// Keeps the workload going for as long as the plan requires.
     pub(super) async fn run_workload(self: Rc<Self>) {
-        match self.plan.crash_stride {
-            Some(stride) => self.crash_at_each_step(stride).await,
-            None => drop(self.context.wait(self.plan.duration).await),
+        match self.plan.crashes_at_each_step {
+            true => self.crash_at_each_step().await,
+            false => drop(self.context.wait(self.plan.duration).await),
         }
     }
 

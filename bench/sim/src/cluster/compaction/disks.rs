@@ -10,6 +10,7 @@ use crate::rng;
 use crate::run::DATA;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
+use flumen_log::SegmentInfo;
 use flumen_node::simulated::{StoredReplica, stored_replicas};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -32,10 +33,13 @@ impl SegmentFile {
         Some(SegmentFile { path, bytes, base_offset, generation })
     }
 
+    fn belongs_to(&self, segment: &SegmentInfo) -> bool {
+        (self.base_offset, self.generation) == (segment.base_offset.0, segment.generation)
+    }
+
     /// Whether the replica's state names this file.
     pub(super) fn is_listed_by(&self, replica: &StoredReplica) -> bool {
-        let name = (self.base_offset, self.generation);
-        replica.segments.iter().any(|segment| (segment.base_offset.0, segment.generation) == name)
+        replica.segments.iter().any(|segment| self.belongs_to(segment))
             || replica.unsealed_from.is_some_and(|from| self.generation == 0 && self.base_offset >= from.0)
     }
 }
@@ -71,6 +75,9 @@ impl CompactedTopic {
                 self.count("corrupt replicas seen", 1);
                 continue;
             }
+            if replica.batches.is_err() && self.is_being_trimmed(replica, disk) {
+                continue;
+            }
             self.count("replicas checked", 1);
             self.count("replicas checked during a backfill", u64::from(!replica.holes.is_empty()));
             let verdict = check_replica(&self.history.borrow(), replica, self.now());
@@ -80,6 +87,15 @@ impl CompactedTopic {
             self.check(object, verdict);
         }
         replicas
+    }
+
+    /// A follower deletes segments once a trim is committed. After a crash it lists them again, until it learns
+    /// the commit index.
+    fn is_being_trimmed(&self, replica: &StoredReplica, disk: &MemWorld) -> bool {
+        let trimmed = replica.log_start.0 + 1..=self.history.borrow().trim_requested;
+        let files = self.segment_files(disk);
+        let mut trimmed = replica.segments.iter().filter(|segment| trimmed.contains(&segment.end_offset.0));
+        trimmed.any(|segment| !files.iter().any(|file| file.belongs_to(segment)))
     }
 
     /// Checks a node's disk as a kill would leave it, or as a power loss with this seed would.
@@ -131,8 +147,7 @@ impl CompactedTopic {
         for replica in self.check_disk(object, &disk, true) {
             self.count("recoveries from the previous checkpoint", 1);
             for segment in replica.segments.iter().filter(|segment| segment.end_offset > replica.log_start) {
-                let name = (segment.base_offset.0, segment.generation);
-                if !files.iter().any(|file| (file.base_offset, file.generation) == name) {
+                if !files.iter().any(|file| file.belongs_to(segment)) {
                     self.report(
                         Invariant::LatestValuePresent,
                         &format!("{object} has no file for {segment:?}"),

@@ -62,7 +62,7 @@ impl CompactedTopic {
 
     /// Writes a few batches and crashes the only node at a step of the passes that follow, one step later each
     /// time, until the passes end before that step. A step is a write, an fsync, a rename or a removal.
-    pub(super) async fn crash_at_each_step(self: &Rc<Self>, stride: u64) {
+    pub(super) async fn crash_at_each_step(self: &Rc<Self>) {
         let (sim_node, mut writer) = (&self.context.sim_nodes[0], Writer::new(self));
         let mut rng = rng::stream(self.context.plan.seed, 0x9004);
         let (mut step, mut longest) = (1, 0);
@@ -83,7 +83,7 @@ impl CompactedTopic {
                 },
             );
             if self.context.until(PASSES_END_WITHIN, || process.exit().is_some()).await {
-                (longest, step, tries_left) = (step, step + stride, 3);
+                (longest, step, tries_left) = (step, step + 1, 3);
             } else {
                 crash.take();
                 tries_left -= 1;

@@ -50,8 +50,8 @@ pub struct CompactionPlan {
     /// The minimum duration of the workload.
     pub(super) duration: Duration,
     pub(super) has_backups: bool,
-    /// Instead of a steady workload, the node crashes after 1, 1 + stride, … disk changes of a pass.
-    pub crash_stride: Option<u64>,
+    /// Instead of a steady workload, the node crashes at each step of a pass in turn.
+    pub(super) crashes_at_each_step: bool,
 }
 
 impl CompactionPlan {
@@ -77,7 +77,7 @@ impl CompactionPlan {
             catch_up_bytes_per_second: pick(rng, &[400 << 10, 64 << 20]),
             duration: Duration::from_secs(6),
             has_backups: false,
-            crash_stride: None,
+            crashes_at_each_step: false,
         }
     }
 
@@ -150,7 +150,7 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 8] = [
         |rng, plan| {
             let topic = add_topic(rng, plan);
             topic.expire_quickly(rng);
-            (topic.policy, topic.crash_stride) = (Policy::Compact, Some(1));
+            (topic.policy, topic.crashes_at_each_step) = (Policy::Compact, true);
             (topic.keys, topic.value_bytes, topic.map_bytes) = (12, 4_000, topic.map_bytes.max(256));
             (topic.max_lag_ms, topic.retention.tombstones) = (Some(200), Duration::from_millis(100));
             (topic.segment_bytes, topic.segment_ms) = (topic.segment_bytes.min(32 << 10), 3_600_000);

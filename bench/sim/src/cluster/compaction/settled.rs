@@ -46,6 +46,8 @@ impl CompactedTopic {
             );
         }
         self.count_removals(start);
+        let generation = |replica: &StoredReplica| replica.segments.iter().map(|one| one.generation).max();
+        self.count("segment replacements", replicas.iter().filter_map(generation).sum());
         self.count("replicas that match the model", replicas.len() as u64);
         self.read_from_everywhere().await;
     }
