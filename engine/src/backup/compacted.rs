@@ -80,7 +80,9 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
                 next = self.snapshot.log_start;
                 continue;
             };
-            let older_cleaned = segments.cleaned_within(log.log_start(), from);
+            // A copy from the log start offset also replaces the segment that contains that offset.
+            let older_cleaned =
+                segments.cleaned_within(log.log_start(), from).filter(|_| from > log.log_start());
             let receiver = Receiver { cleaned_min: segments.tombstone_horizon(), older_cleaned, staged };
             staged = match receiver.admit(next, &chunk) {
                 Admission::Accepted(staged) => staged,

@@ -17,7 +17,7 @@ use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::records::Records;
-use flumen_model::{ShardId, UnixMillis};
+use flumen_model::{Offset, ShardId, UnixMillis};
 use flumen_node::shard_spec;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,10 +32,12 @@ const KEYS: u8 = 96;
 /// A key and its version; `None` is a tombstone.
 type Change = (u8, Option<u32>);
 
-fn changes_in(batches: &[u8]) -> Vec<Change> {
+fn changes_in(batches: &[u8], from: Offset) -> Vec<Change> {
     let mut changes = Vec::new();
     for batch in Batches::new(batches) {
-        for record in Records::new(&batch, batch.payload()).map(Result::unwrap) {
+        for record in
+            Records::new(&batch, batch.payload()).map(Result::unwrap).filter(|record| record.offset >= from)
+        {
             let version = record.value.map(|value| u32::from_le_bytes(value[..4].try_into().unwrap()));
             changes.push((record.key.unwrap()[0], version));
         }
@@ -137,7 +139,8 @@ impl Table {
 
     /// Everything that the leader serves.
     async fn consume(&self) -> Vec<Change> {
-        let (mut next, mut changes) = (0, Vec::new());
+        let first = self.history.borrow().keys().next().copied().unwrap_or(0);
+        let (mut next, mut changes) = (first as i64, Vec::new());
         loop {
             let served = |mut response: FetchResponse| {
                 response.responses.pop()?.partitions.pop().filter(|part| part.error_code == codes::NONE)
@@ -146,7 +149,7 @@ impl Table {
             let batches: Bytes = part.records.unwrap_or_default();
             let Some(last) = Batches::new(&batches).last() else { return changes };
             next = last.next_offset().0 as i64;
-            changes.extend(changes_in(&batches));
+            changes.extend(changes_in(&batches, Offset(first)));
         }
     }
 
@@ -175,7 +178,7 @@ impl Table {
                     let batches =
                         segments.read(&backend, &budget, next, end, 1 << 20).await.unwrap().concat();
                     next = Batches::new(&batches).last().map_or(end, |batch| batch.next_offset());
-                    changes.extend(changes_in(&batches));
+                    changes.extend(changes_in(&batches, log.log_start()));
                 }
                 found.replace(Stored { changes, end: end.0, has_holes: log.has_holes() });
             }

@@ -11,7 +11,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::{DiskTrigger, MemBackend};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
-use flumen_wire::{AlterTopicRequest, CopyRequest, MetadataRequest};
+use flumen_wire::{AlterTopicRequest, CopyRequest, MetadataRequest, TrimRequest};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -77,6 +77,11 @@ impl BackupSource for Source {
 }
 
 impl Table {
+    async fn raft_group(&self) -> RaftGroupId {
+        let metadata = self.nodes.call_with_retry(&MetadataRequest { topics: Vec::new() }).await.unwrap();
+        metadata.topics[0].partitions[0].group
+    }
+
     /// Runs a backup until the power is cut, at a given write or after the end.
     async fn back_up_until(self: &Rc<Self>, changes: u64, interference: Interference) -> Run {
         let (machine, config, run) =
@@ -120,6 +125,19 @@ fn a_backup_is_copied_again_only_if_it_has_missed_tombstones() {
         table.delete_and_compact(0).await;
         let again = table.back_up(UNDISTURBED).await;
         assert!(again.fetched > whole / 2 && again.stored < whole);
+    });
+}
+
+#[test]
+fn a_backup_is_copied_again_from_a_log_start_offset_inside_its_first_segment() {
+    each(1, |nodes| async move {
+        let table = Table::create(&nodes, &[]).await;
+        table.back_up(UNDISTURBED).await;
+        let group = table.raft_group().await;
+        nodes.call_with_retry(&TrimRequest { group, before_offset: Offset(10) }).await.unwrap();
+        table.history.borrow_mut().retain(|offset, _| *offset >= 10);
+        table.delete_and_compact(0).await;
+        table.back_up(UNDISTURBED).await;
     });
 }
 
@@ -216,8 +234,7 @@ fn a_topic_that_becomes_compacted_during_a_backup_is_copied_under_the_rule() {
             })
         };
         table.back_up(compact).await;
-        let topics = nodes.call_with_retry(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
-        let group = topics[0].partitions[0].group;
+        let group = table.raft_group().await;
         let earlier_release = CopyRequest { group, from: Some(Offset(0)), to: Offset(1), position: 0 };
         assert_eq!(nodes.call_with_retry(&earlier_release).await.unwrap_err().code, Code::Unsupported);
     });
