@@ -333,7 +333,7 @@ impl Config {
     }
 
     /// The constraints on the limits, in the same form.
-    fn limit_rules(&self) -> [(bool, String); 8] {
+    fn limit_rules(&self) -> [(bool, String); 9] {
         let limits = &self.limits;
         [
             (
@@ -351,6 +351,10 @@ impl Config {
                     JOURNAL_BYTES_MIN >> 20,
                     JOURNAL_BYTES_MAX.div_ceil(1 << 30)
                 ),
+            ),
+            (
+                limits.compaction_map_bytes >= 64 << 10,
+                "limits.compaction_map_bytes must be at least 64 KiB".to_owned(),
             ),
             (
                 limits.segment_bytes >= SEGMENT_BYTES_MIN,

@@ -5,6 +5,7 @@ use crate::targets::{
     TOPIC_BITS, bootstrapped, cluster, credential, members, secured, security_init, single_node,
 };
 use bytes::{Bytes, BytesMut};
+use flumen_engine::compaction::{CompactionOrder, CompactionOrders};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
     FEATURE_REASSIGNMENTS, Init, JoinNode, Member, NodeState, ReplicationFactor, TopologyChange,
@@ -12,6 +13,7 @@ use flumen_engine::metadata::{
 use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
 };
+use flumen_engine::partition_snapshot;
 use flumen_engine::producers::{BatchSequence, Producers};
 use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{self, Acknowledge, DeadLetterReason, RecordState, Shares};
@@ -294,6 +296,15 @@ fn queues() -> Vec<Seed> {
         commands.iter().map(|(name, command)| seed("share_command", *name, command.encode())).collect();
     seeds.push(seed("partition_snapshot", "queue", shares::join(producers(), &state)));
     seeds.push(seed("partition_snapshot", "producers", producers()));
+    let order = |up_to| CompactionOrder { up_to: Offset(up_to), horizon: Offset(2), time: UnixMillis(1_000) };
+    let mut orders = CompactionOrders::default();
+    [5, 9].into_iter().for_each(|up_to| orders.apply(order(up_to)));
+    seeds.push(seed("share_command", "compaction-order", order(9).encode()));
+    seeds.push(seed(
+        "partition_snapshot",
+        "compacted",
+        partition_snapshot::join(producers(), &state, Some(&orders)),
+    ));
     seeds
 }
 

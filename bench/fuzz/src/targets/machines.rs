@@ -2,8 +2,10 @@
 //! re-encode to the same bytes, and the state after a command must survive snapshot and restore.
 
 use bytes::{Bytes, BytesMut};
+use flumen_engine::compaction::CompactionOrder;
 use flumen_engine::metadata::{self, Init, Member, Metadata};
 use flumen_engine::offsets::{self, Offsets};
+use flumen_engine::partition_snapshot::{self, PartitionSnapshot};
 use flumen_engine::producers::Producers;
 use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{self, Command, Shares};
@@ -153,7 +155,11 @@ pub(super) fn producers(data: &[u8]) {
     assert!(again.describe().eq(table.describe()), "the restored state is equal");
 }
 
+/// Decodes the commands of a partition.
 pub(super) fn share_command(data: &[u8]) {
+    if let Ok(Some(order)) = CompactionOrder::decode(data) {
+        assert_eq!(order.encode(), data, "the encoding is canonical");
+    }
     let Ok(Some(command)) = Command::decode(data) else { return };
     assert_eq!(command.encode(), data, "the encoding is canonical");
     let mut shares = Shares::default();
@@ -165,8 +171,9 @@ pub(super) fn share_command(data: &[u8]) {
 
 pub(super) fn partition_snapshot(data: &[u8]) {
     let data = Bytes::copy_from_slice(data);
-    if let Ok((producers, shares)) = shares::split(&data) {
-        assert_eq!(shares::join(producers, &shares), data, "the encoding is canonical");
+    if let Ok(PartitionSnapshot { producers, shares, orders }) = partition_snapshot::split(&data) {
+        let again = partition_snapshot::join(producers, &shares, orders.as_ref());
+        assert_eq!(again, data, "the encoding is canonical");
     }
 }
 

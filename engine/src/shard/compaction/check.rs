@@ -18,9 +18,9 @@ const SLICE: usize = 32;
 /// speed, and is at most this many check intervals per follower.
 const ASSUMED_BYTES_PER_SECOND: u64 = 128 << 20;
 const FOLLOWER_DELAY_CHECKS_MAX: u32 = 15;
-/// With a shorter `delete.retention.ms`, every follower is behind the horizon during an ordinary pass. It must
-/// not leave the ISR for that.
-const CANDIDACY_RETENTION_MS_MIN: u64 = 60_000;
+/// If `delete.retention.ms` is less than this many check intervals, every follower is behind the horizon during
+/// an ordinary pass. It must not leave the ISR for that.
+const CANDIDACY_RETENTION_CHECKS_MIN: u64 = 60;
 
 impl<B: IoBackend> Shard<B> {
     /// Runs while the shard has compacted replicas.
@@ -105,9 +105,11 @@ impl<B: IoBackend> Shard<B> {
     pub(super) fn check_replica(&self, replica: &Rc<CompactedReplica<B>>, layout: &Layout) {
         let (partition, now) = (&*replica.partition, self.backend.now());
         let state = &mut *replica.state.borrow_mut();
+        if state.bad_batch.take_if(|bad| bad.offset < layout.start).is_some() {
+            state.progress.retry();
+        }
         let is_pending = replica.is_pending(state, layout);
         self.update_staleness(partition, state, layout, is_pending);
-        state.bad_batch.take_if(|bad| bad.offset < layout.start);
         if !is_pending && !replica.segments().has_files_to_delete() {
             (state.pending_since, state.failure) = (None, None);
         } else if state.pending_since.is_none() {
@@ -139,7 +141,8 @@ impl<B: IoBackend> Shard<B> {
         let (retention_ms, dirty) = (retention_ms.unwrap_or(0), layout.first_dirty());
         let stale_from = (is_pending && dirty < finished && partition.is_serving()).then_some(dirty);
         state.progress.observe_serving(stale_from, self.backend.now(), Duration::from_millis(retention_ms));
-        let is_behind = is_pending && dirty < horizon && retention_ms >= CANDIDACY_RETENTION_MS_MIN;
+        let is_long = retention_ms >= CANDIDACY_RETENTION_CHECKS_MIN * self.limits.compaction_check_ms;
+        let is_behind = is_pending && dirty < horizon && is_long;
         if partition.is_behind_horizon.replace(is_behind) != is_behind && partition.quiesced.get() {
             self.wake(partition);
         }

@@ -346,6 +346,14 @@ fn limits() -> Vec<Key> {
         key!("limits" "catch_up_bytes_per_second", Size, limits.catch_up_bytes_per_second,
             "Per-shard rate limit for replica catch-up after a reassignment or an outage. A higher \
              limit shortens recovery and raises produce latency."),
+        key!("limits" "compaction_map_bytes", Size, limits.compaction_map_bytes,
+            "Maximum size of the key map of a compaction pass, at about 30 bytes per key. A pass with \
+             more dirty keys takes several rounds, each of which reads the cleaned part again. A node \
+             runs at most two passes at a time."),
+        key!("limits" "compaction_bytes_per_second", Size, limits.compaction_bytes_per_second,
+            "Rate limit for the reads and writes of a compaction pass while producers write to the \
+             node. It rises with the rate at which compacted topics grow, and does not apply on a full \
+             disk. 0 is unlimited."),
         key!("limits" "reassignment_bytes_max", Size, limits.reassignment_bytes_max,
             "The controller starts no further reassignment to a node while the running ones have this \
              much left to copy to it."),

@@ -5,6 +5,7 @@ mod addresses;
 mod admin_operations;
 mod backup;
 mod catch_up;
+mod cleaner;
 mod client;
 mod compacted;
 mod disks;

@@ -4,9 +4,12 @@ use super::{EAGER, PASSES, Stored, keyed_batch};
 use crate::common::{MemHost, NativeClient, config, log, run_node};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
-use flumen_model::RaftGroupId;
+use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::Limits;
+use flumen_model::{Offset, PartitionNumber, RaftGroupId};
 use flumen_node::NodeConfig;
+use flumen_wire::node::{CompactRequest, DescribeCompactionRequest};
+use flumen_wire::{DescribeRequest, TrimRequest};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -35,6 +38,12 @@ fn run<F: Future<Output = ()> + 'static>(
 
 fn eager_with<'a>(more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     [&EAGER, more].concat()
+}
+
+/// The state of compaction on a topic's first partition.
+async fn report(client: &NativeClient, topic: &str) -> CompactionReport {
+    let request = DescribeCompactionRequest { topic: topic.into(), partitions: vec![PartitionNumber(0)] };
+    client.call_node(&request).await.unwrap().replicas.remove(0).report
 }
 
 fn segment_files(world: &MemWorld) -> Vec<PathBuf> {
@@ -104,20 +113,19 @@ fn tombstones_of_a_quiet_partition_go_after_their_retention_also_across_a_restar
 }
 
 #[test]
-fn clean_partitions_without_tombstones_get_no_further_pass() {
-    let world = MemWorld::new();
-    log::capture();
-    run(&world, |backend, client| async move {
-        for partition in
-            client.create_with("table", 40, &eager_with(&[("delete.retention.ms", "4000")])).await
-        {
-            client.put(&backend, partition, &[("a", Some("1")), ("a", Some("2"))]).await;
+fn clean_partitions_without_tombstones_cause_no_reads_and_no_writes() {
+    run(&MemWorld::new(), |backend, client| async move {
+        let partitions =
+            client.create_with("table", 40, &eager_with(&[("delete.retention.ms", "4000")])).await;
+        for partition in &partitions {
+            client.put(&backend, *partition, &[("a", Some("1")), ("a", Some("2"))]).await;
         }
         backend.sleep(PASSES).await;
-        assert!(log::take().iter().any(|line| line.get("message") == "compaction pass finished"));
+        let activity = || (backend.world().bytes_read(), backend.world().written_since(0).0);
+        let before = activity();
         backend.sleep(Duration::from_secs(8)).await;
-        assert!(log::take().iter().all(|line| !line.get("message").contains("compaction")));
-        for partition in client.groups("table").await {
+        assert_eq!(activity(), before);
+        for partition in partitions {
             assert_eq!(client.stored_offsets(partition).await, [1]);
         }
     });
@@ -132,7 +140,7 @@ fn retention_applies_only_if_the_policy_includes_delete() {
             let partition = client.create_with(name, 1, &settings).await[0];
             overwrite((&backend, &client), partition, (3, 100), 20_000).await;
             backend.sleep(Duration::from_secs(12)).await;
-            let request = flumen_wire::DescribeRequest { groups: vec![partition] };
+            let request = DescribeRequest { groups: vec![partition] };
             starts.push(client.call(&request).await.unwrap().groups[0].log_start.0);
         }
         assert_eq!(starts, [0, 30]);
@@ -243,9 +251,64 @@ fn a_partition_whose_pass_always_fails_stays_writable_and_delays_no_other() {
             backend.sleep(PASSES).await;
             assert_eq!(client.stored(healthy, 0).await, newest);
         }
+        assert_eq!(report(&client, "broken").await.hold, "corrupt");
     });
     let failures = log::take().into_iter().filter(|line| {
         line.level == tracing::Level::WARN && line.get("message").starts_with("failed to compact a partition")
     });
     assert_eq!(failures.map(|line| line.get("topic").to_owned()).collect::<Vec<_>>(), ["broken"]);
+}
+
+#[test]
+fn a_batch_that_cannot_be_decompressed_stays_with_later_tombstones_while_other_records_go() {
+    run(&MemWorld::new(), |backend, client| async move {
+        let partition =
+            client.create_with("table", 1, &[("compression.validation.enable", "false")]).await[0];
+        let mut bad = keyed_batch(backend.wall_ms(), &[("bad", Some("not gzip"))]).to_vec();
+        bad[22] = 1;
+        let crc = crc32c::crc32c(&bad[21..]);
+        bad[17..21].copy_from_slice(&crc.to_be_bytes());
+        client.put(&backend, partition, &[("a", Some("1")), ("b", Some("1"))]).await;
+        client.produce_batch(partition, bad.into()).await.unwrap();
+        client.alter_settings("table", &eager_with(&[("delete.retention.ms", "0")])).await;
+        for round in 0..2 {
+            client.put(&backend, partition, &[("a", None), ("b", Some("2")), ("b", Some("3"))]).await;
+            backend.sleep(PASSES).await;
+            let kept: Vec<_> = client.stored(partition, 3).await.iter().map(|(offset, ..)| *offset).collect();
+            assert_eq!(kept, [3 + 3 * round, 5 + 3 * round]);
+        }
+        let held = report(&client, "table").await;
+        assert_eq!((&*held.hold, held.cleaned.0, held.passed.0, held.is_pending), ("bad_batch", 2, 9, false));
+        client.call(&TrimRequest { group: partition, before_offset: Offset(3) }).await.unwrap();
+        backend.sleep(PASSES).await;
+        assert_eq!((client.stored(partition, 3).await.len(), &*report(&client, "table").await.hold), (1, ""));
+    });
+}
+
+#[test]
+fn a_pass_is_throttled_only_beside_producers_and_stops_when_the_policy_changes() {
+    let limits = Limits { compaction_bytes_per_second: 1_000, ..Limits::simulation() };
+    run_with(&MemWorld::new(), limits, |backend, client| async move {
+        let settings = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
+        let (table, other) =
+            (client.create_with("table", 1, &settings).await[0], client.create("other", 1).await[0]);
+        let newest = overwrite((&backend, &client), table, (5, 10), 1_000).await;
+        let produce_for_two_seconds = async || {
+            for _ in 0..100 {
+                client.produce(other, &["busy"]).await.unwrap();
+                backend.sleep(Duration::from_millis(20)).await;
+            }
+        };
+        produce_for_two_seconds().await;
+        let request = CompactRequest { topic: "table".into(), partitions: vec![PartitionNumber(0)] };
+        assert_eq!(client.call_node(&request).await.unwrap().partitions[0].up_to.0, 50);
+        produce_for_two_seconds().await;
+        assert!(report(&client, "table").await.is_pending);
+        client.alter_settings("table", &[("cleanup.policy", "delete")]).await;
+        backend.sleep(PASSES).await;
+        assert_eq!(client.stored(table, 0).await.len(), 50);
+        client.alter_settings("table", &settings).await;
+        backend.sleep(PASSES).await;
+        assert_eq!(client.stored(table, 0).await, newest);
+    });
 }
