@@ -118,16 +118,15 @@ fn a_user_needs_only_delete_on_the_topic_to_compact_it() {
 
 #[test]
 fn compaction_frees_a_full_disk() {
-    on_small_disk(128, |disk| {
+    on_small_disk(160, |disk| {
         let node = Node::start_with(&disk.join("data"), 1, &[]);
         node.ok(&words("topic create t --compact --set min.compaction.lag.ms=1h"));
-        let line = |key| format!("{key}:{}\n", "x".repeat(100_000));
-        let lines: String = (0..200).map(|number| line(number % 10)).collect();
-        node.produce(&words("t -K :"), &lines);
-        let mut filler = std::fs::File::create(disk.join("filler")).unwrap();
-        assert!(std::io::copy(&mut std::io::repeat(1), &mut filler).is_err());
+        let lines: String = (0..10).map(|key| format!("{key}:{}\n", "x".repeat(400_000))).collect();
+        until("records fill the disk", || {
+            !node.feed(&words("produce t -K :"), lines.as_bytes()).status.success()
+        });
         let is_full = || node.json(&["status"])["shards"][0]["full"] == true;
-        until("the node notices the full disk", is_full);
+        assert!(is_full());
 
         node.ok(&words("topic alter t --unset min.compaction.lag.ms"));
         node.ok(&words("topic compact t"));

@@ -5,7 +5,6 @@ use crate::print::units;
 use flumen_model::PartitionNumber;
 use flumen_wire::node::{CompactionTarget, ReplicaCompaction};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// The most partitions or replicas that the text lists.
@@ -16,8 +15,8 @@ struct PartitionProgress {
     /// while producers write.
     target: Option<CompactionTarget>,
     replicas: Vec<ReplicaCompaction>,
-    /// The size of each node's replica before the request.
-    bytes_before: BTreeMap<u32, u64>,
+    /// The size of the largest replica before the request. A follower may not have the newest records yet.
+    bytes_before: u64,
 }
 
 impl PartitionProgress {
@@ -55,10 +54,12 @@ pub(super) struct Progress(Vec<PartitionProgress>);
 impl Progress {
     /// Starts with the reports from before the request.
     pub(super) fn new(partitions: usize, before: Vec<ReplicaCompaction>) -> Progress {
-        let empty =
-            |_| PartitionProgress { target: None, replicas: Vec::new(), bytes_before: BTreeMap::new() };
+        let empty = |_| PartitionProgress { target: None, replicas: Vec::new(), bytes_before: 0 };
         let mut progress = Progress((0..partitions).map(empty).collect());
         progress.update(before);
+        for partition in &mut progress.0 {
+            partition.bytes_before = partition.replicas.iter().map(|one| one.report.bytes).max().unwrap_or(0);
+        }
         progress
     }
 
@@ -84,11 +85,9 @@ impl Progress {
     pub(super) fn update(&mut self, replicas: Vec<ReplicaCompaction>) {
         self.0.iter_mut().for_each(|partition| partition.replicas.clear());
         for replica in replicas {
-            let Some(partition) = self.0.get_mut(replica.partition.0 as usize) else { continue };
-            if replica.error.is_empty() {
-                partition.bytes_before.entry(replica.node.0).or_insert(replica.report.bytes);
+            if let Some(partition) = self.0.get_mut(replica.partition.0 as usize) {
+                partition.replicas.push(replica);
             }
-            partition.replicas.push(replica);
         }
     }
 
@@ -118,8 +117,7 @@ impl Progress {
         let (mut done, mut total) = (0.0, 0.0);
         for partition in &self.0 {
             for replica in partition.replicas.iter().filter(|one| one.error.is_empty()) {
-                let (report, weight) =
-                    (&replica.report, 1.0 + partition.bytes_before[&replica.node.0] as f64);
+                let (report, weight) = (&replica.report, 1.0 + partition.bytes_before as f64);
                 let share = match partition.state(replica) {
                     State::Done => 1.0,
                     _ => (report.pass_bytes_done as f64 / report.pass_bytes_total.max(1) as f64).min(1.0),
@@ -148,7 +146,7 @@ impl Progress {
                 partition,
                 up_to: one.accepted().map(|target| target.up_to.0),
                 high_watermark: one.accepted().map(|target| target.high_watermark.0),
-                bytes_before: sized.map_or(0, |replica| one.bytes_before[&replica.node]),
+                bytes_before: one.bytes_before,
                 bytes: sized.map_or(0, |replica| replica.bytes),
                 error: one
                     .target
@@ -195,7 +193,7 @@ impl CompactResult {
         let mut text = match self.done {
             true => format!("compacted {name}"),
             false => format!(
-                "compacted {name} on {done} of {}",
+                "{name} is compacted on {done} of {}",
                 units::counted(replicas().count() as u64, "replica")
             ),
         };
@@ -208,7 +206,7 @@ impl CompactResult {
             );
         }
         let errors = self.partitions.iter().filter_map(|one| {
-            Some(format!("{name}/{} was not started: {}", one.partition, one.error.as_ref()?))
+            Some(format!("partition {} was not started: {}", one.partition, one.error.as_ref()?))
         });
         let unfinished = replicas().filter(|replica| replica.state != State::Done);
         let unfinished = unfinished
@@ -265,7 +263,7 @@ mod tests {
     }
 
     fn requested(up_to: u64, reports: &[Option<CompactionReport>]) -> Progress {
-        let mut progress = Progress::new(1, replicas(&[Some(at(0))]));
+        let mut progress = Progress::new(1, replicas(&[Some(CompactionReport::default()), Some(at(0))]));
         progress.add_targets(target(up_to, ""));
         progress.update(replicas(reports));
         progress
@@ -281,7 +279,7 @@ mod tests {
         assert!(progress.is_settled() && !progress.result("t").done);
         assert_eq!(
             progress.result("t").text(),
-            "compacted t on 1 of 2 replicas: 1000 B before, 900 B now\n  t/0 on node 2: node 2 is offline\n"
+            "t is compacted on 1 of 2 replicas: 1000 B before, 900 B now\n  t/0 on node 2: node 2 is offline\n"
         );
     }
 
@@ -334,7 +332,7 @@ mod tests {
         let mut progress = Progress::new(1, replicas(&[Some(at(0)), None]));
         progress.add_targets(target(0, "no leader"));
         assert!(!progress.is_settled() && !progress.is_active() && progress.unordered().len() == 1);
-        assert!(progress.result("t").text().contains("t/0 was not started: no leader"));
+        assert!(progress.result("t").text().contains("partition 0 was not started: no leader"));
         progress.add_targets(target(0, ""));
         assert!(progress.is_settled());
     }
