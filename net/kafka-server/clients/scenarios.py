@@ -7,6 +7,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import gaps
 from faces import FACES, Confluent
 from lines import PATIENCE_SECONDS, Cannot
 from node import Cluster, Node, soon
@@ -259,6 +260,8 @@ AMONG_SEVERAL = [
 # These clients are tried on three nodes, too.
 ON_THREE_NODES = ["kafka-python", "confluent-kafka", "confluent-kafka-848", "java", "java-848", "java-3.9", "java-2.8"]
 ON_THREE_NODES += ["aiokafka", "franz-go", "sarama", "share-groups"]
+# These run only on three nodes, with the CLUSTER_SETTINGS of their scenarios.
+ONLY_ON_THREE_NODES = ["connect", "streams", "mirrormaker", "debezium", "librdkafka"]
 
 
 def scenarios_of(name):
@@ -292,9 +295,16 @@ def run(name, where, node, scenarios):
 def main():
     failed = 0
     for name in sys.argv[1:]:
-        failed += run(name, "", Node(), scenarios_of(name))
-        if name in ON_THREE_NODES:
-            failed += run(name, " on three nodes", Cluster(), [*scenarios_of(name), *(AMONG_SEVERAL if name in FACES else [])])
+        scenarios = scenarios_of(name)
+        if name in ONLY_ON_THREE_NODES:
+            settings = importlib.import_module(f"{name}.scenarios").CLUSTER_SETTINGS
+            failed += run(name, " on three nodes", Cluster(*settings), scenarios)
+        elif name in ON_THREE_NODES:
+            failed += run(name, "", Node(), scenarios)
+            more = [*gaps.scenarios_of(name), *AMONG_SEVERAL] if name in FACES else []
+            failed += run(name, " on three nodes", Cluster(), [*scenarios, *more])
+        else:
+            failed += run(name, "", Node(), [*scenarios, *(gaps.scenarios_of(name) if name in FACES else [])])
     sys.exit(failed > 0)
 
 

@@ -14,7 +14,7 @@ FRANZ_GO_WITHOUT = [
 ]
 
 KAFKA_GO_WITHOUT = [
-    # Security, quotas, compaction, and partitions that move between brokers.
+    # Security, quotas, partitions that move between brokers, and a compacted topic with segments of 200 bytes.
     "TestUnsupportedSASLMechanism",
     "TestWriter/writing_a_message_with_SASL_Plain_authentication",
     "Test.*(ACLs|UserScramCredentials|ClientQuotas|PartitionReassignments.*|ElectLeaders|CompactedMessage)",

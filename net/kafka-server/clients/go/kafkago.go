@@ -109,9 +109,9 @@ func (one *KafkaGo) read(from Place, count int) []Record {
 				record.headers = append(record.headers, Header{header.Key, header.Value})
 			}
 			// The first batch may begin before the offset.
-			if message.Offset == from.offset && len(found) < count {
+			if message.Offset >= from.offset && len(found) < count {
 				found = append(found, record)
-				from.offset++
+				from.offset = message.Offset + 1
 			}
 		}
 	}

@@ -46,9 +46,11 @@ const commands = {
   read: (topic, partition, offset, count) =>
     using(kafka.consumer(`reader-${process.pid}-${Date.now()}`), async (consumer) => {
       const found = []
+      let wanted = Number(offset)
       await consumer.follow(topic, async (one) => {
-        if (one.partition === Number(partition) && Number(one.message.offset) === Number(offset) + found.length) {
+        if (one.partition === Number(partition) && Number(one.message.offset) >= wanted) {
           found.push(one.message)
+          wanted = Number(one.message.offset) + 1
         }
       })
       consumer.seek({ topic, partition: Number(partition), offset })

@@ -9,6 +9,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 from faces import Confluent
+from gaps import LAYOUT, create_for_every_offset
 from lines import PATIENCE_SECONDS, Lines
 from node import FLUMEN, Cluster, Node, soon
 from programs import becomes, records
@@ -66,6 +67,25 @@ def groups_on_an_ordinary_topic_each_get_all_and_delete_nothing(client: Confluen
     assert len(records(node, "news")) == 90
 
 
+def groups_start_at_every_offset_of_a_compacted_partition(client: Confluent, node: Node | Cluster) -> None:
+    """A group's start offset must reach the end, although the members acknowledge only the records that exist."""
+    _, end, expected = create_for_every_offset(node, "gaps")
+    tombstone = LAYOUT.replace(" ", "").index("t")
+    values = sorted(f"{partition}/{offset}" for partition, offset in expected if offset != tombstone)
+    for library in COMMANDS:
+        group = f"{library} gap readers"
+        offsets = Lines([*COMMANDS["java"][:-1], "ShareOffsets", group, "gaps"], node.kafka)
+        offsets.ask("set", *range(end))
+        member = Sharer(library, node, group, "gaps")
+        taken: list[str] = []
+        while len(taken) < len(expected):
+            taken += member.take()
+            member.ask("accept")
+        assert len(taken) == len(expected) and all(one.endswith(":1") for one in taken), taken
+        assert sorted(one.rpartition("/")[0] for one in taken if "/" in one) == values
+        becomes([str(end)] * end, lambda offsets=offsets: offsets.ask("get").split())
+
+
 def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(client: Confluent, node: Node | Cluster) -> None:
     """Beside the two, `flumen queue take`. It prints a record before it accepts it, and says nothing of the answer."""
     client.create("jobs", 3, QUEUE | {"queue.deliveries.max": "100", "queue.lock.ms": "10000"})
@@ -118,5 +138,6 @@ def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(clie
 SCENARIOS = [
     what_is_released_comes_again_and_what_is_rejected_is_a_dead_letter,
     groups_on_an_ordinary_topic_each_get_all_and_delete_nothing,
+    groups_start_at_every_offset_of_a_compacted_partition,
     three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills,
 ]
