@@ -74,15 +74,17 @@ fn a_slow_backfill_ends_although_its_sources_keep_removing_tombstones_and_fail()
 }
 
 #[test]
-fn a_new_replica_has_no_key_that_was_deleted_between_two_of_its_chunks() {
+fn a_new_replica_has_no_key_whose_tombstone_was_removed_between_two_of_its_chunks() {
     each(1, |nodes| async move {
-        let table = Table::create(&nodes, &[]).await;
+        let table = Table::create(&nodes, &[("max.compaction.lag.ms", "3000")]).await;
         nodes.start_with(3, |config| config.limits.catch_up_bytes_per_second = 100_000);
         nodes.wait_ready().await;
         nodes.run_operation(AdminOperation::Look).await;
+        nodes.backend.sleep(ms(5_000)).await;
+        // The first chunk still has these keys, and their tombstones are gone before the last one.
+        table.delete([0, 6]).await;
+        table.put(KEYS - 1..KEYS).await;
         nodes.admin_operation(nodes.reassignment_of(TOPIC, &[4]).await).await.unwrap();
-        nodes.backend.sleep(ms(1_000)).await;
-        table.delete_and_compact(0).await;
         for _ in 0..60 {
             if nodes.admin_operation(AdminOperation::Look).await.unwrap() == ReassignmentProgress::default() {
                 break;
