@@ -264,12 +264,16 @@ ON_THREE_NODES += ["aiokafka", "franz-go", "sarama", "share-groups"]
 ONLY_ON_THREE_NODES = ["connect", "streams", "mirrormaker", "debezium", "librdkafka"]
 
 
+def module_of(name):
+    return importlib.import_module(f"{name}.scenarios")
+
+
 def scenarios_of(name):
     """A program that is no client itself has a folder with scenarios of its own."""
     if name.endswith("-848"):
         return OF_GROUPS
     own = (Path(__file__).parent / name / "scenarios.py").exists()
-    return importlib.import_module(f"{name}.scenarios").SCENARIOS if own else SCENARIOS
+    return module_of(name).SCENARIOS if own else SCENARIOS
 
 
 def run(name, where, node, scenarios):
@@ -297,11 +301,10 @@ def main():
     for name in sys.argv[1:]:
         scenarios = scenarios_of(name)
         if name in ONLY_ON_THREE_NODES:
-            settings = importlib.import_module(f"{name}.scenarios").CLUSTER_SETTINGS
-            failed += run(name, " on three nodes", Cluster(*settings), scenarios)
+            failed += run(name, " on three nodes", Cluster(*module_of(name).CLUSTER_SETTINGS), scenarios)
         elif name in ON_THREE_NODES:
             failed += run(name, "", Node(), scenarios)
-            more = [*gaps.scenarios_of(name), *AMONG_SEVERAL] if name in FACES else []
+            more = [*gaps.scenarios_of(name), *AMONG_SEVERAL] if name in FACES else module_of(name).AMONG_SEVERAL
             failed += run(name, " on three nodes", Cluster(), [*scenarios, *more])
         else:
             failed += run(name, "", Node(), [*scenarios, *(gaps.scenarios_of(name) if name in FACES else [])])

@@ -32,7 +32,7 @@ def passes(cluster: Cluster, test: str) -> None:
         )
     output = result.stderr + result.stdout
     # The exit code is also 0 for a test that was skipped.
-    assert result.returncode == 0 and re.search(rf"\| {test}_\w+ +\| +PASSED", output), output[-6000:]
+    assert result.returncode == 0 and re.search(rf"= Test {test}_\w+ PASSED =", output), output[-6000:]
 
 
 def test_0011_gets_an_error_for_each_record_without_a_key(client: Confluent, cluster: Cluster) -> None:

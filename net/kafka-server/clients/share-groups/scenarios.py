@@ -138,6 +138,6 @@ def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(clie
 SCENARIOS = [
     what_is_released_comes_again_and_what_is_rejected_is_a_dead_letter,
     groups_on_an_ordinary_topic_each_get_all_and_delete_nothing,
-    groups_start_at_every_offset_of_a_compacted_partition,
     three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills,
 ]
+AMONG_SEVERAL = [groups_start_at_every_offset_of_a_compacted_partition]
