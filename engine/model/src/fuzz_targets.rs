@@ -65,26 +65,25 @@ fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize)
 fn cleaner_keeps_the_newest_records(batch: &BatchView<'_>, bytes_max: usize) {
     use crate::Offset;
     use crate::batch::{SlicedCrc, set_crc};
-    use crate::node::cleaner::{BatchFilter, Filtered, KeyMap, Mapped, WorkBudget, run_unpaused};
+    use crate::node::cleaner::{BatchFilter, Filtered, Job, KeyMap, Mapped};
     let payload = records::decompress(batch, bytes_max);
     if batch.is_control() || payload.as_ref().is_err_and(|error| error.code == crate::Code::BatchTooLarge) {
         return;
     }
     let mut bytes = batch.bytes().to_vec();
-    let mut crc = SlicedCrc::new(batch.bytes());
-    while crc.step().is_some() {}
+    let mut crc = SlicedCrc::default();
+    while crc.step(&bytes).is_some() {}
     set_crc(&mut bytes, crc.value());
     let batch = BatchView::parse(&bytes).expect("only the checksum has changed");
-    let mut budget = WorkBudget::new(async || {});
     let mut map = KeyMap::new([0; 16], Offset(0)..Offset(u64::MAX), 1 << 16);
-    if run_unpaused(map.add(batch, &mut budget)) != Ok(Mapped::Added) {
+    if map.add(batch).finish() != Ok(Mapped::Added) {
         return;
     }
     let payload = payload.expect("a mapped batch can be decompressed");
     let all = || Records::new(&batch, &payload).map(|record| record.expect("a mapped batch can be read"));
     let newest: std::collections::BTreeMap<_, _> = all().map(|record| (record.key, record.offset)).collect();
     let expected = all().filter(|record| record.key.is_none() || newest[&record.key] == record.offset);
-    let filtered = run_unpaused(BatchFilter::new().filter(batch, &map, Offset(0), &mut budget));
+    let filtered = BatchFilter::new().filter(batch, &map, Offset(0)).finish();
     let cleaned = match &filtered {
         Ok(Filtered::Unchanged) => batch,
         Ok(Filtered::Rewritten(bytes)) => BatchView::parse(bytes).expect("a rewritten batch is well formed"),

@@ -7,21 +7,19 @@ use crate::ids::UnixMillis;
 const CRC_STEP_BYTES: usize = 256 * 1024;
 
 /// The checksum of a batch, computed in steps.
-pub(crate) struct SlicedCrc<'a> {
-    rest: std::slice::Chunks<'a, u8>,
+#[derive(Default)]
+pub(crate) struct SlicedCrc {
+    covered_bytes: usize,
     value: u32,
 }
 
-impl<'a> SlicedCrc<'a> {
-    pub(crate) fn new(batch: &'a [u8]) -> SlicedCrc<'a> {
-        SlicedCrc { rest: batch[CRC_STARTS..].chunks(CRC_STEP_BYTES), value: 0 }
-    }
-
-    /// Returns the bytes that the step covered, or `None` when the value is complete.
-    pub(crate) fn step(&mut self) -> Option<usize> {
-        let chunk = self.rest.next()?;
+impl SlicedCrc {
+    /// Returns the estimated nanoseconds that the step took, or `None` when the value is complete.
+    pub(crate) fn step(&mut self, batch: &[u8]) -> Option<usize> {
+        let chunk = batch[CRC_STARTS + self.covered_bytes..].chunks(CRC_STEP_BYTES).next()?;
         self.value = crc32c::crc32c_append(self.value, chunk);
-        Some(chunk.len())
+        self.covered_bytes += chunk.len();
+        Some(chunk.len() / 8)
     }
 
     pub(crate) fn value(&self) -> u32 {

@@ -4,10 +4,11 @@
 //! [`BatchFilter`]. A record is removed if the map has a later record of its key, or if it lies below the tombstone horizon
 //! and is a tombstone or has no key. The final result does not depend on where the rounds end.
 //!
-//! The long calls are `async` only to await the caller's pause between slices of work; see [`WorkBudget`].
+//! Each long operation is a [`Job`], which a [`WorkBudget`] runs in time slices.
 
 mod budget;
 mod filter;
+mod filter_rule;
 mod key_map;
 mod key_table;
 mod offset_set;
@@ -15,6 +16,7 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
-pub use budget::{WorkBudget, run_unpaused};
-pub use filter::{BatchFilter, Filtered, loses_records};
+pub use budget::{Job, JobStep, WorkBudget};
+pub use filter::{BatchFilter, Filtered};
+pub use filter_rule::loses_records;
 pub use key_map::{KEY_MAP_BYTES, KeyMap, Mapped};

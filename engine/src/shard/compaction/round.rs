@@ -14,7 +14,7 @@ use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::ReadBudget;
 use flumen_log::{Cleaning, Origin, Replacement, RollLimits, SegmentInfo};
 use flumen_model::batch::{BatchView, Batches};
-use flumen_model::node::cleaner::{BatchFilter, Filtered, KeyMap, Mapped, WorkBudget, loses_records};
+use flumen_model::node::cleaner::{BatchFilter, Filtered, Job, KeyMap, Mapped, WorkBudget, loses_records};
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
 use std::rc::Rc;
@@ -61,7 +61,7 @@ pub(super) async fn run<B: IoBackend>(
         plan,
         outcome,
         done: RoundPlan { dirty: plan.dirty.clone(), horizon },
-        work: WorkBudget::new(async || backend.yield_now().await),
+        work: TimeSlices { backend, budget: WorkBudget::default() },
         filter: BatchFilter::new(),
         reads: [1, IDLE_FACTOR].map(|factor| ReadBudget::new(factor * IO_BYTES, IO_BYTES)),
         unmapped: None,
@@ -72,7 +72,7 @@ pub(super) async fn run<B: IoBackend>(
     if result.is_ok() {
         result = round.clean_segments(&map).await;
     }
-    map.release(&mut round.work).await;
+    round.work.run(map.release()).await?;
     if result.as_ref().is_err_and(|error| error.code == Code::Corrupt) && !is_sole_replica(log) {
         // This starts the repair. A sole replica would become read-only, so there the pass is only held.
         result = shard.check_read(&replica.partition, result).await;
@@ -84,14 +84,31 @@ pub(super) async fn run<B: IoBackend>(
     Ok(round.done)
 }
 
-struct Round<'a, B: IoBackend, P> {
+/// The runner of the cleaner's jobs, which yields between their time slices.
+struct TimeSlices<'a, B> {
+    backend: &'a B,
+    budget: WorkBudget,
+}
+
+impl<B: IoBackend> TimeSlices<'_, B> {
+    async fn run<J: Job>(&mut self, mut job: J) -> Result<J::Output> {
+        loop {
+            match self.budget.run(&mut job)? {
+                Some(output) => return Ok(output),
+                None => self.backend.yield_now().await,
+            }
+        }
+    }
+}
+
+struct Round<'a, B: IoBackend> {
     shard: &'a Shard<B>,
     replica: &'a CompactedReplica<B>,
     plan: &'a RoundPlan,
     outcome: &'a mut RoundOutcome,
     /// The plan, cut to the keys that fit into the map.
     done: RoundPlan,
-    work: WorkBudget<P>,
+    work: TimeSlices<'a, B>,
     filter: BatchFilter,
     /// The read budgets for a busy and for an idle node.
     reads: [ReadBudget; 2],
@@ -126,7 +143,7 @@ impl SegmentRun {
     }
 }
 
-impl<B: IoBackend, P: AsyncFnMut()> Round<'_, B, P> {
+impl<B: IoBackend> Round<'_, B> {
     async fn map_keys(&mut self, map: &mut KeyMap) -> Result<()> {
         let (dirty, layout) = (self.done.dirty.clone(), self.replica.layout());
         self.set_progress(0, layout.bytes_in(dirty.clone()) + layout.bytes_in(Offset(0)..self.reach()));
@@ -138,7 +155,7 @@ impl<B: IoBackend, P: AsyncFnMut()> Round<'_, B, P> {
                 if batch.base_offset() >= dirty.end {
                     break 'reading;
                 }
-                match map.add(batch, &mut self.work).await {
+                match self.work.run(map.add(batch)).await {
                     Ok(Mapped::Added) => {}
                     Ok(Mapped::Full) => {
                         self.done.dirty.end = map.end();
@@ -287,7 +304,7 @@ impl<B: IoBackend, P: AsyncFnMut()> Round<'_, B, P> {
                 if batch.base_offset() >= end {
                     return Ok(false);
                 }
-                match loses_records(batch, map, self.done.horizon, &mut self.work).await {
+                match self.work.run(loses_records(batch, map, self.done.horizon)).await {
                     Ok(true) => return Ok(true),
                     Ok(false) => {}
                     Err(error) => {
@@ -313,7 +330,7 @@ impl<B: IoBackend, P: AsyncFnMut()> Round<'_, B, P> {
         while let Some(runs) = self.read(&mut reader).await? {
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 let filtered = match (run.intact_to..self.reach()).contains(&batch.base_offset()) {
-                    true => self.filter.filter(batch, map, self.done.horizon, &mut self.work).await,
+                    true => self.work.run(self.filter.filter(batch, map, self.done.horizon)).await,
                     false => Ok(Filtered::Unchanged),
                 };
                 // The batches are copied, because a few small ones would pin many read buffers.

@@ -54,13 +54,12 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<()> {
         let (since, bytes) = (self.server.backend().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
-        let (acks, overhead) = (acks_of(request.acks), overhead(&request));
+        let acks = acks_of(request.acks);
         let (throttle_ms, rights) = (self.charge(QuotaKind::Produce, bytes), self.access.version());
         let (mut response, mut appends) =
             self.batches_by_shard(header.version, request, acks.as_ref().err()).await;
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
-        let reservation =
-            self.server.budgets().appends.reserve(bytes + overhead + record_error_bytes(&response)).await;
+        let reservation = self.server.budgets().appends.reserve(bytes + overhead(&response)).await;
         drop(received);
         if self.access.version() != rights {
             self.drop_revoked_batches(&mut response, &mut appends)?;
@@ -257,12 +256,6 @@ fn uncompressed_keyless(records: &[u8]) -> KeylessRecords {
         .unwrap_or_default()
 }
 
-/// The memory of the per-record errors, once they are encoded.
-fn record_error_bytes(response: &ProduceResults) -> usize {
-    let parts = response.iter().flat_map(|(_, parts)| parts);
-    parts.map(|part| part.keyless_records.len() * RECORD_ERROR_BYTES).sum()
-}
-
 fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
     match acks {
         0 => Ok(Acks::None),
@@ -273,8 +266,12 @@ fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
 }
 
 /// The memory that a request needs in addition to its own bytes.
-fn overhead(request: &ProduceRequest) -> usize {
-    request.topics.iter().map(|topic| topic.partitions.len().max(1) * ENTRY_BYTES).sum()
+fn overhead(response: &ProduceResults) -> usize {
+    let of_topic = |parts: &[ProducePartitionResult]| {
+        let record_errors: usize = parts.iter().map(|part| part.keyless_records.len()).sum();
+        parts.len().max(1) * ENTRY_BYTES + record_errors * RECORD_ERROR_BYTES
+    };
+    response.iter().map(|(_, parts)| of_topic(parts)).sum()
 }
 
 /// The result for a partition that is unknown, or that the client may not write to.

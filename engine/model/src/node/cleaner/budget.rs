@@ -1,50 +1,57 @@
 //! The cleaner's time slices. Work is counted in estimated nanoseconds and not by a clock, so a simulation is deterministic.
 
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use crate::error::Result;
 
 /// The work between two pauses.
 const SLICE_NANOS: usize = 40_000;
+/// The estimated cost of a job's first and last step.
+const JOB_NANOS: usize = 50;
 
-/// The work done since the last pause. It spans batches, so that many small ones pause too.
-pub struct WorkBudget<P> {
-    spent_nanos: usize,
-    pause: P,
+/// The result of one step of a [`Job`].
+pub enum JobStep<T> {
+    /// The job continues. The step took an estimated number of nanoseconds.
+    Worked(usize),
+    /// The job is finished.
+    Done(T),
 }
 
-impl<P: AsyncFnMut()> WorkBudget<P> {
-    /// Creates a budget that awaits `pause` after each slice of work.
-    pub fn new(pause: P) -> WorkBudget<P> {
-        WorkBudget { spent_nanos: 0, pause }
-    }
+/// An operation of the cleaner, done in short steps. It may be dropped at any point.
+pub trait Job: Sized {
+    /// The result of the operation.
+    type Output;
 
-    /// Counts work, and pauses if that ends the slice.
-    pub(super) async fn spend(&mut self, nanos: usize) {
-        if self.count(nanos) {
-            self.pause().await;
+    /// Does the next step. Must not be called again after the result or an error.
+    fn step(&mut self) -> Result<JobStep<Self::Output>>;
+
+    /// Does all steps without a pause, for tests and models.
+    fn finish(mut self) -> Result<Self::Output> {
+        loop {
+            if let JobStep::Done(output) = self.step()? {
+                return Ok(output);
+            }
         }
     }
-
-    /// Counts work, and returns whether the caller must pause. Loops over records use it to avoid a future per record.
-    #[inline]
-    pub(super) fn count(&mut self, nanos: usize) -> bool {
-        self.spent_nanos += nanos;
-        self.spent_nanos >= SLICE_NANOS
-    }
-
-    pub(super) async fn pause(&mut self) {
-        self.spent_nanos = 0;
-        (self.pause)().await;
-    }
 }
 
-/// Runs a call of the cleaner to its end, for tests and models.
-///
-/// # Panics
-/// If the budget's pause waits.
-pub fn run_unpaused<T>(future: impl Future<Output = T>) -> T {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result,
-        Poll::Pending => panic!("the pause must not wait"),
+/// The work done since the last pause. It spans jobs, so that many small ones pause too.
+#[derive(Default)]
+pub struct WorkBudget {
+    spent_nanos: usize,
+}
+
+impl WorkBudget {
+    /// Continues a job. Returns `None` at the end of a time slice: the caller must yield, and then call again.
+    pub fn run<J: Job>(&mut self, job: &mut J) -> Result<Option<J::Output>> {
+        while self.spent_nanos < SLICE_NANOS {
+            match job.step()? {
+                JobStep::Worked(nanos) => self.spent_nanos += nanos,
+                JobStep::Done(output) => {
+                    self.spent_nanos += JOB_NANOS;
+                    return Ok(Some(output));
+                }
+            }
+        }
+        self.spent_nanos = 0;
+        Ok(None)
     }
 }

@@ -1,17 +1,15 @@
 //! The filter of one batch. A batch keeps its offset range, base timestamp, producer, codec and the bytes of its remaining
 //! records, or is removed as a whole. So batch borders are the same on all replicas, and no batch is ever empty.
 
-use super::reader::{RecordReader, Step, StoredRecord, checksum};
-use super::{KeyMap, WorkBudget};
-use crate::batch::{self, BATCH_HEADER_BYTES, BatchView};
+use super::filter_rule::{Rule, Search};
+use super::reader::Step;
+use super::{Job, JobStep, KeyMap};
+use crate::batch::{self, BATCH_HEADER_BYTES, BatchView, SlicedCrc};
 use crate::compression::encoder::Encoder;
 use crate::error::{Code, Error, Result};
 use crate::ids::{Offset, UnixMillis};
 use crate::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
-
-/// The estimated cost of a batch that is judged by its header.
-const HEADER_NANOS: usize = 50;
 
 /// The result of [`BatchFilter::filter`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,132 +40,119 @@ impl BatchFilter {
     /// # Errors
     /// The batch is corrupt, unreadable or transactional, or would outgrow both its old size and the largest ordinary batch
     /// when compressed again. The caller must keep it whole, and must not count it as cleaned.
-    pub async fn filter(
-        &mut self,
-        batch: BatchView<'_>,
-        map: &KeyMap,
+    pub fn filter<'a>(
+        &'a mut self,
+        batch: BatchView<'a>,
+        map: &'a KeyMap,
         horizon: Offset,
-        budget: &mut WorkBudget<impl AsyncFnMut()>,
-    ) -> Result<Filtered> {
-        let rule = Rule::new(map, horizon);
-        budget.spend(HEADER_NANOS).await;
-        if let Some(filtered) = rule.judge_by_header(&batch) {
-            return Ok(filtered);
+    ) -> impl Job<Output = Filtered> + 'a {
+        Filtering {
+            filter: self,
+            search: Search::new(batch, Rule::new(map, horizon)),
+            phase: Phase::Searching,
+            unwritten_bytes: 0,
+            count: 0,
+            newest: i64::MIN,
         }
-        let mut reader = RecordReader::open(batch, budget).await?;
-        let Some(first_removed) = reader.find(budget, |record| rule.removes(record)).await? else {
-            return Ok(Filtered::Unchanged);
+    }
+}
+
+enum Phase {
+    Searching,
+    Rewriting,
+    Checksumming(SlicedCrc),
+}
+
+/// The job of [`BatchFilter::filter`]. It writes nothing before it has found a record to remove.
+struct Filtering<'a> {
+    filter: &'a mut BatchFilter,
+    search: Search<'a>,
+    phase: Phase,
+    /// The rest of the latest record that stays.
+    unwritten_bytes: usize,
+    /// The number and the highest timestamp of the records that stay.
+    count: u32,
+    newest: i64,
+}
+
+impl Job for Filtering<'_> {
+    type Output = Filtered;
+
+    #[inline]
+    fn step(&mut self) -> Result<JobStep<Filtered>> {
+        match &mut self.phase {
+            Phase::Searching => match self.search.step()? {
+                JobStep::Worked(nanos) => Ok(JobStep::Worked(nanos)),
+                JobStep::Done(false) => Ok(JobStep::Done(Filtered::Unchanged)),
+                JobStep::Done(true) => self.begin_rewrite(),
+            },
+            Phase::Rewriting => self.rewrite(),
+            Phase::Checksumming(crc) => {
+                let output = &mut self.filter.output;
+                if let Some(nanos) = crc.step(output) {
+                    return Ok(JobStep::Worked(nanos));
+                }
+                batch::set_crc(output, crc.value());
+                Ok(JobStep::Done(Filtered::Rewritten(output.split().freeze())))
+            }
+        }
+    }
+}
+
+impl Filtering<'_> {
+    fn begin_rewrite(&mut self) -> Result<JobStep<Filtered>> {
+        let Search { batch, reader: Some(reader), .. } = &mut self.search else {
+            return Ok(JobStep::Done(Filtered::Removed));
         };
         reader.rewind()?;
-        let stays = |record: &StoredRecord<'_>| record.offset < first_removed || !rule.removes(record);
-        self.rewrite(batch, reader, stays, budget).await
-    }
-
-    async fn rewrite(
-        &mut self,
-        batch: BatchView<'_>,
-        mut reader: RecordReader<'_>,
-        stays: impl Fn(&StoredRecord<'_>) -> bool,
-        budget: &mut WorkBudget<impl AsyncFnMut()>,
-    ) -> Result<Filtered> {
-        // Native clients and older directory formats support no larger batch.
-        let bytes_max = batch.total_bytes().max(ORDINARY_BATCH_BYTES_MAX);
-        let BatchFilter { encoder, output } = self;
+        let BatchFilter { encoder, output } = self.filter;
         output.clear();
         output.reserve(batch.total_bytes());
         output.extend_from_slice(&batch.bytes()[..BATCH_HEADER_BYTES]);
         encoder.begin(batch.compression());
-        let (mut count, mut newest) = (0, i64::MIN);
-        loop {
-            let nanos = match reader.step()? {
-                Step::Record(record) if stays(&record) => {
-                    (count, newest) = (count + 1, newest.max(record.timestamp));
-                    let mut rest = record.bytes;
-                    while !rest.is_empty() {
-                        if budget.count(encoder.write(&mut rest, output)?) {
-                            budget.pause().await;
-                        }
-                        check_size(output.len(), bytes_max)?;
-                    }
-                    record.nanos()
+        self.phase = Phase::Rewriting;
+        Ok(JobStep::Worked(0))
+    }
+
+    #[inline]
+    fn rewrite(&mut self) -> Result<JobStep<Filtered>> {
+        let Search { rule, reader, first_removed, .. } = &mut self.search;
+        let reader = reader.as_mut().expect("a rewrite begins with a reader");
+        if self.unwritten_bytes > 0 {
+            let mut rest = reader.record_tail(self.unwritten_bytes);
+            let nanos = self.filter.encoder.write(&mut rest, &mut self.filter.output)?;
+            self.unwritten_bytes = rest.len();
+            return self.check_size().map(|()| JobStep::Worked(nanos));
+        }
+        match reader.step()? {
+            Step::Record(record) => {
+                if record.offset < *first_removed || !rule.removes(&record) {
+                    (self.count, self.newest) = (self.count + 1, self.newest.max(record.timestamp));
+                    self.unwritten_bytes = record.bytes.len();
                 }
-                Step::Record(record) => record.nanos(),
-                Step::Progress { nanos } => nanos,
-                Step::End => break,
-            };
-            if budget.count(nanos) {
-                budget.pause().await;
+                Ok(JobStep::Worked(record.nanos()))
             }
-        }
-        if count == 0 {
-            return Ok(Filtered::Removed);
-        }
-        budget.spend(encoder.finish(output)?).await;
-        check_size(output.len(), bytes_max)?;
-        batch::describe_remaining(output, count, UnixMillis(newest));
-        let crc = checksum(output, budget).await;
-        batch::set_crc(output, crc);
-        Ok(Filtered::Rewritten(output.split().freeze()))
-    }
-}
-
-/// Whether [`BatchFilter::filter`] would remove a record. It stops at the first such record.
-///
-/// # Errors
-/// The batch is corrupt, unreadable or transactional.
-pub async fn loses_records(
-    batch: BatchView<'_>,
-    map: &KeyMap,
-    horizon: Offset,
-    budget: &mut WorkBudget<impl AsyncFnMut()>,
-) -> Result<bool> {
-    let rule = Rule::new(map, horizon);
-    budget.spend(HEADER_NANOS).await;
-    if let Some(filtered) = rule.judge_by_header(&batch) {
-        return Ok(filtered != Filtered::Unchanged);
-    }
-    let mut reader = RecordReader::open(batch, budget).await?;
-    Ok(reader.find(budget, |record| rule.removes(record)).await?.is_some())
-}
-
-/// The decision which records a round removes.
-struct Rule<'a> {
-    map: &'a KeyMap,
-    horizon: Offset,
-}
-
-impl<'a> Rule<'a> {
-    fn new(map: &'a KeyMap, horizon: Offset) -> Rule<'a> {
-        // A tombstone in the dirty range must outlast this round: a crash could leave the older values of its key in place.
-        Rule { map, horizon: horizon.min(map.start()) }
-    }
-
-    /// The result for a batch whose records need not be read.
-    fn judge_by_header(&self, batch: &BatchView<'_>) -> Option<Filtered> {
-        if batch.is_control() || (self.map.keys() == 0 && batch.base_offset() >= self.horizon) {
-            return Some(Filtered::Unchanged);
-        }
-        match self.map.superseded(batch.base_offset()..batch.next_offset())? {
-            0 => Some(Filtered::Unchanged),
-            // Compared with the offsets and not the record count, in case the map saw another replica's copy of the batch.
-            superseded if superseded > u64::from(batch.last_offset_delta()) => Some(Filtered::Removed),
-            _ => None,
+            Step::Progress { nanos } => Ok(JobStep::Worked(nanos)),
+            Step::End if self.count == 0 => Ok(JobStep::Done(Filtered::Removed)),
+            Step::End => {
+                let nanos = self.filter.encoder.finish(&mut self.filter.output)?;
+                self.check_size()?;
+                batch::describe_remaining(&mut self.filter.output, self.count, UnixMillis(self.newest));
+                self.phase = Phase::Checksumming(SlicedCrc::default());
+                Ok(JobStep::Worked(nanos))
+            }
         }
     }
 
     #[inline]
-    fn removes(&self, record: &StoredRecord<'_>) -> bool {
-        let is_expired = record.offset < self.horizon && (record.is_tombstone || record.key.is_none());
-        is_expired || self.map.supersedes(record)
+    fn check_size(&self) -> Result<()> {
+        // Native clients and older directory formats support no larger batch.
+        let bytes_max = self.search.batch.total_bytes().max(ORDINARY_BATCH_BYTES_MAX);
+        if self.filter.output.len() <= bytes_max {
+            return Ok(());
+        }
+        let message =
+            format!("the batch's remaining records would exceed {bytes_max} bytes when compressed again");
+        Err(Error::new(Code::BatchTooLarge, message))
     }
-}
-
-#[inline]
-fn check_size(bytes: usize, bytes_max: usize) -> Result<()> {
-    if bytes <= bytes_max {
-        return Ok(());
-    }
-    let message =
-        format!("the batch's remaining records would exceed {bytes_max} bytes when compressed again");
-    Err(Error::new(Code::BatchTooLarge, message))
 }

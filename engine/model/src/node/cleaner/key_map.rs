@@ -2,19 +2,20 @@
 //! records supersede. With the bitmap, the filter hashes no dirty key a second time, and skips batches and segments that
 //! lose all or none of their records.
 
-use super::WorkBudget;
 use super::key_table::{Insertion, KeyHash, KeyTable, LOOKUP_NANOS};
 use super::offset_set::OffsetSet;
 use super::reader::{RecordReader, Step, StoredRecord};
+use super::{Job, JobStep};
 use crate::batch::BatchView;
 use crate::error::Result;
 use crate::ids::Offset;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
 /// The default size of a key map. It holds 2.25 million keys, within 67 million offsets.
 pub const KEY_MAP_BYTES: usize = 64 << 20;
 /// The most records that wait for the rest of their batch to prove readable. A batch with more is read twice.
 const STAGED_RECORDS_MAX: usize = 32 * 1024;
+const INSERTS_PER_STEP: usize = 32;
 /// The estimated cost of freeing a page of the bitmap.
 const RELEASE_PAGE_NANOS: usize = 200;
 
@@ -72,27 +73,9 @@ impl KeyMap {
     /// # Errors
     /// The batch is corrupt, unreadable or transactional. None of its keys are mapped, so its records neither go nor make
     /// others go. The caller may continue with the next batch, but must not count this one as cleaned.
-    pub async fn add(
-        &mut self,
-        batch: BatchView<'_>,
-        budget: &mut WorkBudget<impl AsyncFnMut()>,
-    ) -> Result<Mapped> {
+    pub fn add<'a>(&'a mut self, batch: BatchView<'a>) -> impl Job<Output = Mapped> + 'a {
         let range = batch.base_offset().max(self.end)..batch.next_offset().min(self.dirty.end);
-        if !self.is_full && !range.is_empty() {
-            // The first batch is mapped as far as it fits, so that every round makes progress.
-            self.is_full = self.base.is_some_and(|base| {
-                batch.record_count() as usize > self.table.keys_left() || range.end.0 - base.0 > self.span_max
-            });
-            if !self.is_full {
-                self.base.get_or_insert(range.start);
-                let result = self.add_records(batch, &range, budget).await;
-                if !self.is_full {
-                    self.end = range.end;
-                }
-                result?;
-            }
-        }
-        Ok(if self.is_full { Mapped::Full } else { Mapped::Added })
+        Addition { map: self, batch, range, reader: None, phase: Phase::Reading }
     }
 
     /// The offset up to which the dirty range is mapped. In a full map it is above the start of the range, and is the end
@@ -127,13 +110,8 @@ impl KeyMap {
     }
 
     /// Frees the memory in slices. Dropping a large map takes milliseconds.
-    pub async fn release(mut self, budget: &mut WorkBudget<impl AsyncFnMut()>) {
-        while let Some(capacity) = self.table.release_part() {
-            budget.spend(capacity).await;
-        }
-        while self.superseded.release_page() {
-            budget.spend(RELEASE_PAGE_NANOS).await;
-        }
+    pub fn release(self) -> impl Job<Output = ()> {
+        Release(self)
     }
 
     /// The start of the dirty range.
@@ -152,60 +130,15 @@ impl KeyMap {
         relative.is_some_and(|relative| self.superseded.contains(relative as usize))
     }
 
-    /// Maps no key before the whole batch has proved readable: a value must not go in favor of one that consumers cannot read.
-    async fn add_records(
-        &mut self,
-        batch: BatchView<'_>,
-        range: &Range<Offset>,
-        budget: &mut WorkBudget<impl AsyncFnMut()>,
-    ) -> Result<()> {
-        if batch.is_control() {
-            return Ok(());
-        }
-        let mut reader = RecordReader::open(batch, budget).await?;
-        if batch.record_count() as usize > STAGED_RECORDS_MAX {
-            reader.find(budget, |_| false).await?;
-            reader.rewind()?;
-        }
+    /// Whether the batch with these offsets may be mapped. The first one is mapped as far as it fits, so that every round makes
+    /// progress.
+    fn admit(&mut self, batch: &BatchView<'_>, range: &Range<Offset>) -> bool {
+        self.is_full = self.base.is_some_and(|base| {
+            batch.record_count() as usize > self.table.keys_left() || range.end.0 - base.0 > self.span_max
+        });
+        self.base.get_or_insert(range.start);
         self.staged.clear();
-        loop {
-            let nanos = match reader.step()? {
-                Step::Record(record) if range.contains(&record.offset) => {
-                    self.staged.push(StagedRecord {
-                        offset: record.offset,
-                        key: record.key.map(|key| self.table.hash(key)),
-                        is_tombstone: record.is_tombstone,
-                    });
-                    record.nanos()
-                }
-                Step::Record(record) => record.nanos(),
-                Step::Progress { nanos } => nanos,
-                Step::End => break,
-            };
-            if budget.count(nanos) {
-                budget.pause().await;
-            }
-            if self.staged.len() > STAGED_RECORDS_MAX && self.insert_staged(budget).await.is_break() {
-                return Ok(());
-            }
-        }
-        let _ = self.insert_staged(budget).await;
-        Ok(())
-    }
-
-    /// Breaks when the map is full. A separate loop also lets the CPU overlap the cache misses of consecutive keys.
-    async fn insert_staged(&mut self, budget: &mut WorkBudget<impl AsyncFnMut()>) -> ControlFlow<()> {
-        for index in 0..self.staged.len() {
-            let Some(nanos) = self.insert(index) else {
-                (self.is_full, self.end) = (true, self.staged[index].offset);
-                return ControlFlow::Break(());
-            };
-            if budget.count(nanos) {
-                budget.pause().await;
-            }
-        }
-        self.staged.clear();
-        ControlFlow::Continue(())
+        !self.is_full
     }
 
     /// Maps a staged record and returns the work that it took, or `None` if the record does not fit.
@@ -225,5 +158,125 @@ impl KeyMap {
         }
         self.end = offset.plus(1);
         Some(work_nanos)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    /// The first reading of a batch with too many records to stage.
+    Validating,
+    Reading,
+    /// A separate phase also lets the CPU overlap the cache misses of consecutive keys.
+    Inserting {
+        index: usize,
+        is_last: bool,
+    },
+}
+
+/// The job of [`KeyMap::add`]. It maps no key before the whole batch has proved readable: a value must not be removed in favor
+/// of one that consumers cannot read.
+struct Addition<'a> {
+    map: &'a mut KeyMap,
+    batch: BatchView<'a>,
+    /// The offsets of the batch that are to be mapped.
+    range: Range<Offset>,
+    reader: Option<RecordReader<'a>>,
+    phase: Phase,
+}
+
+impl Job for Addition<'_> {
+    type Output = Mapped;
+
+    #[inline]
+    fn step(&mut self) -> Result<JobStep<Mapped>> {
+        match self.phase {
+            Phase::Inserting { index, is_last } => Ok(self.insert(index, is_last)),
+            _ => self.read().inspect_err(|_| self.map.end = self.range.end),
+        }
+    }
+}
+
+impl Addition<'_> {
+    fn start(&mut self) -> Result<JobStep<Mapped>> {
+        if self.map.is_full || self.range.is_empty() || !self.map.admit(&self.batch, &self.range) {
+            return Ok(JobStep::Done(if self.map.is_full { Mapped::Full } else { Mapped::Added }));
+        }
+        if self.batch.is_control() {
+            return Ok(self.complete());
+        }
+        self.reader = Some(RecordReader::new(self.batch)?);
+        if self.batch.record_count() as usize > STAGED_RECORDS_MAX {
+            self.phase = Phase::Validating;
+        }
+        Ok(JobStep::Worked(0))
+    }
+
+    #[inline]
+    fn read(&mut self) -> Result<JobStep<Mapped>> {
+        let Some(reader) = &mut self.reader else { return self.start() };
+        let (map, is_validating) = (&mut *self.map, matches!(self.phase, Phase::Validating));
+        Ok(JobStep::Worked(match reader.step()? {
+            Step::Record(record) if is_validating || !self.range.contains(&record.offset) => record.nanos(),
+            Step::Record(record) => {
+                let key = record.key.map(|key| map.table.hash(key));
+                map.staged.push(StagedRecord {
+                    offset: record.offset,
+                    key,
+                    is_tombstone: record.is_tombstone,
+                });
+                if map.staged.len() > STAGED_RECORDS_MAX {
+                    self.phase = Phase::Inserting { index: 0, is_last: false };
+                }
+                record.nanos()
+            }
+            Step::Progress { nanos } => nanos,
+            Step::End if is_validating => {
+                self.phase = Phase::Reading;
+                reader.rewind().map(|()| 0)?
+            }
+            Step::End => {
+                self.phase = Phase::Inserting { index: 0, is_last: true };
+                0
+            }
+        }))
+    }
+
+    fn insert(&mut self, first: usize, is_last: bool) -> JobStep<Mapped> {
+        let (map, mut total_nanos) = (&mut *self.map, 0);
+        let end = map.staged.len().min(first + INSERTS_PER_STEP);
+        for index in first..end {
+            let Some(nanos) = map.insert(index) else {
+                (map.is_full, map.end) = (true, map.staged[index].offset);
+                return JobStep::Done(Mapped::Full);
+            };
+            total_nanos += nanos;
+        }
+        if first < end {
+            self.phase = Phase::Inserting { index: end, is_last };
+        } else if is_last {
+            return self.complete();
+        } else {
+            map.staged.clear();
+            self.phase = Phase::Reading;
+        }
+        JobStep::Worked(total_nanos)
+    }
+
+    fn complete(&mut self) -> JobStep<Mapped> {
+        self.map.end = self.range.end;
+        JobStep::Done(Mapped::Added)
+    }
+}
+
+/// The job of [`KeyMap::release`].
+struct Release(KeyMap);
+
+impl Job for Release {
+    type Output = ();
+
+    fn step(&mut self) -> Result<JobStep<()>> {
+        let KeyMap { table, superseded, .. } = &mut self.0;
+        let nanos = table.release_part().or_else(|| superseded.release_page().then_some(RELEASE_PAGE_NANOS));
+        Ok(nanos.map_or(JobStep::Done(()), JobStep::Worked))
     }
 }

@@ -1,7 +1,6 @@
 //! The cleaner's reader of one batch. It validates the records and returns each with its stored bytes. It decompresses in
 //! steps, and copies only records that span two of them. The record layout is in [`crate::records`].
 
-use super::WorkBudget;
 use crate::batch::{BatchView, Compression, SlicedCrc};
 use crate::compression::stream::{self, Decoder};
 use crate::error::{Code, Error, Result};
@@ -18,6 +17,8 @@ const LENGTH_BYTES_MAX: usize = 5;
 /// The estimated costs of parsing a record and hashing a short key, and of starting a decoder or one of its steps.
 const RECORD_NANOS: usize = 40;
 const DECODER_NANOS: usize = 2_000;
+/// The estimated cost of parsing one of a record's headers.
+const HEADER_NANOS: usize = 5;
 
 /// One record of a batch.
 pub(super) struct StoredRecord<'a> {
@@ -28,19 +29,20 @@ pub(super) struct StoredRecord<'a> {
     pub(super) is_tombstone: bool,
     /// The whole record, including its length.
     pub(super) bytes: &'a [u8],
+    headers: usize,
 }
 
 impl StoredRecord<'_> {
     /// The estimated cost of parsing the record and hashing its key.
     #[inline]
     pub(super) fn nanos(&self) -> usize {
-        RECORD_NANOS + self.key.map_or(0, <[u8]>::len) / 2
+        RECORD_NANOS + self.key.map_or(0, <[u8]>::len) / 2 + self.headers * HEADER_NANOS
     }
 }
 
 pub(super) enum Step<'a> {
     Record(StoredRecord<'a>),
-    /// Some bytes were decompressed or copied.
+    /// Some bytes were checksummed, decompressed or copied.
     Progress {
         nanos: usize,
     },
@@ -49,6 +51,8 @@ pub(super) enum Step<'a> {
 }
 
 pub(super) struct RecordReader<'a> {
+    /// Present until the batch's checksum is verified.
+    crc: Option<SlicedCrc>,
     payload: Payload<'a>,
     /// The consumed bytes of the payload's current piece.
     position: usize,
@@ -59,22 +63,13 @@ pub(super) struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    /// Verifies the batch's checksum first, since a rewritten batch gets a new one that would hide corruption.
-    pub(super) async fn open(
-        batch: BatchView<'a>,
-        budget: &mut WorkBudget<impl AsyncFnMut()>,
-    ) -> Result<RecordReader<'a>> {
+    /// The first steps verify the batch's checksum, since a rewritten batch gets a new one that would hide corruption.
+    pub(super) fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
         if batch.is_transactional() {
             return Err(Error::new(Code::Unsupported, "the batch is transactional"));
         }
-        if checksum(batch.bytes(), budget).await != batch.crc() {
-            return Err(Error::new(Code::BatchChecksum, "the batch does not match its checksum"));
-        }
-        RecordReader::new(batch)
-    }
-
-    fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
         Ok(RecordReader {
+            crc: Some(SlicedCrc::default()),
             payload: Payload::new(batch)?,
             position: 0,
             spanning: Vec::new(),
@@ -94,29 +89,18 @@ impl<'a> RecordReader<'a> {
         Ok(())
     }
 
-    /// Reads up to the next record that matches, and returns its offset.
-    pub(super) async fn find(
-        &mut self,
-        budget: &mut WorkBudget<impl AsyncFnMut()>,
-        matches: impl Fn(&StoredRecord<'_>) -> bool,
-    ) -> Result<Option<Offset>> {
-        loop {
-            let nanos = match self.step()? {
-                Step::Record(record) if matches(&record) => return Ok(Some(record.offset)),
-                Step::Record(record) => record.nanos(),
-                Step::Progress { nanos } => nanos,
-                Step::End => return Ok(None),
-            };
-            if budget.count(nanos) {
-                budget.pause().await;
-            }
-        }
+    /// The last `bytes` of the record that the latest step returned.
+    #[inline]
+    pub(super) fn record_tail(&self, bytes: usize) -> &[u8] {
+        let read =
+            if self.is_spanning_complete { &self.spanning } else { &self.payload.piece()[..self.position] };
+        &read[read.len() - bytes..]
     }
 
     /// Must not be called again after the end or an error, except after [`RecordReader::rewind`].
     #[inline]
     pub(super) fn step(&mut self) -> Result<Step<'_>> {
-        if self.spanning.is_empty() {
+        if self.spanning.is_empty() && self.crc.is_none() {
             let rest = &self.payload.piece()[self.position..];
             if let Some(bytes) = record_bytes(rest)?.filter(|bytes| *bytes <= rest.len()) {
                 let record = &self.payload.piece()[self.position..][..bytes];
@@ -124,10 +108,17 @@ impl<'a> RecordReader<'a> {
                 return self.parser.parse(record).map(Step::Record);
             }
         }
-        self.step_across_pieces()
+        self.step_between_records()
     }
 
-    fn step_across_pieces(&mut self) -> Result<Step<'_>> {
+    fn step_between_records(&mut self) -> Result<Step<'_>> {
+        if let Some(crc) = &mut self.crc {
+            let nanos = crc.step(self.parser.batch.bytes());
+            if nanos.is_none() && self.crc.take().is_some_and(|crc| crc.value() != self.parser.batch.crc()) {
+                return Err(Error::new(Code::BatchChecksum, "the batch does not match its checksum"));
+            }
+            return Ok(Step::Progress { nanos: nanos.unwrap_or(0) });
+        }
         if std::mem::take(&mut self.is_spanning_complete) {
             self.spanning.clear();
             return Ok(Step::Progress { nanos: 0 });
@@ -155,15 +146,6 @@ impl<'a> RecordReader<'a> {
         self.is_spanning_complete = true;
         self.parser.parse(&self.spanning).map(Step::Record)
     }
-}
-
-/// The checksum of a whole batch.
-pub(super) async fn checksum(batch: &[u8], budget: &mut WorkBudget<impl AsyncFnMut()>) -> u32 {
-    let mut crc = SlicedCrc::new(batch);
-    while let Some(bytes) = crc.step() {
-        budget.spend(RECORD_NANOS + bytes / 8).await;
-    }
-    crc.value()
 }
 
 /// The size of the record that `bytes` starts with; `None` if its length is incomplete.
@@ -236,7 +218,8 @@ impl<'a> RecordParser<'a> {
             delta.ok_or_else(|| malformed("a record's offset is out of order or outside its batch"))?;
         self.delta_min = delta + 1;
         let (key, value) = (reader.nullable()?, reader.nullable()?);
-        for _ in 0..reader.len()? {
+        let headers = reader.len()?;
+        for _ in 0..headers {
             let header_key_bytes = reader.len()?;
             reader.take(header_key_bytes)?;
             reader.nullable()?;
@@ -245,7 +228,7 @@ impl<'a> RecordParser<'a> {
             return Err(malformed("a record has trailing bytes after its headers"));
         }
         let offset = self.batch.base_offset().plus(u64::from(delta));
-        Ok(StoredRecord { offset, timestamp, key, is_tombstone: value.is_none(), bytes })
+        Ok(StoredRecord { offset, timestamp, key, is_tombstone: value.is_none(), bytes, headers })
     }
 }
 

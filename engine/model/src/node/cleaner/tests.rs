@@ -82,7 +82,7 @@ fn empty_map(dirty: std::ops::Range<u64>, bytes_max: usize) -> KeyMap {
 }
 
 fn add(map: &mut KeyMap, bytes: &[u8]) -> Result<Mapped> {
-    run_unpaused(map.add(view(bytes), &mut WorkBudget::new(async || {})))
+    map.add(view(bytes)).finish()
 }
 
 /// The map of everything from `from` on.
@@ -93,15 +93,14 @@ fn map_of(from: u64, log: &[Vec<u8>]) -> KeyMap {
 }
 
 fn filter_with(filter: &mut BatchFilter, bytes: &[u8], map: &KeyMap, horizon: u64) -> Result<Filtered> {
-    run_unpaused(filter.filter(view(bytes), map, Offset(horizon), &mut WorkBudget::new(async || {})))
+    filter.filter(view(bytes), map, Offset(horizon)).finish()
 }
 
 fn filter_log(log: &[Vec<u8>], map: &KeyMap, horizon: u64) -> Vec<Vec<u8>> {
     let mut filter = BatchFilter::new();
     let remains = |bytes: &Vec<u8>| {
         let filtered = filter_with(&mut filter, bytes, map, horizon).unwrap();
-        let loses =
-            run_unpaused(loses_records(view(bytes), map, Offset(horizon), &mut WorkBudget::new(async || {})));
+        let loses = loses_records(view(bytes), map, Offset(horizon)).finish();
         assert_eq!(loses, Ok(filtered != Filtered::Unchanged));
         match filtered {
             Filtered::Unchanged => Some(bytes.clone()),

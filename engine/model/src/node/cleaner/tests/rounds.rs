@@ -1,7 +1,6 @@
 //! Tests of the key map: where rounds end, its memory, and its pauses.
 
 use super::*;
-use std::cell::Cell;
 
 const NONE: Compression = Compression::None;
 
@@ -71,22 +70,24 @@ fn the_last_tombstone_counts_records_without_a_key_but_not_empty_values() {
     assert_eq!(last(vec![delete(1), (None, put(0).1), put(3)]), Some(Offset(1)));
 }
 
+fn count_pauses(budget: &mut WorkBudget, mut job: impl Job) -> usize {
+    std::iter::repeat_with(|| budget.run(&mut job).unwrap()).take_while(Option::is_none).count()
+}
+
 #[test]
 fn large_batches_large_records_and_many_small_batches_all_pause() {
-    let pauses = Cell::new(0);
-    let mut budget = WorkBudget::new(async || pauses.update(|count| count + 1));
+    let budget = &mut WorkBudget::default();
     for codec in Compression::ALL {
         let large_record = (put("large").0, Some(vec![7; 1 << 20]));
         let bytes = stored(codec, 0, (0..10_000).map(|at| put(at % 9_000)).chain([large_record]));
         let mut map = empty_map(0..u64::MAX, KEY_MAP_BYTES);
-        run_unpaused(map.add(view(&bytes), &mut budget)).unwrap();
-        assert!(pauses.take() >= 20, "{codec:?}");
-        run_unpaused(BatchFilter::new().filter(view(&bytes), &map, Offset(0), &mut budget)).unwrap();
-        assert!(pauses.take() >= 15, "{codec:?}");
+        assert!(count_pauses(budget, map.add(view(&bytes))) >= 20, "{codec:?}");
+        assert!(
+            count_pauses(budget, BatchFilter::new().filter(view(&bytes), &map, Offset(0))) >= 15,
+            "{codec:?}"
+        );
     }
     let mut map = empty_map(0..u64::MAX, KEY_MAP_BYTES);
-    for offset in 0..5_000 {
-        run_unpaused(map.add(view(&stored(NONE, offset, [put(offset)])), &mut budget)).unwrap();
-    }
-    assert!(pauses.take() >= 10);
+    let add_one = |offset| count_pauses(budget, map.add(view(&stored(NONE, offset, [put(offset)]))));
+    assert!((0..5_000).map(add_one).sum::<usize>() >= 10);
 }
