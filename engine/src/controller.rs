@@ -256,6 +256,8 @@ impl<B: IoBackend> Controller<B> {
             self.enable_feature(Feature::CompressionValidation).await?;
         }
         if command.settings().is_some_and(TopicSettings::names_compact) {
+            // The feature is irreversible, so a command that will be rejected must not enable it.
+            self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::Compaction).await?;
         }
         let outcome = self.commit(command).await?;

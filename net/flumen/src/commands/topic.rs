@@ -226,10 +226,13 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
 
 fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) -> Result<()> {
     let warnings = warnings::of_change(node_client, args)?;
+    let warn =
+        |warning: Option<String>| warning.iter().for_each(|text| print::note(&format!("warning: {text}")));
     // Adding partitions needs another right than changing settings.
     if !args.changes().is_empty() || args.partitions.is_none() {
         node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
     }
+    warn(warnings.settings);
     if let Some(partitions) = args.partitions
         && node_client.topic(&args.name)?.partitions.len() != partitions as usize
     {
@@ -239,7 +242,7 @@ fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) 
             &node_client::settings(),
         )?;
     }
-    warnings.iter().for_each(|warning| print::note(&format!("warning: {warning}")));
+    warn(warnings.partitions);
     if let Some(replicas) = args.replicas {
         admin_operations::submit_and_wait(
             node_client,
@@ -346,7 +349,15 @@ fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicD
         }
         partitions.push(shown);
     }
-    let compaction = is_compacted(topic).then(|| compaction_state::fetch(node_client, topic)).transpose()?;
+    let compaction = is_compacted(topic).then(|| {
+        compaction_state::fetch(node_client, topic).unwrap_or_else(|error| {
+            print::note(&format!(
+                "note: failed to get the state of compaction of {}: {}",
+                topic.name, error.message
+            ));
+            Vec::new()
+        })
+    });
     Ok(TopicDetails {
         compaction: compaction.map(|all| all.iter().map(|one| Replica::new(one, State::of(one))).collect()),
         name: topic.name.clone(),

@@ -69,7 +69,11 @@ fn mistakes_with_compacted_topics_get_a_warning_or_a_remedy() {
     assert_eq!(output_text(&alter("--set cleanup.policy=compact")), "changed t\n", "it has no records");
     node.ok(&words("topic alter t --unset cleanup.policy"));
     node.produce(&["t"], "no key\n");
-    assert_output(&alter("--set cleanup.policy=compact"), 0, "records of t that have no key");
+    assert_output(
+        &alter("--set cleanup.policy=compact --partitions 900000"),
+        64,
+        "records of t that have no key",
+    );
 
     assert_output(
         &node.feed(&words("produce t -K :"), b"a:1\nb\nc:3\n"),

@@ -186,6 +186,10 @@ fn a_topic_with_odd_compaction_settings_stays_alterable_and_is_compacted_only_on
         let admin = Admin::connect(&backend).await;
         let (odd, compact) = (("max.compaction.lag.ms", "-1"), (POLICY, SET, Some("compact")));
         assert_eq!(admin.create(topic("new", &[odd, (POLICY, "compact")])).await.0, INVALID_CONFIG);
+        assert_eq!(
+            admin.create(topic("new", &[(POLICY, "compact")]).with_num_partitions(900_000)).await.0,
+            37
+        );
         assert_eq!(admin.create(topic("old", &[odd])).await.0, 0);
         assert_eq!(admin.change("old", &[("delete.retention.ms", SET, Some("-2"))]).await.0, 0);
 

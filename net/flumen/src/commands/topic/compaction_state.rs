@@ -4,6 +4,7 @@ use crate::commands::node_client::NodeClient;
 use crate::print::table::{Align, Table};
 use crate::print::units;
 use flumen_engine::compaction::CompactionHoldReason;
+use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::topic::{CLEANUP_POLICY, includes_compact};
 use flumen_model::{PartitionNumber, Result, UnixMillis};
 use flumen_wire::TopicMetadata;
@@ -50,15 +51,23 @@ pub(super) enum State {
 impl State {
     pub(super) fn of(replica: &ReplicaCompaction) -> State {
         let report = &replica.report;
-        match () {
-            () if !replica.error.is_empty() => State::Offline,
-            () if report.pass_bytes_total > 0 => State::Cleaning,
-            // The minimum lag only defers the newest records.
-            () if !["", CompactionHoldReason::MinLag.name()].contains(&report.hold.as_str()) => State::Held,
-            () if report.is_pending => State::Waiting,
-            () => State::Idle,
+        if !replica.error.is_empty() {
+            State::Offline
+        } else if report.pass_bytes_total > 0 {
+            State::Cleaning
+        } else if is_held(report) {
+            State::Held
+        } else if report.is_pending {
+            State::Waiting
+        } else {
+            State::Idle
         }
     }
+}
+
+/// Whether something keeps a replica from cleaning. The minimum lag only defers the newest records.
+pub(super) fn is_held(report: &CompactionReport) -> bool {
+    !report.hold.is_empty() && report.hold != CompactionHoldReason::MinLag.name()
 }
 
 /// One replica in the output.
@@ -106,10 +115,10 @@ impl Replica {
     pub(super) fn state_text(&self) -> String {
         let state = format!("{:?}", self.state).to_lowercase();
         match (self.progress_percent, &self.detail) {
-            (Some(percent), _) => format!("{state}, {percent}%"),
-            (None, Some(detail)) if self.state == State::Offline => detail.clone(),
-            (None, Some(detail)) => format!("{state}: {detail}"),
-            (None, None) => state,
+            (Some(percent), _) if self.state == State::Cleaning => format!("{state}, {percent}%"),
+            (_, Some(detail)) if self.state == State::Offline => detail.clone(),
+            (_, Some(detail)) => format!("{state}: {detail}"),
+            (_, None) => state,
         }
     }
 }

@@ -1,15 +1,17 @@
 //! The progress of `flumen topic compact`: each replica's report compared with its partition's target. No I/O.
 
-use crate::commands::topic::compaction_state::{Replica, State};
+use crate::commands::topic::compaction_state::{Replica, State, is_held};
 use crate::print::units;
-use flumen_model::PartitionNumber;
+use flumen_model::{NodeId, PartitionNumber};
 use flumen_wire::node::{CompactionTarget, ReplicaCompaction};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 /// The most partitions or replicas that the text lists.
 const LISTED_MAX: usize = 20;
 
+#[derive(Default)]
 struct PartitionProgress {
     /// The first target that a leader accepted, or else the latest error. A later target would never be reached
     /// while producers write.
@@ -17,6 +19,10 @@ struct PartitionProgress {
     replicas: Vec<ReplicaCompaction>,
     /// The size of the largest replica before the request. A follower may not have the newest records yet.
     bytes_before: u64,
+    /// The nodes that were seen cleaning.
+    started: BTreeSet<NodeId>,
+    /// Those that were seen held afterwards. They retry forever, so their further attempts are not progress.
+    failed: BTreeSet<NodeId>,
 }
 
 impl PartitionProgress {
@@ -42,6 +48,7 @@ impl PartitionProgress {
             // A batch that has to stay whole keeps the cleaned offset low.
             State::Held if report.cleaned < target.up_to => State::Held,
             _ if report.passed >= target.up_to && is_past_order => State::Done,
+            State::Cleaning if is_held(report) && self.failed.contains(&replica.node) => State::Held,
             State::Idle => State::Waiting,
             state => state,
         }
@@ -54,8 +61,7 @@ pub(super) struct Progress(Vec<PartitionProgress>);
 impl Progress {
     /// Starts with the reports from before the request.
     pub(super) fn new(partitions: usize, before: Vec<ReplicaCompaction>) -> Progress {
-        let empty = |_| PartitionProgress { target: None, replicas: Vec::new(), bytes_before: 0 };
-        let mut progress = Progress((0..partitions).map(empty).collect());
+        let mut progress = Progress((0..partitions).map(|_| PartitionProgress::default()).collect());
         progress.update(before);
         for partition in &mut progress.0 {
             partition.bytes_before = partition.replicas.iter().map(|one| one.report.bytes).max().unwrap_or(0);
@@ -86,6 +92,11 @@ impl Progress {
         self.0.iter_mut().for_each(|partition| partition.replicas.clear());
         for replica in replicas {
             if let Some(partition) = self.0.get_mut(replica.partition.0 as usize) {
+                match State::of(&replica) {
+                    State::Cleaning => drop(partition.started.insert(replica.node)),
+                    State::Held => partition.failed.extend(partition.started.get(&replica.node)),
+                    _ => {}
+                }
                 partition.replicas.push(replica);
             }
         }
@@ -304,6 +315,19 @@ mod tests {
             assert_eq!((states(&progress), progress.is_active()), (vec![state], is_active));
             assert!(!progress.is_settled() && progress.fraction() <= 0.25);
         }
+    }
+
+    #[test]
+    fn the_retries_of_a_pass_that_keeps_failing_do_not_keep_the_command_waiting() {
+        let held = CompactionReport { hold: "disk_full".to_owned(), is_pending: true, ..at(0) };
+        let retrying = CompactionReport { pass_bytes_total: 4, ..held.clone() };
+        let recovered = CompactionReport { hold: String::new(), ..retrying.clone() };
+        let mut progress = requested(100, &[]);
+        let seen = [&held, &retrying, &held, &retrying, &recovered].map(|report| {
+            progress.update(replicas(&[Some(report.clone())]));
+            progress.is_active()
+        });
+        assert_eq!(seen, [false, true, false, false, true]);
     }
 
     #[test]
