@@ -202,27 +202,8 @@ async fn run_script(context: &Rc<ClusterContext>) {
     }
     let topology_changed = backend.spawn(TopologyChanger::new(context).run());
     let workload = compacted.clone().map(|topic| backend.spawn(topic.run_workload()));
-    let mut under_way = Vec::new();
-    for fault in context.plan.faults.clone() {
-        if !context.wait(fault.after).await {
-            return;
-        }
-        if context.plan.sync_with_operator || context.plan.sync_with_members {
-            let known = context.sync_points();
-            let within = if context.plan.sync_with_first_records {
-                10 * SYNC_POINT_TIMEOUT
-            } else {
-                SYNC_POINT_TIMEOUT
-            };
-            context.cluster.until(within, || context.sync_points() > known).await;
-        }
-        match context.plan.is_one_by_one {
-            true => check_failover(context, &steady, fault).await,
-            false => under_way.push(backend.spawn(fault.inject(context.clone()))),
-        }
-    }
-    for fault in under_way {
-        fault.await;
+    if !inject_faults(context, &steady).await {
+        return;
     }
     if let Some(workload) = workload {
         workload.await;
@@ -247,6 +228,33 @@ async fn run_script(context: &Rc<ClusterContext>) {
     }
     verify::all_replicas_caught_up(context).await;
     verify::all_records_readable(context).await;
+}
+
+/// Injects the faults of the plan, and waits until they have ended. Returns false if a violation came first.
+async fn inject_faults(context: &Rc<ClusterContext>, steady: &[Rc<Progress>]) -> bool {
+    let mut under_way = Vec::new();
+    for fault in context.plan.faults.clone() {
+        if !context.wait(fault.after).await {
+            return false;
+        }
+        if context.plan.sync_with_operator || context.plan.sync_with_members {
+            let known = context.sync_points();
+            let within = if context.plan.sync_with_first_records {
+                10 * SYNC_POINT_TIMEOUT
+            } else {
+                SYNC_POINT_TIMEOUT
+            };
+            context.cluster.until(within, || context.sync_points() > known).await;
+        }
+        match context.plan.is_one_by_one {
+            true => check_failover(context, steady, fault).await,
+            false => under_way.push(context.backend.spawn(fault.inject(context.clone()))),
+        }
+    }
+    for fault in under_way {
+        fault.await;
+    }
+    true
 }
 
 /// Injects one fault and checks that the other nodes serve all clients before it ends.
