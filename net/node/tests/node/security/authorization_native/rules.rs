@@ -118,11 +118,7 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             vec![(R::Copy(request), None)]
         }
         K::CopyCompacted => {
-            let request = node::CopyCompactedRequest {
-                raft_group: RaftGroupId::METADATA,
-                from: Offset(0),
-                to: Offset(0),
-            };
+            let request = node::CopyCompactedRequest { raft_group: group, from: Offset(0), to: Offset(0) };
             vec![(R::CopyCompacted(request), None)]
         }
         K::ListUsers => on_cluster(R::ListUsers(node::ListUsersRequest {}), Describe),
