@@ -4,6 +4,7 @@
 
 mod check;
 mod cleaner;
+mod pacer;
 mod reader;
 mod round;
 

@@ -94,6 +94,8 @@ pub struct OpenFiles<B: IoBackend> {
     pub(super) dir_syncs: DirSyncs,
     /// A directory fsync failed, so it is unknown which directory entries are durable.
     pub(super) dir_sync_failed: Cell<bool>,
+    /// Replaced segments are deleted in small steps.
+    pub(crate) is_deletion_throttled: Cell<bool>,
 }
 
 impl<B: IoBackend> OpenFiles<B> {
@@ -108,6 +110,7 @@ impl<B: IoBackend> OpenFiles<B> {
             recycled: RecycledFiles::default(),
             dir_syncs: DirSyncs::default(),
             dir_sync_failed: Cell::new(false),
+            is_deletion_throttled: Cell::new(false),
         }
     }
 

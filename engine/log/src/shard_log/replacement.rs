@@ -14,6 +14,7 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// A segment replacement in progress. Dropping it aborts it, and leaves its files to
 /// [`ShardLog::delete_replaced`].
@@ -29,6 +30,11 @@ impl<B: IoBackend> Replacement<B> {
     /// The total size of the appended batches.
     pub fn bytes(&self) -> u64 {
         self.output.stored_bytes()
+    }
+
+    /// Spreads the writes of large batches, with this pause between their chunks. Zero writes them at once.
+    pub fn set_chunk_pause(&self, pause: Duration) {
+        self.output.set_chunk_pause(pause);
     }
 }
 
@@ -193,6 +199,11 @@ impl<B: IoBackend> ShardLog<B> {
             segments.delete_checkpointed(&self.backend, deletable).await?;
         }
         Ok(())
+    }
+
+    /// Sets whether [`ShardLog::delete_replaced`] frees space in small steps, which appends do not notice.
+    pub fn throttle_deletion_of_replaced(&self, is_throttled: bool) {
+        self.open_files.is_deletion_throttled.set(is_throttled);
     }
 
     /// The first segment that is marked for a rewrite, sealed if it was active. Replacing it clears the mark.

@@ -212,7 +212,7 @@ impl Limits {
             scrub_interval_ms: 7 * 24 * 3_600_000,
             catch_up_bytes_per_second: 64 << 20,
             compaction_map_bytes: 64 << 20,
-            compaction_bytes_per_second: 128 << 20,
+            compaction_bytes_per_second: 32 << 20,
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,

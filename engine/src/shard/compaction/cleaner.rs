@@ -31,6 +31,14 @@ impl<B: IoBackend> Shard<B> {
         if is_busy != was_busy {
             slots.report_busy(is_busy);
         }
+        self.log.throttle_deletion_of_replaced(self.is_cleaner_throttled());
+    }
+
+    /// Whether the rate limit applies now.
+    pub(super) fn is_cleaner_throttled(&self) -> bool {
+        self.compaction.node.get().is_some_and(|(_, slots)| slots.is_node_busy())
+            && self.limits.compaction_bytes_per_second > 0
+            && !self.log.is_full()
     }
 
     pub(super) fn queue_round(&self, replica: Rc<CompactedReplica<B>>) {

@@ -2,6 +2,7 @@
 //! segments front to back: those that lose records are replaced, and the others only get a new cleaned offset.
 //! Every step leaves a valid log, so a round can end anywhere.
 
+use super::pacer::Pacer;
 use super::reader::BatchReader;
 use super::{BadBatch, CompactedReplica};
 use crate::compaction::PassSummary;
@@ -10,28 +11,22 @@ use crate::compaction::progress::RoundPlan;
 use crate::raft_replica::is_sole_replica;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
-use flumen_io::{IoBackend, Mono};
+use flumen_io::IoBackend;
 use flumen_log::segment::ReadBudget;
 use flumen_log::{Cleaning, Origin, Replacement, RollLimits, SegmentInfo};
 use flumen_model::batch::{BatchView, Batches};
-use flumen_model::node::cleaner::{BatchFilter, Filtered, Job, KeyMap, Mapped, WorkBudget, loses_records};
+use flumen_model::node::cleaner::{BatchFilter, Filtered, KeyMap, Mapped, loses_records};
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// The size of a read request and of a write, of which one each is in flight. An append waits behind them in
 /// the device, so their size matters more for its latency than their rate.
-const IO_BYTES: usize = 128 * 1024;
-/// While the node takes no appends, requests are this many times as large.
-const IDLE_FACTOR: usize = 4;
+const IO_BYTES: usize = 64 * 1024;
+/// The same while the cleaner is not throttled. Reads are then split into two requests.
+const UNTHROTTLED_IO_BYTES: usize = 512 * 1024;
 /// Replaced files are deleted once they total this much. Each deletion costs two checkpoints.
 const DELETE_BYTES_MIN: u64 = 16 << 20;
-/// At the default dirty ratio, a pass reads and writes this many bytes for each byte that was appended.
-const BYTES_PER_APPENDED_BYTE: u64 = 4;
-/// The longest sleep between two checks for an interruption, and the most unused time that the rate limit
-/// carries over.
-const PACE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a round has found and done, also if it fails.
 #[derive(Default)]
@@ -61,18 +56,20 @@ pub(super) async fn run<B: IoBackend>(
         plan,
         outcome,
         done: RoundPlan { dirty: plan.dirty.clone(), horizon },
-        work: TimeSlices { backend, budget: WorkBudget::default() },
+        pacer: Pacer::new(shard),
         filter: BatchFilter::new(),
-        reads: [1, IDLE_FACTOR].map(|factor| ReadBudget::new(factor * IO_BYTES, IO_BYTES)),
+        reads: [
+            ReadBudget::new(IO_BYTES, IO_BYTES),
+            ReadBudget::new(UNTHROTTLED_IO_BYTES, UNTHROTTLED_IO_BYTES / 2),
+        ],
         unmapped: None,
-        paced_until: backend.now(),
         undeleted_bytes: 0,
     };
     let mut result = round.map_keys(&mut map).await;
     if result.is_ok() {
         result = round.clean_segments(&map).await;
     }
-    round.work.run(map.release()).await?;
+    round.pacer.run(map.release()).await?;
     if result.as_ref().is_err_and(|error| error.code == Code::Corrupt) && !is_sole_replica(log) {
         // This starts the repair. A sole replica would become read-only, so there the pass is only held.
         result = shard.check_read(&replica.partition, result).await;
@@ -84,23 +81,6 @@ pub(super) async fn run<B: IoBackend>(
     Ok(round.done)
 }
 
-/// The runner of the cleaner's jobs, which yields between their time slices.
-struct TimeSlices<'a, B> {
-    backend: &'a B,
-    budget: WorkBudget,
-}
-
-impl<B: IoBackend> TimeSlices<'_, B> {
-    async fn run<J: Job>(&mut self, mut job: J) -> Result<J::Output> {
-        loop {
-            match self.budget.run(&mut job)? {
-                Some(output) => return Ok(output),
-                None => self.backend.yield_now().await,
-            }
-        }
-    }
-}
-
 struct Round<'a, B: IoBackend> {
     shard: &'a Shard<B>,
     replica: &'a CompactedReplica<B>,
@@ -108,13 +88,12 @@ struct Round<'a, B: IoBackend> {
     outcome: &'a mut RoundOutcome,
     /// The plan, cut to the keys that fit into the map.
     done: RoundPlan,
-    work: TimeSlices<'a, B>,
+    pacer: Pacer<'a, B>,
     filter: BatchFilter,
-    /// The read budgets for a busy and for an idle node.
+    /// The read budgets for a throttled and for an unthrottled round.
     reads: [ReadBudget; 2],
     /// The base offsets of the first and the last batch whose keys are not in the map.
     unmapped: Option<(Offset, Offset)>,
-    paced_until: Mono,
     undeleted_bytes: u64,
 }
 
@@ -155,7 +134,7 @@ impl<B: IoBackend> Round<'_, B> {
                 if batch.base_offset() >= dirty.end {
                     break 'reading;
                 }
-                match self.work.run(map.add(batch)).await {
+                match self.pacer.run(map.add(batch)).await {
                     Ok(Mapped::Added) => {}
                     Ok(Mapped::Full) => {
                         self.done.dirty.end = map.end();
@@ -304,7 +283,7 @@ impl<B: IoBackend> Round<'_, B> {
                 if batch.base_offset() >= end {
                     return Ok(false);
                 }
-                match self.work.run(loses_records(batch, map, self.done.horizon)).await {
+                match self.pacer.run(loses_records(batch, map, self.done.horizon)).await {
                     Ok(true) => return Ok(true),
                     Ok(false) => {}
                     Err(error) => {
@@ -330,7 +309,7 @@ impl<B: IoBackend> Round<'_, B> {
         while let Some(runs) = self.read(&mut reader).await? {
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 let filtered = match (run.intact_to..self.reach()).contains(&batch.base_offset()) {
-                    true => self.work.run(self.filter.filter(batch, map, self.done.horizon)).await,
+                    true => self.pacer.run(self.filter.filter(batch, map, self.done.horizon)).await,
                     false => Ok(Filtered::Unchanged),
                 };
                 // The batches are copied, because a few small ones would pin many read buffers.
@@ -347,7 +326,9 @@ impl<B: IoBackend> Round<'_, B> {
                         buffer.extend_from_slice(batch.bytes());
                     }
                 }
-                if buffer.len() >= if self.is_node_busy() { IO_BYTES } else { IDLE_FACTOR * IO_BYTES } {
+                if buffer.len()
+                    >= if self.shard.is_cleaner_throttled() { IO_BYTES } else { UNTHROTTLED_IO_BYTES }
+                {
                     self.write(buffer, replacement).await?;
                 }
             }
@@ -365,46 +346,30 @@ impl<B: IoBackend> Round<'_, B> {
     }
 
     fn reader(&self, range: Range<Offset>) -> BatchReader<B> {
-        let budget = &self.reads[usize::from(!self.is_node_busy())];
+        let budget = &self.reads[usize::from(!self.shard.is_cleaner_throttled())];
         BatchReader::new(&self.shard.backend, budget, &self.replica.partition, range)
     }
 
     async fn read(&mut self, reader: &mut BatchReader<B>) -> Result<Option<Vec<Bytes>>> {
+        self.pacer.wait(|| self.check_interrupted()).await?;
+        let began = self.shard.backend.now();
         let runs = reader.next().await?;
         let bytes = runs.iter().flatten().map(|run| run.len() as u64).sum();
         self.outcome.totals.bytes_read += bytes;
-        self.pace(bytes).await?;
-        Ok(runs)
+        self.pacer.charge(began, bytes);
+        self.check_interrupted().map(|()| runs)
     }
 
     async fn write(&mut self, buffer: &mut BytesMut, replacement: &mut Replacement<B>) -> Result<()> {
-        let bytes = buffer.len() as u64;
-        if bytes > 0 {
+        if !buffer.is_empty() {
+            self.pacer.wait(|| self.check_interrupted()).await?;
+            let (began, bytes) = (self.shard.backend.now(), buffer.len() as u64);
+            replacement.set_chunk_pause(self.pacer.chunk_pause());
             self.shard.log.append_replacement(replacement, &[buffer.split().freeze()]).await?;
+            self.outcome.totals.bytes_written += bytes;
+            self.pacer.charge(began, bytes);
         }
-        self.outcome.totals.bytes_written += bytes;
-        self.pace(bytes).await
-    }
-
-    /// Applies the rate limit. It rises with the growth of compacted partitions, or producers could outrun the
-    /// cleaner until the disk is full.
-    async fn pace(&mut self, bytes: u64) -> Result<()> {
-        let (shard, backend) = (self.shard, &self.shard.backend);
-        let limit = shard.limits.compaction_bytes_per_second;
-        let rate = limit.saturating_add(BYTES_PER_APPENDED_BYTE * shard.compaction.growth.get()).max(1);
-        let earliest = Mono(backend.now().0.saturating_sub(PACE_INTERVAL.as_nanos() as u64));
-        self.paced_until =
-            self.paced_until.max(earliest).plus(Duration::from_micros(bytes * 1_000_000 / rate));
-        while limit > 0 && self.is_node_busy() && !shard.log.is_full() && backend.now() < self.paced_until {
-            self.check_interrupted()?;
-            backend.sleep(self.paced_until.since(backend.now()).min(PACE_INTERVAL)).await;
-        }
-        self.paced_until = self.paced_until.min(backend.now());
-        self.check_interrupted()
-    }
-
-    fn is_node_busy(&self) -> bool {
-        self.shard.compaction.node.get().is_some_and(|(_, slots)| slots.is_node_busy())
+        Ok(())
     }
 
     fn check_interrupted(&self) -> Result<()> {

@@ -8,6 +8,12 @@ use flumen_io::IoBackend;
 use flumen_model::Result;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
+
+/// The size of a truncation and the pause after it, while producers write to the node and while they do not. On a
+/// file system that discards freed blocks, an append waits for the whole truncation.
+const THROTTLED_STEP: (u64, Duration) = (512 << 10, Duration::from_millis(5));
+const UNTHROTTLED_STEP: (u64, Duration) = (16 << 20, Duration::from_millis(1));
 
 /// The replaced segments that can be deleted after two more checkpoints.
 pub(crate) struct Deletable {
@@ -72,10 +78,11 @@ impl<B: IoBackend> Segments<B> {
             }
             files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await
         };
+        let step = || if files.is_deletion_throttled.get() { THROTTLED_STEP } else { UNTHROTTLED_STEP };
         let shrunk = match opened {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) => Err(error),
-            Ok(file) => shrink_open(backend, files, &file).await,
+            Ok(file) => shrink_open(backend, files, &file, step).await,
         };
         shrunk.map_err(|error| write_failed(path, "delete", &error))?;
         let _write_lock = self.write_lock.acquire(1).await;

@@ -38,20 +38,24 @@ pub(in crate::segment) async fn remove_file<B: IoBackend>(
 
 async fn shrink<B: IoBackend>(backend: &B, files: &OpenFiles<B>, path: &Path) -> io::Result<()> {
     let file = files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
-    shrink_open(backend, files, &file).await
+    shrink_open(backend, files, &file, || (SHRINK_BYTES, SHRINK_PAUSE)).await
 }
 
-/// Truncates an open file in steps, until it is small enough to unlink.
+/// Truncates an open file in steps, until it is small enough to unlink. `step` returns the size of the next step,
+/// and the pause after it.
 pub(in crate::segment) async fn shrink_open<B: IoBackend>(
     backend: &B,
     files: &OpenFiles<B>,
     file: &B::File,
+    step: impl Fn() -> (u64, Duration),
 ) -> io::Result<()> {
     let mut size = file.size()?;
-    while size > SHRINK_BYTES {
-        size -= SHRINK_BYTES;
+    while let (bytes, pause) = step()
+        && size > bytes
+    {
+        size -= bytes;
         files.with_descriptor(backend, || file.truncate(size)).await?;
-        backend.sleep(SHRINK_PAUSE).await;
+        backend.sleep(pause).await;
     }
     Ok(())
 }

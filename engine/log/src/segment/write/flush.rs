@@ -179,7 +179,12 @@ impl<B: IoBackend> Segments<B> {
         done.bytes += blocks.iter().map(|(_, buf)| buf.bytes().len() as u64).sum::<u64>();
         let write = async {
             for (at, buf) in blocks {
-                self.write(&file, buf, at, base_offset, FileKind::Log).await?;
+                match self.chunk_pause().is_zero() {
+                    true => self.write(&file, buf, at, base_offset, FileKind::Log).await?,
+                    false => {
+                        Box::pin(self.write_slowly(backend, &file, buf.bytes(), at, base_offset)).await?
+                    }
+                }
             }
             Ok(())
         };
@@ -193,6 +198,28 @@ impl<B: IoBackend> Segments<B> {
         written?;
         self.publish(next, batches);
         Ok(ahead.map(Plan::Append))
+    }
+
+    /// Writes blocks one chunk at a time. On a device with a volatile cache, the next durable append waits until
+    /// all that was written before it is flushed.
+    async fn write_slowly(
+        &self,
+        backend: &B,
+        file: &B::File,
+        blocks: &[u8],
+        position: u64,
+        base_offset: u64,
+    ) -> Result<()> {
+        for (number, chunk) in blocks.chunks(CHUNK_BYTES).enumerate() {
+            if number > 0 {
+                backend.sleep(self.chunk_pause()).await;
+            }
+            let mut buf = backend.buf_unzeroed(chunk.len());
+            buf.bytes_mut().copy_from_slice(chunk);
+            self.write(file, buf, position + (number * CHUNK_BYTES) as u64, base_offset, FileKind::Log)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Preallocates space after the end of the active segment, about as much as the partition holds and is

@@ -4,13 +4,16 @@
 use crate::segment::segments::{Segments, SegmentsSpec};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The state of a handle that takes part in a backfill or a segment replacement.
 pub(in crate::segment) struct Staging<B: IoBackend> {
     /// The generation that this handle writes: 0, unless it is the output of a replacement.
     generation: u64,
+    /// Unless it is zero, this handle writes one chunk at a time, with this pause in between.
+    chunk_pause: Cell<Duration>,
     /// The outputs of a running backfill and of a running replacement, in the same directory.
     backfill: RefCell<Option<Rc<Segments<B>>>>,
     pub(in crate::segment) replacement: RefCell<Option<Rc<Segments<B>>>>,
@@ -18,7 +21,12 @@ pub(in crate::segment) struct Staging<B: IoBackend> {
 
 impl<B: IoBackend> Staging<B> {
     pub(in crate::segment) fn new(generation: u64) -> Box<Staging<B>> {
-        Box::new(Staging { generation, backfill: RefCell::default(), replacement: RefCell::default() })
+        Box::new(Staging {
+            generation,
+            chunk_pause: Cell::default(),
+            backfill: RefCell::default(),
+            replacement: RefCell::default(),
+        })
     }
 }
 
@@ -30,6 +38,14 @@ impl<B: IoBackend> Segments<B> {
     /// The generation of the segments that this handle writes.
     pub(in crate::segment) fn generation(&self) -> u64 {
         self.staging.get().map_or(0, |staging| staging.generation)
+    }
+
+    pub(in crate::segment) fn chunk_pause(&self) -> Duration {
+        self.staging.get().map_or(Duration::ZERO, |staging| staging.chunk_pause.get())
+    }
+
+    pub(crate) fn set_chunk_pause(&self, pause: Duration) {
+        self.staging().chunk_pause.set(pause);
     }
 
     pub(in crate::segment) fn backfill_output(&self) -> Option<Rc<Segments<B>>> {
