@@ -11,7 +11,7 @@ use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::backup::BackupSource;
 use flumen_engine::{CompactedChunk, Records};
-use flumen_model::batch::Batches;
+use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
@@ -109,7 +109,10 @@ impl RemoteSource {
     fn count(&mut self, began: Instant, from: Offset, CopyReply { piece, end, .. }: CopyReply) -> Records {
         self.due = began + Duration::from_micros(piece.len() as u64 * 1_000_000 / self.bytes_per_second);
         self.copied.bytes += piece.len() as u64;
-        self.copied.records += Batches::new(&piece).map(|batch| batch.record_count() as u64).sum::<u64>();
+        // The first batch may begin below the log start offset.
+        let records =
+            |batch: BatchView| batch.next_offset().0.saturating_sub(from.0).min(batch.record_count().into());
+        self.copied.records += Batches::new(&piece).map(records).sum::<u64>();
         self.bar.inc(end.0.saturating_sub(from.0));
         // A compacted partition may be copied again as a whole.
         self.bar.set_length(self.bar.position().max(self.bar.length().unwrap_or_default()));
