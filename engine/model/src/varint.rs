@@ -22,12 +22,14 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
+    #[inline]
     pub(crate) fn byte(&mut self) -> Result<u8> {
         let (&first, rest) = self.rest.split_first().ok_or_else(short)?;
         self.rest = rest;
         Ok(first)
     }
 
+    #[inline]
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(len).ok_or_else(short)?;
         self.rest = rest;
@@ -54,7 +56,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Length-prefixed bytes. A length of -1 is null, which differs from empty.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn nullable(&mut self) -> Result<Option<&'a [u8]>> {
         match self.int()? {
             -1 => Ok(None),

@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::ids::Offset;
 use std::ops::Range;
 
-/// The default size of a key map. It holds 2.25 million keys, within 67 million offsets.
+/// The default size of a key map. It holds 2.36 million keys, within 67 million offsets.
 pub const KEY_MAP_BYTES: usize = 64 << 20;
 /// The most records that wait for the rest of their batch to prove readable. A batch with more is read twice.
 const STAGED_RECORDS_MAX: usize = 32 * 1024;
@@ -244,6 +244,7 @@ impl Addition<'_> {
     fn insert(&mut self, first: usize, is_last: bool) -> JobStep<Mapped> {
         let (map, mut total_nanos) = (&mut *self.map, 0);
         let end = map.staged.len().min(first + INSERTS_PER_STEP);
+        map.table.prefetch(map.staged[first..end].iter().filter_map(|record| record.key));
         for index in first..end {
             let Some(nanos) = map.insert(index) else {
                 (map.is_full, map.end) = (true, map.staged[index].offset);
