@@ -40,6 +40,12 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         many_acls.produce("singles_acls", SINGLES, LoadMode::Window),
         secured.produce("no_storm", OPEN, LoadMode::Rate(RATE)),
         secured.produce("handshakes", OPEN, LoadMode::RateDuringStorm(RATE, Storm::Handshakes)),
+        secured.produce_beside(
+            &many_acls,
+            "handshakes_control",
+            OPEN,
+            LoadMode::RateDuringStorm(RATE, Storm::Handshakes),
+        ),
         secured.produce("wrong_passwords", OPEN, LoadMode::RateDuringStorm(RATE, Storm::WrongPasswords)),
     ]);
     Ok(Plan {

@@ -61,11 +61,34 @@ pub struct Produce {
     about: String,
     load: Load,
     press: LoadMode,
+    /// The node that a storm hits, if it is not the subject.
+    neighbor: Option<NodeUnderTest>,
 }
 
 impl NodeUnderTest {
     /// Creates a part that produces `load` to the node.
     pub fn produce(&self, name: &'static str, load: Load, press: LoadMode) -> Box<dyn Part> {
+        Box::new(self.produce_part(name, load, press))
+    }
+
+    /// Like [`NodeUnderTest::produce`], with the storm aimed at another node on the same CPUs. It shows how much of
+    /// a storm's effect is the machine's.
+    pub fn produce_beside(
+        &self,
+        neighbor: &NodeUnderTest,
+        name: &'static str,
+        load: Load,
+        press: LoadMode,
+    ) -> Box<dyn Part> {
+        let part = self.produce_part(name, load, press);
+        Box::new(Produce {
+            about: format!("{} at another node", part.about),
+            neighbor: Some(neighbor.clone()),
+            ..part
+        })
+    }
+
+    fn produce_part(&self, name: &'static str, load: Load, press: LoadMode) -> Produce {
         let until = if load.until == super::Until::Delivered { "delivered to a subscriber" } else { "acked" };
         let size = format!(
             "{} × {} B, {} partitions, until {until}",
@@ -82,7 +105,7 @@ impl NodeUnderTest {
             }
         };
         let name = format!("{name}{}", self.suffix);
-        Box::new(Produce { subject: self.clone(), name, about, load, press })
+        Produce { subject: self.clone(), name, about, load, press, neighbor: None }
     }
 
     /// Creates a part that repeatedly reads `topic` from its first offset.
@@ -161,7 +184,10 @@ impl Produce {
                 run_closed(target.as_mut(), ClosedLoop { window, warm_up: warm_up(length), length })
             }
             LoadMode::Rate(rate) => self.open(rate, None, length),
-            LoadMode::RateDuringStorm(rate, storm) => self.open(rate, Some(storm), length),
+            LoadMode::RateDuringStorm(rate, storm) => match &self.neighbor {
+                Some(neighbor) => neighbor.while_resumed(|| self.open(rate, Some(storm), length)),
+                None => self.open(rate, Some(storm), length),
+            },
             LoadMode::RateBesideReader(rate, topic) => self.beside(rate, topic, length),
         })?;
         let after = self.subject.node.counters()?;
@@ -178,7 +204,7 @@ impl Produce {
         let (before, start) = (self.subject.node.counters()?, Instant::now() + load.warm_up);
         thread::scope(|scope| {
             let watching = scope.spawn(|| watch(self.subject.node.as_ref(), before, start, &over));
-            let (subject, over) = (&self.subject, &over);
+            let (subject, over) = (self.neighbor.as_ref().unwrap_or(&self.subject), &over);
             let storming = storm.map(|storm| scope.spawn(move || storm.run(subject, over)));
             let run = run_open(target.as_mut(), load);
             over.store(true, Ordering::Relaxed);
