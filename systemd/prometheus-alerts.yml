@@ -61,6 +61,12 @@ groups:
         for: 3h
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has been behind with compaction for over 3 hours: flumen topic describe"}
+      - alert: FlumenTransactionOpenTooLong
+        # Raise it if an application keeps transactions open for longer, as Flink does between checkpoints.
+        expr: max by (job) (flumen_transaction_oldest_open_seconds) > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A transaction has been open for over 5 minutes, and holds back consumers: flumen transaction list --open"}
       - alert: FlumenClockSkew
         expr: abs(flumen_clock_skew_seconds) > 10
         for: 5m

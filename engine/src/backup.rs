@@ -3,6 +3,7 @@
 //! previous contents stay readable.
 
 mod compacted;
+mod transactions;
 
 use crate::compacted_chunk::order_of;
 use crate::metadata::{MetadataView, state_replica};
@@ -21,6 +22,12 @@ use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use transactions::{PartialTransactions, check_may_advance};
+
+/// The empty range with which [`BackupSource::compacted_records`] only defers the leader's compaction orders.
+pub const DEFER_COMPACTION: (Offset, Offset) = (Offset(i64::MAX as u64 - 1), Offset(i64::MAX as u64 - 1));
+/// The empty range that ends the deferral.
+pub const RESUME_COMPACTION: (Offset, Offset) = (Offset(i64::MAX as u64), Offset(i64::MAX as u64));
 
 /// The node or cluster that a backup copies from.
 pub trait BackupSource {
@@ -38,6 +45,17 @@ pub trait BackupSource {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> impl Future<Output = Result<CompactedChunk>>;
+    /// Makes the transaction coordinator hold back markers for at most this time, and returns a token. It is called
+    /// only if there are transactions.
+    fn hold_markers(&mut self, _timeout_ms: u64) -> impl Future<Output = Result<u64>> {
+        async { Err(Error::new(Code::Unsupported, "this source cannot copy transactions")) }
+    }
+
+    /// Ends a hold, and returns whether it has lasted until now.
+    fn release_markers(&mut self, _token: u64) -> impl Future<Output = Result<bool>> {
+        async { Ok(false) }
+    }
+
     /// Announces how many records will be copied, for progress reporting.
     fn expect_records(&mut self, records: u64);
 }
@@ -197,11 +215,13 @@ impl<B: IoBackend> BackupShard<B> {
             return Box::pin(CompactedCopy::new(self, &log, source, snapshot)?.run()).await;
         }
         let mut uncheckpointed_bytes = 0;
+        let mut transactions = PartialTransactions::of(&self.machines, raft_group, &snapshot)?;
         while log.high_watermark() < snapshot.next_offset {
             let from = log.high_watermark();
             match source.records(raft_group, (from, snapshot.next_offset)).await {
                 Ok(Records { runs, end }) => {
                     self.log.copy(&log, &snapshot, (&runs, end), &*self.machines).await?;
+                    transactions.iter_mut().for_each(|partial| partial.add(&runs));
                     uncheckpointed_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
                 }
                 // Retention may have deleted the records in the meantime.
@@ -216,6 +236,7 @@ impl<B: IoBackend> BackupShard<B> {
                 Err(error) if error.code == Code::Unsupported => {
                     let newer = RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)?;
                     order_of(&newer)?.ok_or(error)?;
+                    check_may_advance(&snapshot, &newer)?;
                     return Box::pin(self.copy(raft_group, newer, source)).await;
                 }
                 Err(error) => return Err(error),

@@ -13,6 +13,7 @@ mod queues;
 mod requests;
 mod settings;
 mod share_groups;
+mod transactions;
 
 use crate::groups::{AnyGroupResponse, CallId, Coordinator, Effect, Now, Settings, StoreReason};
 use crate::metadata::MetadataView;
@@ -81,6 +82,8 @@ pub struct GroupCoordinator<B: IoBackend> {
     /// When the timer task wakes up next.
     asleep_until: Cell<Mono>,
     wakeup: Notify,
+    /// Notified when this node becomes the active coordinator.
+    pub activated: Notify,
 }
 
 impl<B: IoBackend> GroupCoordinator<B> {
@@ -102,6 +105,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
             queues: RefCell::default(),
             asleep_until: Cell::new(Mono(0)),
             wakeup: Notify::new(),
+            activated: Notify::new(),
         }
     }
 

@@ -22,7 +22,10 @@ pub mod state_machine;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
-pub use flumen_state::{groups, metadata, offsets, partition_snapshot, producers, security, shares};
+pub use flumen_state::{
+    groups, metadata, offsets, open_transactions, partition_snapshot, producers, security, shares,
+    transactions,
+};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
 pub use compacted_chunk::CompactedChunk;
@@ -34,5 +37,5 @@ pub use partition_name::PartitionName;
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
 pub use shard::{
     AcquireLimits, AcquireResult, DeadLetterRange, HoldReason, Inspected, ReplicaLag, RetentionStatus, Shard,
-    ShardConfig, ShardStatus, batch_bytes_max, inspect,
+    ShardConfig, ShardStatus, StableRead, batch_bytes_max, inspect,
 };

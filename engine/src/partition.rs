@@ -9,11 +9,14 @@ mod offset_gap;
 mod reading;
 mod replica;
 mod share_groups;
+mod state;
 mod timestamps;
+mod transactions;
 mod waiters;
 
 pub use reading::TailRead;
-pub(crate) use share_groups::{PartitionState, unknown_share_group};
+pub(crate) use share_groups::unknown_share_group;
+pub(crate) use state::PartitionState;
 
 use crate::PartitionName;
 use crate::ack::{Ack, Acks, Appended, Watcher};
@@ -29,6 +32,7 @@ use flumen_model::batch::{self, BatchView};
 use flumen_model::node::keyless::KeylessRecords;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
+use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
     UnixMillis,
@@ -38,7 +42,9 @@ use load::WriteRate;
 use share_groups::ShareState;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
+use transactions::TransactionState;
 use waiters::Waiters;
 
 /// Kind and version of the partition command that moves the log start offset. See `engine/state/FORMAT.md`.
@@ -79,12 +85,13 @@ pub struct Partition<B: IoBackend> {
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
     shares: ShareState,
+    transactions: RefCell<TransactionState>,
     /// `None` until the first compaction order.
     pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
     /// It has values whose tombstones other replicas may have removed.
     pub(crate) is_behind_horizon: Cell<bool>,
     /// The decoded state of a snapshot that is being installed.
-    prepared: RefCell<Option<PartitionState>>,
+    prepared: RefCell<Option<Box<PartitionState>>>,
     settings: RefCell<Rc<TopicSettings>>,
     /// The offset of the next proposed batch. It is ahead of the high watermark by the uncommitted batches.
     next_offset: Cell<Offset>,
@@ -134,6 +141,7 @@ impl<B: IoBackend> Partition<B> {
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
             shares: ShareState::new(machine.shares),
+            transactions: RefCell::new(machine.transactions),
             orders: RefCell::new(machine.orders),
             is_behind_horizon: Cell::new(false),
             prepared: RefCell::new(None),
@@ -246,7 +254,7 @@ impl<B: IoBackend> Partition<B> {
                 continue;
             }
             let view = BatchView::parse(&entry.data).expect("a batch is validated on arrival");
-            if let Some(sequence) = sequence_of(&view) {
+            if let Some(sequence) = BatchSequence::of(&view) {
                 producers.prepare(entry.index.0, &sequence, view.base_offset(), view.max_timestamp());
             }
         }
@@ -345,8 +353,12 @@ impl<B: IoBackend> Partition<B> {
         }
         let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))
             .map_err(|error| self.named(error))?;
-        let count = view.record_count();
-        let sequence = sequence_of(&view);
+        let (count, sequence, is_transactional) =
+            (view.record_count(), BatchSequence::of(&view), view.is_transactional());
+        // A sole replica may acknowledge `Acks::Quorum` from memory, and a crash would then tear the transaction.
+        let ack = ack.map(|(acks, ack)| {
+            (if is_transactional && is_sole_replica(&self.log) { Acks::Leader } else { acks }, ack)
+        });
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {
             return Err(self.backlogged());
         }
@@ -358,14 +370,8 @@ impl<B: IoBackend> Partition<B> {
         {
             let append_time = stamp.map(|_| timestamp);
             let appended = Appended { base_offset, append_time, log_start: self.log_start() };
-            match (ack, pending) {
-                (Some(ack), Some(index)) => self.waiters.duplicate((Index(index), term), appended, ack),
-                (Some((Acks::Quorum, ack)), None) if self.wants_more_than_majority() => {
-                    self.waiters.hold(self.log.state().start.index, appended, ack);
-                    self.release_held();
-                }
-                (Some((_, ack)), None) => ack.complete(Ok(appended)),
-                (None, _) => {}
+            if let Some(ack) = ack {
+                self.acknowledge_duplicate(appended, pending.map(|index| (Index(index), term)), ack);
             }
             return Ok(false);
         }
@@ -383,27 +389,53 @@ impl<B: IoBackend> Partition<B> {
             self.check_min_insync(driver, self.min_insync())?;
         }
         let base_offset = self.next_base_offset(term);
+        if let Some(BatchSequence { producer: id, epoch, .. }) = sequence {
+            self.admit_to_transaction(driver, ProducerEpoch { id, epoch }, is_transactional, base_offset)?;
+        }
         match stamp {
             Some(now) => batch::stamp_append_time(&mut batch, now),
             None => batch::correct_max_timestamp(&mut batch, times.newest),
         }
         batch::assign(&mut batch, base_offset, term.0);
-        let bytes = batch.len();
-        let index =
-            driver.propose(EntryKind::Batch, freeze(batch)).or_else(|why| self.proposal_error(why))?;
-        self.producers_index.set(index);
-        self.proposed.set((index, term));
+        let index = self.propose_batch(driver, freeze(batch), base_offset..base_offset.plus(count.into()))?;
         if let Some(sequence) = &sequence {
             self.producers.borrow_mut().prepare(index.0, sequence, base_offset, timestamp);
         }
-        self.note_gap(driver, base_offset);
-        self.next_offset.set(base_offset.plus(u64::from(count)));
-        self.in_flight_bytes.set(self.in_flight_bytes.get() + bytes);
         if let Some(ack) = ack {
             let appended = Appended { base_offset, append_time: stamp, log_start: self.log.log_start() };
             self.waiters.append((index, term), appended, ack);
         }
         Ok(true)
+    }
+
+    /// Repeats the response to a batch, once the entry of the original is committed if that is `pending`.
+    fn acknowledge_duplicate(
+        &self,
+        appended: Appended,
+        pending: Option<(Index, Term)>,
+        (acks, ack): (Acks, Ack),
+    ) {
+        match pending {
+            Some(entry) => self.waiters.duplicate(entry, appended, (acks, ack)),
+            None if acks == Acks::Quorum && self.wants_more_than_majority() => {
+                self.waiters.hold(self.log.state().start.index, appended, ack);
+                self.release_held();
+            }
+            None => ack.complete(Ok(appended)),
+        }
+    }
+
+    /// Proposes a batch that has been assigned these offsets.
+    #[inline]
+    fn propose_batch(&self, driver: &mut Driver, batch: Bytes, offsets: Range<Offset>) -> Result<Index> {
+        let bytes = batch.len();
+        let index = driver.propose(EntryKind::Batch, batch).or_else(|why| self.proposal_error(why))?;
+        self.producers_index.set(index);
+        self.proposed.set((index, driver.term()));
+        self.note_gap(driver, offsets.start);
+        self.next_offset.set(offsets.end);
+        self.in_flight_bytes.set(self.in_flight_bytes.get() + bytes);
+        Ok(index)
     }
 
     /// Proposes a partition command, and returns its index and term.
@@ -497,14 +529,4 @@ impl<B: IoBackend> Partition<B> {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
     }
-}
-
-/// The batch's producer id, epoch and sequence, if its producer is idempotent.
-pub(crate) fn sequence_of(view: &BatchView<'_>) -> Option<BatchSequence> {
-    view.producer_id().map(|producer| BatchSequence {
-        producer,
-        epoch: view.producer_epoch(),
-        base_sequence: view.base_sequence(),
-        count: view.last_offset_delta() + 1,
-    })
 }

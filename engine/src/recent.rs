@@ -41,7 +41,13 @@ impl RecentEntries {
         self.bytes += cost(entry);
         self.entries.push_back(entry.clone());
         while self.bytes > BYTES_MAX {
-            let gone = self.entries.pop_front().expect("a cache with bytes has entries");
+            self.evict_to(self.entries[0].index);
+        }
+    }
+
+    /// Evicts the entries up to and including an index.
+    pub(crate) fn evict_to(&mut self, index: Index) {
+        while let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= index) {
             self.bytes -= cost(&gone);
             self.after = gone.index;
         }

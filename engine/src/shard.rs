@@ -36,6 +36,7 @@ mod share_maintenance;
 mod snapshot;
 mod status;
 mod stored_offsets;
+mod transactions;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
@@ -52,6 +53,7 @@ pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
 use snapshot::CatchUpState;
 pub use status::{ReplicaLag, ShardStatus};
+pub use transactions::StableRead;
 
 use crate::PartitionName;
 use crate::ack::{Ack, Acks};

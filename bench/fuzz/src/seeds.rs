@@ -8,6 +8,7 @@ mod logins;
 mod machines;
 mod native_security;
 mod peers;
+pub(crate) mod transactions;
 
 /// A seed: target name, file name and input.
 pub type Seed = (&'static str, String, Vec<u8>);

@@ -18,6 +18,7 @@
 mod builder;
 #[cfg(feature = "compression")]
 mod compressed;
+mod control;
 #[cfg(feature = "compression")]
 mod rewrite;
 mod run;
@@ -29,6 +30,7 @@ pub use builder::{BatchBuilder, Sequence};
 #[cfg(feature = "compression")]
 #[doc(hidden)]
 pub use compressed::CompressedValidator;
+pub(crate) use control::{control_batch, has_control_attribute, transactional_producer};
 #[cfg(feature = "compression")]
 pub(crate) use rewrite::{SlicedCrc, describe_remaining, set_crc};
 pub use run::{Batches, Stop};

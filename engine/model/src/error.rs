@@ -175,6 +175,14 @@ codes! {
     InvalidCredential = 98, Invalid, kafka 93;
     /// A TLS handshake failed, or a certificate or key is unusable.
     Tls = 99, Invalid, kafka 58;
+    /// The request does not fit the state of the producer's transaction.
+    InvalidTransactionState = 110, Invalid, kafka 48;
+    /// The transactional id does not exist: it was never initialized, or has expired.
+    UnknownTransactionalId = 111, Invalid, kafka 49;
+    /// The transaction timeout is outside the range that the coordinator allows.
+    InvalidTransactionTimeout = 112, Invalid, kafka 50;
+    /// The markers of the producer's previous transaction are still being written: retry.
+    ConcurrentTransactions = 113, Retry, kafka 51;
 }
 
 // These stay constants, because the variants' names are in `Debug` output and in released programs' imports.

@@ -7,3 +7,5 @@ pub mod compaction_report;
 pub mod keyless;
 pub mod limits;
 pub mod topic;
+pub mod transaction_report;
+pub mod transactions;

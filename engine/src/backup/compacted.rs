@@ -2,7 +2,9 @@
 //! a partial copy could lack live keys. The records are therefore staged, and become the backup's in one
 //! checkpoint, together with their snapshot.
 
-use super::{BackupShard, BackupSource, check_history};
+use super::{
+    BackupShard, BackupSource, DEFER_COMPACTION, RESUME_COMPACTION, check_history, check_may_advance,
+};
 use crate::CompactedChunk;
 use crate::compacted_chunk::{Admission, NOTHING_STAGED, Receiver, order_of};
 use crate::compaction::CompactionOrder;
@@ -46,7 +48,8 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
         // An interrupted run may have left a whole staged copy.
         segments.remove_orphans(&self.shard.backend).await?;
         self.delete_replaced().await?;
-        let source_bytes = self.source_bytes().await?;
+        let source_bytes =
+            self.source.compacted_records(self.log.raft_group(), DEFER_COMPACTION).await?.stored_bytes;
         let mut is_whole = segments.stored_bytes() > source_bytes.saturating_mul(2)
             || segments.segments() as u64 > SMALL_SEGMENTS_MAX + source_bytes / BACKFILL_SEGMENT_BYTES;
         loop {
@@ -59,7 +62,7 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
             is_whole = true;
         }
         // This only lets the source resume compaction early.
-        drop(self.source_bytes().await);
+        drop(self.source.compacted_records(self.log.raft_group(), RESUME_COMPACTION).await);
         segments.trim(&self.shard.backend, self.log.log_start()).await
     }
 
@@ -124,15 +127,17 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
         let raft_group = self.log.raft_group();
         let snapshot = RaftGroupState::decode(self.source.snapshot(raft_group).await?, raft_group)?;
         check_history(&self.snapshot, &snapshot)?;
+        let snapshot = match check_may_advance(&self.snapshot, &snapshot) {
+            // Retention has deleted records, which needs no later end.
+            Err(_) if snapshot.log_start > self.snapshot.log_start => RaftGroupState {
+                log_start: snapshot.log_start.min(self.snapshot.next_offset),
+                ..self.snapshot.clone()
+            },
+            checked => checked.map(|()| snapshot)?,
+        };
         self.shard.log.follow_snapshot(self.log, &snapshot, self.log.high_watermark());
         (self.order, self.snapshot) = (order_of(&snapshot)?, snapshot);
         Ok(())
-    }
-
-    /// The size of the partition at the source. The request also ends the deferral of compaction orders there.
-    async fn source_bytes(&mut self) -> Result<u64> {
-        let nothing = (Offset(i64::MAX as u64), Offset(i64::MAX as u64));
-        Ok(self.source.compacted_records(self.log.raft_group(), nothing).await?.stored_bytes)
     }
 
     fn count_retry(&mut self) -> Result<()> {

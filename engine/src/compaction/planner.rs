@@ -26,6 +26,8 @@ pub(crate) struct PlanInput<'a> {
     pub(crate) now: UnixMillis,
     /// The timestamp of the first batch that no order covers, if it is known.
     pub(crate) first_dirty_timestamp: Option<UnixMillis>,
+    /// The last stable offset. An open transaction's records may still be aborted, so they supersede nothing.
+    pub(crate) last_stable: Offset,
     /// The dirty ratio does not apply: an operator has requested a pass, or the disk is full.
     pub(crate) is_urgent: bool,
     /// The highest horizon that the leader's own replica could apply.
@@ -80,6 +82,8 @@ pub(crate) enum Plan {
     Idle,
     /// A pass would be due without `min.compaction.lag.ms`.
     TooYoung,
+    /// A pass would be due if a transaction had ended.
+    OpenTransaction,
     Order(CompactionOrder),
 }
 
@@ -106,11 +110,12 @@ impl Planner {
         record(&mut self.finished_passes, input.orders.finished_to(), settings.delete_retention_ms);
     }
 
-    /// The end of the records that are older than `min.compaction.lag.ms`. It is a batch border.
+    /// The end of the records that are stable, and older than `min.compaction.lag.ms`. It is a batch border.
     pub(crate) fn cleanable_end(&self, input: &PlanInput<'_>) -> Offset {
-        input.aged_to(&self.lag_min, input.settings.lag_ms_min, |certain, cutoff| {
+        let aged = input.aged_to(&self.lag_min, input.settings.lag_ms_min, |certain, cutoff| {
             input.layout.stamped_by(certain.max(input.first_dirty()), cutoff)
-        })
+        });
+        aged.min(input.last_stable)
     }
 
     /// Decides on the next order. The leader's own pass for the previous one must have finished.
@@ -135,7 +140,11 @@ impl Planner {
                 time: input.now,
             });
         }
-        self.due_end(input, input.layout.end).map_or(Plan::Idle, |_| Plan::TooYoung)
+        match self.due_end(input, input.layout.end) {
+            None => Plan::Idle,
+            Some(_) if self.cleanable_end(input) == input.last_stable => Plan::OpenTransaction,
+            Some(_) => Plan::TooYoung,
+        }
     }
 
     /// The end of the pass that is due, if records up to `cleanable` may be cleaned.

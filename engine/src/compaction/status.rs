@@ -84,11 +84,13 @@ pub enum CompactionHoldReason {
     BadBatch,
     /// The last pass failed for another reason.
     Failed,
+    /// The dirty records are at or after the start of an open transaction.
+    Transaction,
 }
 
 impl CompactionHoldReason {
     /// All reasons.
-    pub const ALL: [CompactionHoldReason; 8] = [
+    pub const ALL: [CompactionHoldReason; 9] = [
         Self::MinLag,
         Self::Backup,
         Self::Clock,
@@ -97,6 +99,7 @@ impl CompactionHoldReason {
         Self::DiskFull,
         Self::BadBatch,
         Self::Failed,
+        Self::Transaction,
     ];
 
     /// The name in metrics and JSON.
@@ -110,6 +113,7 @@ impl CompactionHoldReason {
             Self::DiskFull => "disk_full",
             Self::BadBatch => "bad_batch",
             Self::Failed => "failed",
+            Self::Transaction => "transaction",
         }
     }
 

@@ -81,6 +81,7 @@ impl Leader {
     fn plan_after(&mut self, ms: u64) -> Plan {
         self.elapsed_ms += ms;
         let input = PlanInput {
+            last_stable: Offset(u64::MAX),
             settings: self.settings,
             segment_bytes: 1 << 20,
             segment_ms: 168 * HOUR,

@@ -52,6 +52,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.cleaned_topics.take();
         self.queues.take();
         self.term.set(Some(term));
+        self.activated.notify_all();
     }
 
     /// Activates and deactivates the coordinator as leadership of the offsets Raft group changes, and runs
@@ -112,7 +113,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
     /// A read barrier: waits until it is certain that this node was the leader at the time of the call, so
     /// that no other node had acknowledged anything newer. One log entry serves all waiters; a sole replica
     /// needs none.
-    pub(super) async fn confirm_leadership(&self) -> Result<()> {
+    ///
+    /// # Errors
+    /// This node is not the leader, or stops being it.
+    pub async fn confirm_leadership(&self) -> Result<()> {
         let (shard, offsets) = (self.shard(), &self.offsets);
         let (term, (last, _)) = (offsets.check_serving()?, offsets.last_and_applied());
         if is_sole_replica(&offsets.log) {
@@ -166,7 +170,9 @@ impl<B: IoBackend> GroupCoordinator<B> {
 
     /// The commands that delete a group's expired offsets, given its current state.
     fn expired(&self, name: &SubscriptionName, now: UnixMillis, unused_ms: u64) -> Vec<Command> {
-        if self.pending_commits.contains(name) {
+        if self.pending_commits.contains(name)
+            || self.offsets.with(|offsets| !offsets.unstable(name.as_str()).is_empty())
+        {
             return Vec::new();
         }
         let coordinator = self.groups.borrow();

@@ -10,7 +10,7 @@ use crate::offsets::{
 };
 use crate::raft_replica::is_sole_replica;
 use flumen_io::IoBackend;
-use flumen_model::{Offset, Result, TopicId};
+use flumen_model::{Code, Offset, Result, TopicId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ impl PendingCommits {
 }
 
 /// A pending offset commit.
-struct PendingCommit<'a> {
+pub(super) struct PendingCommit<'a> {
     all: &'a PendingCommits,
     group: SubscriptionName,
 }
@@ -59,18 +59,35 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     pub(super) async fn commit_offsets(&self, request: CommitOffsets) -> Result<()> {
+        let (commit, _committing) = self.prepare_commit(request, false)?;
+        self.commit(&Command::Commit(commit)).await.map(|_| ())
+    }
+
+    /// Checks a commit against the group's membership. The caller must propose it before anything else can change
+    /// the group, so that the log has the order of these checks.
+    pub(super) fn prepare_commit(
+        &self,
+        request: CommitOffsets,
+        is_transactional: bool,
+    ) -> Result<(Commit, PendingCommit<'_>)> {
         let now = self.now();
         let is_known = self.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
-        self.check_queue_commit(&request)?;
+        // A transactional producer is no reset tool, although older ones do not name their consumer (KIP-447).
+        if !is_transactional {
+            self.check_queue_commit(&request)?;
+        }
         // An existing subscription of any name can be committed to, but a new native one needs a valid native
         // name.
         let subscription = match request.is_native && !is_known {
             true => SubscriptionName::new(&request.group)?,
             false => SubscriptionName::of_group(&request.group)?,
         };
-        self.groups.borrow_mut().check_commit(now, &request, is_known)?;
-        let _committing = self.pending_commits.track(&subscription);
-        // Propose before anything else can change the group, so that the log has the order of these checks.
+        let is_anonymous = request.generation < 0 && request.member.is_empty() && !request.is_native;
+        match self.groups.borrow_mut().check_commit(now, &request, is_known) {
+            Err(error) if is_transactional && (is_anonymous || error.code == Code::RebalanceInProgress) => {}
+            checked => checked?,
+        }
+        let committing = self.pending_commits.track(&subscription);
         if !(is_known || request.is_native || self.groups.borrow().has(&request.group)) {
             // Mark the group of standalone consumers as expirable: without a generation it would count as a
             // native subscription, which never expires.
@@ -79,7 +96,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
             drop(self.propose(&Command::SetGeneration(set)));
         }
         let commit = Commit { subscription, time: now.wall, bounds: self.bounds(), entries: request.offsets };
-        self.commit(&Command::Commit(commit)).await.map(|_| ())
+        Ok((commit, committing))
     }
 
     pub(super) async fn clear_offsets(&self, request: ClearOffsets) -> Result<()> {

@@ -17,14 +17,18 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.handle_request(request.into()).await.map(Q::from_response)
     }
 
-    fn check_active(&self) -> Result<()> {
+    /// Returns the Raft term in which this node is the active coordinator.
+    ///
+    /// # Errors
+    /// Another node is the coordinator, or none is.
+    pub fn check_active(&self) -> Result<u32> {
         // Corrupt offsets are never served, and membership is stored in the same log.
         let term = self.offsets.check_serving()?;
         if self.term.get() != Some(term) {
             let message = "the group coordinator is loading or shutting down; retry";
             return Err(Error::new(Code::NotReady, message));
         }
-        Ok(())
+        Ok(term.0)
     }
 
     /// Handles a consumer group request from any core or node.

@@ -111,7 +111,11 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
     }
 
     fn committed(&self, entry: &Entry) {
-        self.producers.borrow_mut().commit(entry.index.0);
+        let mut producers = self.producers.borrow_mut();
+        producers.commit(entry.index.0);
+        // Only a later release writes a command that fails here, and its feature bit keeps this one out.
+        let _ = self.transactions.borrow_mut().apply(entry, &mut producers);
+        drop(producers);
         if entry.kind == EntryKind::Batch {
             self.stalled.set(false);
             self.load.add(entry.data.len());
@@ -119,7 +123,10 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         } else if is_sole_replica(&self.log) {
             self.recent.borrow_mut().skip(entry);
         } else {
-            self.recent.borrow_mut().push(entry);
+            let mut recent = self.recent.borrow_mut();
+            // A follower that needs older commands also needs batches that have left the cache.
+            recent.evict_to(Index(self.log.segments().map_or(0, |segments| segments.cached_after())));
+            recent.push(entry);
         }
         if entry.kind == EntryKind::Command {
             self.apply_share_command(entry);
@@ -135,6 +142,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
             self.stalled.set(false);
             self.in_flight_bytes.set(0);
             self.shares.drop_acquisitions();
+            self.transactions.borrow_mut().drop_leader_state();
             self.waiters.fail_all(&self.lost_leadership());
         }
         // A leader that starts serving continues after the entries of previous leaders. From then on
@@ -170,7 +178,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
 
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()> {
         *self.prepared.borrow_mut() =
-            Some(PartitionState::restore(machine, limits.producers_per_partition_max)?);
+            Some(Box::new(PartitionState::restore(machine, limits.producers_per_partition_max)?));
         Ok(())
     }
 
@@ -179,6 +187,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         *self.producers.borrow_mut() = prepared.producers;
         self.shares.install_prepared(prepared.shares);
         *self.orders.borrow_mut() = prepared.orders;
+        *self.transactions.borrow_mut() = prepared.transactions;
         let start = self.log.state().start.index;
         self.producers_index.set(start);
         self.proposed.take();

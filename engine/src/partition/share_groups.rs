@@ -1,69 +1,29 @@
-//! A partition's replicated state besides its records: producer sequences and share group acknowledgements.
+//! A partition's share groups. Their acknowledgements are replicated.
 //! The leader also tracks which worker has acquired which records.
 
 use super::Partition;
 use crate::ack::{Ack, AckSink, Acks, Appended};
-use crate::compaction::{CompactionOrder, CompactionOrders};
 use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
-use crate::partition_snapshot::{self, PartitionSnapshot};
-use crate::producers::Producers;
 use crate::raft_replica::Role;
 use crate::shares::{
     Acknowledge, Acquisitions, Command, PartitionBounds, RecordState, Rules, Share, Shares, Terms,
 };
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
-use flumen_replication::{Entry, EntryKind};
+use flumen_replication::{Entry, Index, Term};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The state machine in a partition's checkpoint.
-#[derive(Debug)]
-pub(crate) struct PartitionState {
-    pub(crate) producers: Producers,
-    pub(crate) shares: Shares,
-    pub(crate) orders: Option<Box<CompactionOrders>>,
-}
-
-impl PartitionState {
-    pub(crate) fn new(producers_max: usize) -> PartitionState {
-        PartitionState { producers: Producers::new(producers_max), shares: Shares::default(), orders: None }
-    }
-
-    /// Decodes the state from a checkpoint.
-    pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<PartitionState> {
-        let PartitionSnapshot { producers, shares, orders } = partition_snapshot::split(bytes)?;
-        let producers = match producers.is_empty() {
-            true => Producers::new(producers_max),
-            false => Producers::restore(&producers, producers_max)?,
-        };
-        Ok(PartitionState { producers, shares, orders: orders.map(Box::new) })
-    }
-
-    /// Applies a committed entry other than a batch.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<()> {
-        if entry.kind != EntryKind::Command {
-            return Ok(());
-        }
-        if let Some(command) = Command::decode(&entry.data)? {
-            self.shares.apply(&command);
-        } else if let Some(order) = CompactionOrder::decode(&entry.data)? {
-            self.orders.get_or_insert_default().apply(order);
-        }
-        Ok(())
-    }
-}
-
 /// The share groups of a partition.
 #[derive(Default)]
 pub(super) struct ShareState {
-    ledgers: RefCell<Shares>,
+    pub(super) ledgers: RefCell<Shares>,
     /// The acquired records of each share group, in the current leader term.
     acquisitions: RefCell<BTreeMap<Box<str>, Acquisitions>>,
     /// Each group's non-default settings, as sent by the member that acquired last.
@@ -103,16 +63,6 @@ impl AckSink for CommitNotifier {
 }
 
 impl<B: IoBackend> Partition<B> {
-    /// The serialized state machine for a checkpoint; empty if there is no state.
-    pub(super) fn encode_state(&self) -> Bytes {
-        let producers = self.producers.borrow();
-        let mut out = BytesMut::new();
-        if !producers.is_empty() {
-            producers.snapshot(&mut out);
-        }
-        partition_snapshot::join(out.freeze(), &self.shares.ledgers.borrow(), self.orders.borrow().as_deref())
-    }
-
     /// Applies a committed entry if it is a share group command.
     pub(super) fn apply_share_command(&self, entry: &Entry) {
         // A command that this build cannot decode is rejected earlier: when the directory is opened, or by
@@ -260,9 +210,10 @@ impl<B: IoBackend> Partition<B> {
             by_group.insert(share.into(), Acquisitions::new(ledger));
         }
         let acquisitions = by_group.get_mut(share).expect("it was just inserted");
+        let terms = self.shares.terms.borrow().get(share).copied().unwrap_or_default();
+        let end = self.visible_end(terms.isolation(), end);
         let bounds = PartitionBounds { log_start: self.log_start(), end, start: ledger.start(), now };
         let settings = self.settings();
-        let terms = self.shares.terms.borrow().get(share).copied().unwrap_or_default();
         // This applies even if the topic is no longer a queue: it may become one again, and would then delete
         // the discarded records.
         let rules = Rules::of(&terms, ledger.deletes_acknowledged().then_some(&settings));
@@ -296,12 +247,16 @@ impl<B: IoBackend> Partition<B> {
 
     /// Proposes a partition command. The receiver resolves when it is committed.
     fn propose_awaited(&self, command: Bytes) -> Result<Receiver<Result<()>>> {
-        let place = self.propose_command(command)?;
+        self.propose_command(command).map(|place| self.await_entry(place))
+    }
+
+    /// The receiver resolves when the entry that was just proposed is committed.
+    pub(super) fn await_entry(&self, place: (Index, Term)) -> Receiver<Result<()>> {
         let (sender, receiver) = oneshot();
         let ack = Ack { sink: Rc::new(CommitNotifier(RefCell::new(Some(sender)))), slot: 0 };
         let nothing = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
         self.waiters.append(place, nothing, (Acks::Leader, ack));
-        Ok(receiver)
+        receiver
     }
 }
 

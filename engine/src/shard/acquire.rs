@@ -191,15 +191,18 @@ impl<B: IoBackend> Shard<B> {
                     }
                     Ok(first) => first,
                 };
-            let records = match self.read(partition, first, bytes_max).await {
+            let isolation = share.terms.isolation();
+            let read = async || self.read(partition, first, bytes_max).await;
+            let records = match self.read_stable(partition, first, isolation, read).await {
                 Err(error) if error.code == Code::OffsetOutOfRange && first < partition.log_start() => {
                     continue;
                 }
-                read => read?,
+                read => read?.runs,
             };
-            let gap_end = if records.is_empty() { partition.gap_end(first) } else { first };
+            let gap_end =
+                records.is_empty().then(|| partition.visible_end(isolation, partition.gap_end(first)));
             let mut stored = self.stored_offsets(first, &records).await;
-            stored.add_gap_to(gap_end);
+            stored.add_gap_to(gap_end.unwrap_or(first));
             let bytes: usize = records.iter().map(Bytes::len).sum();
             if stored.is_empty() || (limits.has_records && bytes > limits.bytes_max) {
                 return Ok(AcquireResult::Nothing(None));
@@ -218,10 +221,8 @@ impl<B: IoBackend> Shard<B> {
                     // Other workers may have acquired some or all of the records during the read.
                     let first = acquisitions.first_free(bounds, rules)?.max(first);
                     let records_max = limits.records_from(first, &stored, &records);
-                    let rules = &Rules {
-                        lock: share.terms.lock_ms.map_or(rules.lock, Duration::from_millis),
-                        ..*rules
-                    };
+                    let lock = share.terms.lock_ms.map_or(rules.lock, Duration::from_millis);
+                    let rules = &Rules { lock, ..*rules };
                     let acquired = acquisitions.acquire(holder, &stored, records_max, bounds, rules);
                     Some((acquired, acquisitions.resolve_gaps(&stored)))
                 },
@@ -334,7 +335,7 @@ impl<B: IoBackend> Shard<B> {
         if self.has_share(partition, share) {
             return Ok(counts);
         }
-        let ready = partition.high_watermark().0.saturating_sub(start.0);
+        let ready = partition.last_stable_offset().0.saturating_sub(start.0);
         Ok(self.is_owner(partition, share).then_some((Counts { ready, ..Counts::default() }, start)))
     }
 }

@@ -19,7 +19,7 @@ use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
-use crate::partition::{Partition, PartitionState, log_start_of, sequence_of};
+use crate::partition::{Partition, PartitionState, log_start_of};
 use crate::state_machine::ReplicatedStateMachine;
 use crate::table::RaftGroupTable;
 use bytes::BytesMut;
@@ -29,7 +29,6 @@ use flumen_log::journal::ScanReport;
 use flumen_log::recovery::{self, OrphanFrames, RecoveredRaftGroup, Replay};
 use flumen_log::segment::SegmentCorruption;
 use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
-use flumen_model::batch::BatchView;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
@@ -112,14 +111,6 @@ impl Replay for StateMachines {
             }
             (RaftGroupId::OFFSETS, EntryKind::Command) => {
                 reject_unsupported(self.offsets.apply(entry.index.0, &entry.data))?;
-            }
-            (_, EntryKind::Batch) => {
-                let view = BatchView::parse(&entry.data)?;
-                if let (Some(sequence), Some(machine)) =
-                    (sequence_of(&view), self.partitions.get_mut(&raft_group))
-                {
-                    machine.producers.replay(&sequence, view.base_offset(), view.max_timestamp());
-                }
             }
             _ => {
                 self.partitions.get_mut(&raft_group).map_or(Ok(()), |machine| machine.apply(entry))?;

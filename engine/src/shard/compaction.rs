@@ -168,7 +168,9 @@ impl<B: IoBackend> CompactedReplica<B> {
     }
 
     fn hold(&self, state: &ReplicaState) -> Option<CompactionHold> {
-        use CompactionHoldReason::{Backup, BadBatch, Clock, Corrupt, DiskFull, Failed, Incomplete};
+        use CompactionHoldReason::{
+            Backup, BadBatch, Clock, Corrupt, DiskFull, Failed, Incomplete, Transaction,
+        };
         let (reason, detail) = if let Some(corruption) = self.partition.corruption() {
             (Corrupt, format!("records from offset {} on are corrupt; run `flumen check`", corruption.from))
         } else if !self.partition.log.is_complete() {
@@ -193,6 +195,7 @@ impl<B: IoBackend> CompactedReplica<B> {
             let detail = match reason {
                 Backup => "a backup is copying the partition",
                 Clock => "the clocks of a majority of the nodes are unknown; start the offline nodes",
+                Transaction => "a transaction is open; see `flumen transaction list`",
                 _ => "the dirty records are younger than min.compaction.lag.ms",
             };
             (reason, detail.to_owned())

@@ -9,6 +9,7 @@ use crate::raft_replica::is_sole_replica;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Compression};
+use flumen_model::node::transactions::Isolation;
 use flumen_model::records::Records;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use std::ops::ControlFlow;
@@ -167,6 +168,25 @@ impl<B: IoBackend> Shard<B> {
             )),
             _ => self.search_time(partition, time).await,
         }
+    }
+
+    /// As [`Shard::offset_for_time`], within what a reader with this isolation level sees.
+    ///
+    /// # Errors
+    /// As [`Shard::offset_for_time`].
+    pub async fn visible_offset_for_time(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<B>>,
+        time: i64,
+        isolation: Isolation,
+    ) -> Result<OffsetAndTimestamp> {
+        let found = self.offset_for_time(partition, time).await?;
+        let (none, end) = (UnixMillis(-1), partition.visible_end(isolation, partition.high_watermark()));
+        Ok(match time {
+            TIME_LATEST => OffsetAndTimestamp { offset: Some(end), timestamp: none },
+            _ if time == TIME_EARLIEST || found.offset < Some(end) => found,
+            _ => OffsetAndTimestamp { offset: None, timestamp: none },
+        })
     }
 
     async fn search_time(

@@ -10,6 +10,7 @@ use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
+use flumen_model::batch::BatchView;
 use flumen_model::{NodeId, Offset, RaftGroupId, ShardId};
 use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
 use std::rc::Rc;
@@ -57,7 +58,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Whether this replica can accept a message's batches. A message without batches, such as a log start
-    /// move, is accepted even on a full disk, because it frees space.
+    /// move, is accepted even on a full disk, because it frees space. So are markers, without which consumers
+    /// could not read on.
     fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(bytes) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if bytes > self.batch_bytes_max {
@@ -71,7 +73,8 @@ impl<B: IoBackend> Shard<B> {
             );
             return false;
         }
-        !self.is_full_for(raft_group) && !self.closing.get()
+        let is_marker = |batch: &Bytes| BatchView::parse(batch).is_ok_and(|batch| batch.is_control());
+        (!self.is_full_for(raft_group) || message.batches().all(is_marker)) && !self.closing.get()
     }
 
     /// Reports that an append or snapshot message could not be sent to a remote replica.

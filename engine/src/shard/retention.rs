@@ -108,7 +108,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The local clock, or the majority's if the local one is far from it in either direction.
-    pub(super) fn corrected_time(&self) -> UnixMillis {
+    pub fn corrected_time(&self) -> UnixMillis {
         let local = UnixMillis(self.backend.wall_ms());
         let majority = self.retention.policy.borrow().time.for_expiry(self.backend.now(), local);
         majority
@@ -122,7 +122,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The time by which records expire; `None` while the clocks of a majority are unknown.
-    pub(super) fn expiry_time(&self) -> Option<UnixMillis> {
+    pub fn expiry_time(&self) -> Option<UnixMillis> {
         self.retention.policy.borrow().time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))
     }
 

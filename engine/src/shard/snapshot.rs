@@ -4,7 +4,7 @@
 
 use super::Shard;
 use super::event_summary::summarize;
-use crate::compacted_chunk::order_of;
+use crate::partition_snapshot;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
@@ -188,8 +188,15 @@ impl<B: IoBackend> Shard<B> {
         let bytes = snapshot.len();
         let state = RaftGroupState::decode(snapshot, raft_group)?;
         // The snapshot may arrive before the metadata that enables its format.
-        if !raft_group.is_state() && order_of(&state)?.is_some() {
-            self.log.enable_feature(Feature::Compaction).await?;
+        if !raft_group.is_state() {
+            let parts = partition_snapshot::split(&state.machine)?;
+            let features = [
+                parts.orders.map(|_| Feature::Compaction),
+                parts.transactions.map(|_| Feature::Transactions),
+            ];
+            for feature in features.into_iter().flatten() {
+                self.log.enable_feature(feature).await?;
+            }
         }
         if !self.admits(bytes.min(WRITE_GROUP_BYTES_MAX)) {
             return Err(Error::new(Code::Busy, "the journal has no capacity for the snapshot"));

@@ -25,15 +25,17 @@ impl<B: IoBackend> Shard<B> {
         first
     }
 
-    /// Which offsets have a record, given the result of a read at `from`. It may not cover all the batches.
+    /// Which offsets have a user's record, given the result of a read at `from`. It may not cover all the batches.
     pub(super) async fn stored_offsets(&self, from: Offset, runs: &[Bytes]) -> StoredOffsets {
         let mut stored = StoredOffsets::new(from);
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
-            self.visit_records(batch, |records| {
-                stored.add_records(records);
-                stored.runs() <= RUNS_MAX
-            })
-            .await;
+            if !batch.is_control() {
+                self.visit_records(batch, |records| {
+                    stored.add_records(records);
+                    stored.runs() <= RUNS_MAX
+                })
+                .await;
+            }
             if stored.runs() > RUNS_MAX {
                 break;
             }

@@ -1,5 +1,5 @@
 //! Deterministic state machines: cluster metadata, committed offsets, consumer groups, share groups,
-//! idempotent producers and compaction orders.
+//! idempotent producers, transactions and compaction orders.
 //! The same commands in the same order give the same state on every replica. Time and
 //! random bits are passed in as values; the crate uses no disk, socket or task.
 #![forbid(unsafe_code)]
@@ -8,7 +8,10 @@ pub mod compaction;
 pub mod groups;
 pub mod metadata;
 pub mod offsets;
+pub mod open_transactions;
 pub mod partition_snapshot;
 pub mod producers;
 pub mod security;
+mod shared_map;
 pub mod shares;
+pub mod transactions;

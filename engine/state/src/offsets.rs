@@ -8,8 +8,8 @@
 mod command;
 mod generation;
 mod settings;
-mod shared_map;
 mod snapshot;
+mod staged;
 mod standalone;
 mod subscription;
 #[cfg(test)]
@@ -20,8 +20,12 @@ pub use generation::{Generation, GroupMember, Protocol};
 pub use settings::{AllSettings, UpdateSettings};
 pub use subscription::{OffsetAndMetadata, Subscription, SubscriptionName};
 
+use crate::shared_map::SharedMap;
+use crate::transactions::Transactions;
+use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::{Code, Error, PartitionNumber, Result, TopicId, UnixMillis};
-use shared_map::SharedMap;
+use staged::StagedOffsets;
+use std::collections::BTreeSet;
 use subscription::bytes_of_generation;
 
 /// The result of a command.
@@ -35,6 +39,8 @@ pub enum Outcome {
     Forgotten(u64),
     /// This many subscriptions have expired.
     Expired(u64),
+    /// A transactional id has changed, and has this producer now.
+    Producer(ProducerEpoch),
 }
 
 /// The state machine of the offsets Raft group. A clone is cheap and unaffected by later changes.
@@ -44,8 +50,10 @@ pub struct Offsets {
     applied: u64,
     subscriptions: SharedMap<SubscriptionName, Subscription>,
     settings: AllSettings,
-    /// The size of all subscriptions and settings in a snapshot.
+    staged: SharedMap<SubscriptionName, StagedOffsets>,
+    /// The size of all subscriptions, settings and staged offsets in a snapshot.
     bytes: u64,
+    transactions: Transactions,
 }
 
 impl Offsets {
@@ -76,7 +84,22 @@ impl Offsets {
             Command::Expire { now, unused_ms } => Ok(self.expire(now, unused_ms)),
             Command::SetGeneration(set) => self.set_generation(set),
             Command::UpdateSettings(update) => self.update_settings(update),
+            Command::Transaction(change) => self
+                .with_transactions(|transactions, offsets| transactions.apply(*change, offsets))
+                .map(Outcome::Producer),
         }
+    }
+
+    /// The state of the transaction coordinator.
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
+    }
+
+    fn with_transactions<T>(&mut self, change: impl FnOnce(&mut Transactions, &mut Offsets) -> T) -> T {
+        let mut transactions = std::mem::take(&mut self.transactions);
+        let result = change(&mut transactions, self);
+        self.transactions = transactions;
+        result
     }
 
     /// The index of the last command that was applied; 0 before the first.
@@ -115,6 +138,9 @@ impl Offsets {
         let Commit { subscription: name, time, bounds, entries } = commit;
         let subscription = self.subscriptions.get(&name);
         let growth: u64 = entries.iter().map(|entry| growth_by(subscription, entry)).sum();
+        let superseded = self.staged.get(&name).map(|_| {
+            (name.clone(), BTreeSet::from_iter(entries.iter().map(|entry| (entry.topic, entry.partition))))
+        });
         let subscription = self.reserve(name, growth, bounds)?;
         let (mut new, mut old) = (0, 0);
         for entry in entries {
@@ -124,6 +150,9 @@ impl Offsets {
         }
         subscription.touch(time);
         self.bytes = self.bytes + new - old;
+        if let Some((name, keys)) = superseded {
+            self.unstage(&name, |key| keys.contains(key));
+        }
         Ok(Outcome::Committed)
     }
 
@@ -160,6 +189,7 @@ impl Offsets {
     fn delete(&mut self, name: &SubscriptionName) -> Result<Outcome> {
         let subscription = self.subscriptions.remove(name).ok_or_else(|| unknown(name))?;
         self.bytes -= subscription.bytes(name);
+        self.unstage(name, |_| true);
         Ok(Outcome::Deleted)
     }
 
@@ -175,6 +205,7 @@ impl Offsets {
             }
         }
         self.bytes -= bytes;
+        self.staged.clone().iter().for_each(|(group, _)| self.unstage(group, |key| key.0 == topic));
         Outcome::Forgotten(count)
     }
 
@@ -190,6 +221,8 @@ impl Offsets {
             _ => partitions.iter().filter_map(|&number| subscription.take(topic, number)).collect(),
         };
         self.bytes -= forgotten.iter().map(OffsetAndMetadata::bytes).sum::<u64>();
+        let numbers = BTreeSet::from_iter(partitions);
+        self.unstage(name, |key| key.0 == topic && (numbers.is_empty() || numbers.contains(&key.1)));
         Ok(Outcome::Forgotten(forgotten.len() as u64))
     }
 

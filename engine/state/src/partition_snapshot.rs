@@ -1,8 +1,9 @@
-//! The state machine in a partition's checkpoint. From its first compaction order on it is a list of tagged
-//! parts; until then it keeps the formats of earlier releases. See the crate's `FORMAT.md`.
+//! The state machine in a partition's checkpoint. From its first compaction order or transaction on it is a
+//! list of tagged parts; until then it keeps the formats of earlier releases. See the crate's `FORMAT.md`.
 
 use crate::compaction::CompactionOrders;
 use crate::metadata::flat::{ReadContext, Reader, put_count};
+use crate::open_transactions::OpenTransactions;
 use crate::shares::{self, Shares};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Result};
@@ -11,6 +12,7 @@ const VERSION: u16 = 3;
 const PRODUCERS: u16 = 1;
 const SHARE_GROUPS: u16 = 2;
 const COMPACTION: u16 = 3;
+const TRANSACTIONS: u16 = 4;
 
 const READING: ReadContext = ReadContext { what: "partition snapshot", malformed: Code::Corrupt };
 
@@ -23,19 +25,35 @@ pub struct PartitionSnapshot {
     pub shares: Shares,
     /// `None` if the partition never had a compaction order.
     pub orders: Option<CompactionOrders>,
+    /// `None` if the partition was never part of a transaction.
+    pub transactions: Option<OpenTransactions>,
 }
 
 /// Encodes the parts in the lowest version that can hold them.
-pub fn join(producers: Bytes, shares: &Shares, orders: Option<&CompactionOrders>) -> Bytes {
-    let Some(orders) = orders else { return shares::join(producers, shares) };
-    let (mut ledgers, mut compaction) = (BytesMut::new(), BytesMut::new());
+pub fn join(
+    producers: Bytes,
+    shares: &Shares,
+    orders: Option<&CompactionOrders>,
+    transactions: Option<&OpenTransactions>,
+) -> Bytes {
+    if orders.is_none() && transactions.is_none() {
+        return shares::join(producers, shares);
+    }
+    let [mut ledgers, mut compaction, mut open] = <[BytesMut; 3]>::default();
     if !shares.is_empty() {
         shares::put_ledgers(&mut ledgers, shares);
     }
-    orders.put(&mut compaction);
-    let parts = [(PRODUCERS, &producers[..]), (SHARE_GROUPS, &ledgers[..]), (COMPACTION, &compaction[..])];
+    orders.inspect(|orders| orders.put(&mut compaction));
+    transactions.inspect(|transactions| transactions.put(&mut open));
+    let parts = [
+        (PRODUCERS, &producers[..]),
+        (SHARE_GROUPS, &ledgers[..]),
+        (COMPACTION, &compaction[..]),
+        (TRANSACTIONS, &open[..]),
+    ];
     let parts = parts.iter().filter(|(_, part)| !part.is_empty());
-    let mut out = BytesMut::with_capacity(32 + producers.len() + ledgers.len() + compaction.len());
+    let mut out =
+        BytesMut::with_capacity(32 + producers.len() + ledgers.len() + compaction.len() + open.len());
     out.put_u16_le(VERSION);
     put_count(&mut out, parts.clone().count());
     for (tag, part) in parts {
@@ -53,7 +71,7 @@ pub fn join(producers: Bytes, shares: &Shares, orders: Option<&CompactionOrders>
 pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
     if !bytes.starts_with(&VERSION.to_le_bytes()) {
         let (producers, shares) = shares::split(bytes)?;
-        return Ok(PartitionSnapshot { producers, shares, orders: None });
+        return Ok(PartitionSnapshot { producers, shares, orders: None, transactions: None });
     }
     let mut reader = Reader::new(bytes, READING);
     reader.u16()?;
@@ -68,12 +86,15 @@ pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
             PRODUCERS => snapshot.producers = bytes.slice_ref(part.bytes(len)?),
             SHARE_GROUPS => snapshot.shares = shares::read_ledgers(&mut part)?,
             COMPACTION => snapshot.orders = Some(CompactionOrders::read(&mut part)?),
+            TRANSACTIONS => snapshot.transactions = Some(OpenTransactions::read(&mut part)?),
             _ => return Err(reader.unsupported(tag, VERSION)),
         }
         part.end()?;
     }
-    if snapshot.orders.is_none() {
-        return Err(reader.malformed("it has no compaction order, so it must be version 1 or 2"));
+    if snapshot.orders.is_none() && snapshot.transactions.is_none() {
+        return Err(
+            reader.malformed("it has no compaction order or transaction, so it must be version 1 or 2")
+        );
     }
     reader.end()?;
     Ok(snapshot)

@@ -19,7 +19,7 @@ use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 use history::ProducerHistory;
 use slab::Slab;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Marks the absence of a slot or queue entry.
 const NONE: u64 = u64::MAX;
@@ -104,6 +104,8 @@ pub struct Producers {
     newest: usize,
     oldest: usize,
     known: usize,
+    /// The producers with an open transaction. They are never evicted, so no transaction gets a duplicate.
+    pinned: BTreeSet<ProducerId>,
 }
 
 impl Producers {
@@ -120,6 +122,7 @@ impl Producers {
             newest: END,
             oldest: END,
             known: 0,
+            pinned: BTreeSet::new(),
         }
     }
 
@@ -215,6 +218,15 @@ impl Producers {
         let batch = BatchMetadata::new(sequence, base_offset, timestamp);
         let key = self.slot_of(sequence.producer);
         self.remember(key, sequence.epoch, batch);
+    }
+
+    /// Exempts a producer from eviction, or ends the exemption.
+    pub fn set_pinned(&mut self, producer: ProducerId, is_pinned: bool) {
+        if is_pinned {
+            self.pinned.insert(producer)
+        } else {
+            self.pinned.remove(&producer)
+        };
     }
 
     /// Whether a producer has a history or a batch in flight.
@@ -334,8 +346,9 @@ impl Producers {
         slot.evicted.iter_mut().for_each(|evicted| evicted.remember(epoch, batch));
         slot.history.remember(epoch, batch);
         self.link_newest(key);
-        if self.known > self.producers_max {
-            self.forget(self.oldest);
+        if self.known > self.producers_max + self.pinned.len() {
+            let oldest = self.by_last_use().find(|slot| !self.pinned.contains(&slot.producer));
+            self.forget(self.by_id[&oldest.expect("there are more producers than pinned ones").producer]);
         }
     }
 

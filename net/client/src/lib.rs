@@ -23,6 +23,9 @@
 //! Unreachable nodes are retried forever, which is logged through `tracing`; [`Client::ping`] detects a wrong
 //! address immediately.
 //!
+//! **Transactions.** A [`TransactionalProducer`] writes to several partitions, and commits a subscriber's offsets, all or
+//! nothing. Subscribers and workers see only committed records.
+//!
 //! **Security.** [`Client::with_security`] turns on TLS and a login; see [`Security`]. When the nodes refuse the
 //! client's certificate or credentials, the pending records and calls fail with `Tls` or `AuthenticationFailed`,
 //! and the client connects again only for the next send, read or call. A missing right fails only the record,
@@ -51,6 +54,7 @@ mod servers;
 mod settings;
 mod target;
 mod tokio_api;
+mod transaction;
 
 pub use crate::core::admin::{Subscription, TopicDescription};
 pub use crate::core::producer::ProducerSettings;
@@ -60,7 +64,8 @@ pub use record::{Header, NewRecord, Record, RecordMetadata};
 pub use security::{PasswordMechanism, Security};
 pub use servers::Servers;
 pub use settings::Settings;
-pub use tokio_api::{Admin, Client, Delivery, Job, Producer, Subscriber, Worker};
+pub use tokio_api::{Admin, Client, Delivery, Job, Producer, Subscriber, TransactionalProducer, Worker};
+pub use transaction::{CommitError, TransactionSettings};
 
 /// Ids, errors and record batches: the crate `flumen-model` without the tables that belong to the node.
 ///

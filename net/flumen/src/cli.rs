@@ -12,6 +12,7 @@ pub(crate) mod records;
 pub(crate) mod security;
 pub(crate) mod security_mode;
 pub(crate) mod topic;
+pub(crate) mod transaction;
 pub(crate) mod user;
 pub(crate) mod values;
 
@@ -34,6 +35,7 @@ use security::SecurityCommand;
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
 use topic::{GroupCommand, TopicCommand};
+use transaction::TransactionCommand;
 use user::UserCommand;
 
 /// A durable log in one binary.
@@ -101,6 +103,9 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups and named subscriptions.
     #[command(subcommand, visible_alias = "subscription", aliases = ["groups", "subscriptions"])]
     Group(GroupCommand),
+    /// List, describe and abort transactions.
+    #[command(subcommand, alias = "transactions")]
+    Transaction(TransactionCommand),
     /// Show the status of a running node and its shards.
     Status,
     /// Inspect a cluster, reassign partitions, and drain or remove nodes.

@@ -21,6 +21,7 @@ mod recover;
 pub(crate) mod security;
 pub(crate) mod status;
 mod topic;
+mod transaction;
 mod user;
 
 pub(crate) use bench::run as bench;
@@ -45,6 +46,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Security(command) => security::run(command, servers, output)?,
         Command::User(command) => user::run(command, &servers()?, credentials::path(cli).as_deref(), output)?,
         Command::Acl(command) => acl::run(command, &servers()?, output)?,
+        Command::Transaction(command) => transaction::run(command, &servers()?, output)?,
         Command::Quota(command) => quota::run(command, &servers()?, output)?,
         Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),

@@ -261,7 +261,7 @@ AMONG_SEVERAL = [
 ON_THREE_NODES = ["kafka-python", "confluent-kafka", "confluent-kafka-848", "java", "java-848", "java-3.9", "java-2.8"]
 ON_THREE_NODES += ["aiokafka", "franz-go", "sarama", "share-groups"]
 # These run only on three nodes, with the CLUSTER_SETTINGS of their scenarios.
-ONLY_ON_THREE_NODES = ["connect", "streams", "mirrormaker", "debezium", "librdkafka"]
+ONLY_ON_THREE_NODES = ["connect", "streams", "mirrormaker", "debezium", "librdkafka", "transactions", "exactly_once"]
 
 
 def module_of(name):

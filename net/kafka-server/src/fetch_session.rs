@@ -6,6 +6,7 @@ use bytes::Bytes;
 use flumen_kafka::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use flumen_kafka::{CurrentLeader, TopicRef, codes};
 use flumen_model::Offset;
+use flumen_model::node::transactions::AbortedTransaction;
 use std::collections::BTreeMap;
 
 /// The memory per topic of a session, apart from its name and partitions. Most of it is one B-tree node.
@@ -17,7 +18,9 @@ pub(crate) struct PartitionResponse {
     pub(crate) error: i16,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
+    pub(crate) last_stable: Offset,
     pub(crate) records: Vec<Bytes>,
+    pub(crate) aborted: Vec<AbortedTransaction>,
     /// The current leader, if that is another broker.
     pub(crate) leader: Option<CurrentLeader>,
     /// Nothing has changed since the session's last response, so the partition is omitted.
@@ -182,6 +185,7 @@ mod tests {
             partitions: vec![part(*number, *offset)],
         });
         FetchRequest {
+            isolation: Default::default(),
             wait_ms: 0,
             bytes_min: 0,
             bytes_max: 0,

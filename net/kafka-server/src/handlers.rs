@@ -24,6 +24,8 @@ mod records;
 mod share_fetch;
 mod share_groups;
 mod topics;
+mod transaction_admin;
+mod transactions;
 mod users;
 
 use crate::connection::Connection;
@@ -64,8 +66,8 @@ impl<B: IoBackend> Connection<B> {
                 return Box::pin(self.$handler(decode(header, body)?, header)).await
             };
         }
-        if is_group_member_api(header.api) {
-            // The group coordinator runs on shard 0.
+        if is_for_coordinator(header.api) {
+            // The coordinators run on shard 0.
             self.record_owners([ShardId(0)], body.len());
         }
         let response = match header.api {
@@ -88,7 +90,14 @@ impl<B: IoBackend> Connection<B> {
             Api::ListGroups => cold!(list_groups, await),
             Api::DeleteGroups => cold!(delete_groups, in pieces),
             Api::OffsetDelete => cold!(delete_offsets, await),
-            Api::InitProducerId => cold!(init_producer, await),
+            Api::InitProducerId
+            | Api::AddPartitionsToTxn
+            | Api::AddOffsetsToTxn
+            | Api::TxnOffsetCommit
+            | Api::EndTxn => Box::pin(self.dispatch_producer(header, body)).await?,
+            Api::WriteTxnMarkers => cold!(abort_transactions, in pieces),
+            Api::DescribeTransactions => cold!(describe_transactions, in pieces),
+            Api::ListTransactions => cold!(list_transactions, in pieces),
             Api::CreateTopics => cold!(create_topics, in pieces),
             Api::DeleteTopics => cold!(delete_topics, in pieces),
             Api::CreatePartitions => cold!(create_partitions, in pieces),
@@ -209,7 +218,7 @@ impl<B: IoBackend> Connection<B> {
     async fn call_shards<Q, A, R>(
         &self,
         queries: Vec<(ShardId, Q)>,
-        request: fn(Vec<Q>) -> R,
+        request: impl Fn(Vec<Q>) -> R,
     ) -> Vec<Result<A>>
     where
         R: Request<Response = Vec<Result<A>>>,
@@ -240,11 +249,17 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// Whether a member of a consumer group sends this request regularly.
-fn is_group_member_api(api: Api) -> bool {
+/// Whether a member of a consumer group, or a transactional producer, sends this request regularly.
+fn is_for_coordinator(api: Api) -> bool {
     matches!(
         api,
-        Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::ConsumerGroupHeartbeat | Api::OffsetCommit
+        Api::JoinGroup
+            | Api::SyncGroup
+            | Api::Heartbeat
+            | Api::ConsumerGroupHeartbeat
+            | Api::OffsetCommit
+            | Api::EndTxn
+            | Api::TxnOffsetCommit
     )
 }
 

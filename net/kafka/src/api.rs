@@ -73,7 +73,7 @@ apis! {
     /// Returns a group's committed offsets.
     OffsetFetch = 9, 1 to 9 of 10, flexible 6, WITHOUT_RECORDS, OFFSET_FETCH,
         "10 names topics by id; clients go on with 9";
-    /// Returns the broker that coordinates a group.
+    /// Returns the broker that coordinates a group or a transactional id.
     FindCoordinator = 10, 0 to 6 of 6, flexible 3, WITHOUT_RECORDS, FIND_COORDINATOR, "";
     /// Joins a group.
     JoinGroup = 11, 0 to 9 of 9, flexible 6, WITHOUT_RECORDS, JOIN_GROUP, "";
@@ -98,10 +98,23 @@ apis! {
     DeleteTopics = 20, 1 to 6 of 6, flexible 4, WITHOUT_RECORDS, DELETE_TOPICS, "";
     /// Advances log start offsets.
     DeleteRecords = 21, 0 to 2 of 2, flexible 2, WITHOUT_RECORDS, DELETE_RECORDS, "";
-    /// Assigns an id to an idempotent producer.
+    /// Assigns an id and an epoch to an idempotent or transactional producer.
     InitProducerId = 22, 0 to 5 of 5, flexible 2, WITHOUT_RECORDS, INIT_PRODUCER_ID, "";
     /// Returns the end offset of a leader epoch.
     OffsetForLeaderEpoch = 23, 2 to 4 of 4, flexible 4, WITHOUT_RECORDS, OFFSET_FOR_LEADER_EPOCH, "";
+    /// Adds partitions to a transaction.
+    AddPartitionsToTxn = 24, 0 to 3 of 5, flexible 3, WITHOUT_RECORDS, ADD_PARTITIONS_TO_TXN,
+        "4 and 5 are only for requests between Kafka's brokers";
+    /// Announces offsets for a transaction.
+    AddOffsetsToTxn = 25, 0 to 4 of 4, flexible 3, WITHOUT_RECORDS, ADD_OFFSETS_TO_TXN, "";
+    /// Commits or aborts a transaction.
+    EndTxn = 26, 0 to 5 of 5, flexible 3, WITHOUT_RECORDS, END_TXN, "";
+    /// Aborts a transaction for an operator.
+    WriteTxnMarkers = 27, 1 to 1 of 2, flexible 1, WITHOUT_RECORDS, WRITE_TXN_MARKERS,
+        "2 adds a field that only Kafka's brokers set";
+    /// Adds a group's offsets to a transaction.
+    TxnOffsetCommit = 28, 0 to 5 of 6, flexible 3, WITHOUT_RECORDS, TXN_OFFSET_COMMIT,
+        "6 names topics by id; clients go on with 5";
     /// Lists the ACLs that match a filter.
     DescribeAcls = 29, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, DESCRIBE_ACLS, "";
     /// Creates ACLs.
@@ -146,6 +159,10 @@ apis! {
     DescribeCluster = 60, 0 to 2 of 2, flexible 0, WITHOUT_RECORDS, DESCRIBE_CLUSTER, "";
     /// Lists the active producers of a partition.
     DescribeProducers = 61, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, DESCRIBE_PRODUCERS, "";
+    /// Describes transactional ids.
+    DescribeTransactions = 65, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, DESCRIBE_TRANSACTIONS, "";
+    /// Lists transactional ids.
+    ListTransactions = 66, 0 to 2 of 2, flexible 0, WITHOUT_RECORDS, LIST_TRANSACTIONS, "";
     /// The heartbeat of the consumer protocol with server-side assignment (KIP-848).
     ConsumerGroupHeartbeat = 68, 0 to 1 of 1, flexible 0, WITHOUT_RECORDS, CONSUMER_GROUP_HEARTBEAT, "";
     /// Describes groups that use that protocol.

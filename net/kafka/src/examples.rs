@@ -3,6 +3,7 @@
 mod security;
 mod share;
 mod tools;
+mod transactions;
 
 use crate::messages::*;
 use crate::{Api, Header, StrBytes};
@@ -82,6 +83,13 @@ pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
         Api::SaslAuthenticate => security::authenticate(version),
         Api::DescribeUserScramCredentials => security::describe_users(version),
         Api::AlterUserScramCredentials => security::alter_users(version),
+        Api::AddPartitionsToTxn => transactions::add_partitions(version),
+        Api::AddOffsetsToTxn => transactions::add_offsets(version),
+        Api::EndTxn => transactions::end(version),
+        Api::WriteTxnMarkers => transactions::write_markers(version),
+        Api::TxnOffsetCommit => transactions::commit_offsets(version),
+        Api::DescribeTransactions => transactions::describe(version),
+        Api::ListTransactions => transactions::list(version),
         Api::DescribeQuorum => tools::describe_quorum(version),
         Api::ListConfigResources => tools::list_config_resources(version),
         Api::ShareGroupHeartbeat => share::heartbeat(),

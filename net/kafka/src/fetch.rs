@@ -8,6 +8,7 @@ use crate::topic::TopicRef;
 use crate::writer::Writer;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::Result;
+use flumen_model::node::transactions::{AbortedTransaction, Isolation};
 
 /// The version from which topics are identified by id.
 const IDS_FROM: i16 = 13;
@@ -29,6 +30,8 @@ pub struct FetchRequest {
     pub bytes_min: i32,
     /// The response size limit. A single batch may always exceed it.
     pub bytes_max: i32,
+    /// What the client sees of transactions.
+    pub isolation: Isolation,
     /// The request's use of a fetch session.
     pub session: SessionMode,
     /// The partitions to read, in fetch order. An incremental request lists only changes.
@@ -87,8 +90,7 @@ impl FetchRequest {
             let _replica_id = reader.i32()?;
         }
         let (wait_ms, bytes_min, bytes_max) = (reader.i32()?, reader.i32()?, reader.i32()?);
-        // Without transactions, both isolation levels return the same records.
-        let _isolation_level = reader.i8()?;
+        let isolation = isolation_of(reader.i8()?);
         let session = if version >= 7 { SessionMode::read(&mut reader)? } else { SessionMode::Sessionless };
         let topics = (0..reader.count(1)?.unwrap_or(0))
             .map(|_| FetchTopic::read(&mut reader, version))
@@ -99,7 +101,7 @@ impl FetchRequest {
             let _rack = reader.text()?;
         }
         reader.skip_tags()?;
-        Ok(FetchRequest { wait_ms, bytes_min, bytes_max, session, topics, forgotten })
+        Ok(FetchRequest { wait_ms, bytes_min, bytes_max, isolation, session, topics, forgotten })
     }
 
     /// An upper bound on the size of a response for all partitions, without records.
@@ -110,6 +112,11 @@ impl FetchRequest {
         };
         RESPONSE_HEAD_BYTES + self.topics.iter().map(topic).sum::<usize>()
     }
+}
+
+/// The meaning of a request's isolation level.
+pub fn isolation_of(level: i8) -> Isolation {
+    if level == 0 { Isolation::Uncommitted } else { Isolation::Committed }
 }
 
 impl SessionMode {
@@ -177,6 +184,8 @@ pub struct FetchPartitionResult {
     pub error: i16,
     /// The high watermark; -1 on error.
     pub high_watermark: i64,
+    /// The last stable offset; -1 on error.
+    pub last_stable: i64,
     /// The log start offset; -1 on error.
     pub log_start: i64,
     /// The current leader, if that is another broker.
@@ -218,19 +227,27 @@ impl FetchReply {
     }
 
     /// Adds a partition. `records` contains whole batches.
-    pub fn partition(&mut self, fetched: FetchPartitionResult, records: Vec<Bytes>) {
+    pub fn partition(
+        &mut self,
+        fetched: FetchPartitionResult,
+        aborted: &[AbortedTransaction],
+        records: Vec<Bytes>,
+    ) {
         let version = self.header.version;
         let out = &mut self.writer.out;
         out.put_i32(fetched.number);
         out.put_i16(fetched.error);
         out.put_i64(fetched.high_watermark);
-        // The last stable offset: without transactions it is the high watermark.
-        out.put_i64(fetched.high_watermark);
+        out.put_i64(fetched.last_stable);
         if version >= 5 {
             out.put_i64(fetched.log_start);
         }
-        // No aborted transactions.
-        self.writer.length(0);
+        self.writer.length(aborted.len());
+        for transaction in aborted {
+            self.writer.out.put_i64(transaction.producer.0);
+            self.writer.out.put_u64(transaction.first_offset.0);
+            self.writer.no_tags();
+        }
         if version >= 11 {
             // No preferred read replica.
             self.writer.out.put_i32(-1);
@@ -278,12 +295,19 @@ mod tests {
                 wait_ms: 0,
                 bytes_min: 0,
                 bytes_max: 0,
+                isolation: Isolation::Committed,
                 session: SessionMode::Sessionless,
                 topics: vec![requested; 3],
                 forgotten: Vec::new(),
             };
-            let served =
-                FetchPartitionResult { number: 0, error: 0, high_watermark: 9, log_start: 0, leader: None };
+            let served = FetchPartitionResult {
+                number: 0,
+                error: 0,
+                high_watermark: 9,
+                last_stable: 9,
+                log_start: 0,
+                leader: None,
+            };
             let moved = FetchPartitionResult {
                 error: 6,
                 leader: Some(CurrentLeader { broker: 3, epoch: 7 }),
@@ -295,7 +319,7 @@ mod tests {
                     reply.topic(&topic, 200);
                     for number in 0..200 {
                         let runs = vec![Bytes::from(vec![7; records]); usize::from(records > 0)];
-                        reply.partition(FetchPartitionResult { number, ..head }, runs);
+                        reply.partition(FetchPartitionResult { number, ..head }, &[], runs);
                     }
                     reply.end_topic();
                 }

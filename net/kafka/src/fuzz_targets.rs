@@ -89,6 +89,13 @@ pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
             drop(decode::<DescribeUserScramCredentialsRequest>(header, body)?)
         }
         Api::AlterUserScramCredentials => drop(decode::<AlterUserScramCredentialsRequest>(header, body)?),
+        Api::AddPartitionsToTxn => drop(decode::<AddPartitionsToTxnRequest>(header, body)?),
+        Api::AddOffsetsToTxn => drop(decode::<AddOffsetsToTxnRequest>(header, body)?),
+        Api::EndTxn => drop(decode::<EndTxnRequest>(header, body)?),
+        Api::WriteTxnMarkers => drop(decode::<WriteTxnMarkersRequest>(header, body)?),
+        Api::TxnOffsetCommit => drop(decode::<TxnOffsetCommitRequest>(header, body)?),
+        Api::DescribeTransactions => drop(decode::<DescribeTransactionsRequest>(header, body)?),
+        Api::ListTransactions => drop(decode::<ListTransactionsRequest>(header, body)?),
         Api::DescribeQuorum => drop(decode::<DescribeQuorumRequest>(header, body)?),
         Api::ListConfigResources => drop(decode::<ListConfigResourcesRequest>(header, body)?),
         Api::ShareFetch | Api::ShareAcknowledge => drop(ShareRequest::read(header, &body)?),

@@ -68,8 +68,12 @@ pub mod codes {
     pub const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
     /// The request is malformed or contradicts itself.
     pub const INVALID_REQUEST: i16 = 42;
+    /// The client has no right to the transactional id, or a transactional batch comes without one.
+    pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
     /// There is no authorizer.
     pub const SECURITY_DISABLED: i16 = 54;
+    /// Another part of an atomic request has failed.
+    pub const OPERATION_NOT_ATTEMPTED: i16 = 55;
     /// The login failed.
     pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
     /// The fetch session does not exist (KIP-227).
@@ -88,6 +92,10 @@ pub mod codes {
     pub const MEMBER_ID_REQUIRED: i16 = 79;
     /// The record batch has no valid records (KIP-467).
     pub const INVALID_RECORD: i16 = 87;
+    /// An ongoing transaction may still change the committed offset.
+    pub const UNSTABLE_OFFSET_COMMIT: i16 = 88;
+    /// A newer producer has the transactional id.
+    pub const PRODUCER_FENCED: i16 = 90;
     /// No such user or credential (KIP-554).
     pub const RESOURCE_NOT_FOUND: i16 = 91;
     /// The request names a user more than once.
@@ -98,6 +106,8 @@ pub mod codes {
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
     /// Controller endpoints were requested from a broker (KIP-919).
     pub const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
+    /// The producer must abort its transaction, and may then continue (KIP-890).
+    pub const TRANSACTION_ABORTABLE: i16 = 120;
     /// The share session does not exist (KIP-932).
     pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
     /// The share session's epoch is not the expected one.

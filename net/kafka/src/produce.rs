@@ -23,6 +23,8 @@ pub const RECORD_ERROR_BYTES: usize = 4 + 2 + KEY_MISSING.len();
 pub struct ProduceRequest {
     /// The required acks: 0 for none, 1 for the leader, -1 for all. Any other value is a client error.
     pub acks: i16,
+    /// The id of a transactional producer.
+    pub transactional_id: Option<String>,
     /// The batches by topic, in the order of the request.
     pub topics: Vec<ProduceTopic>,
 }
@@ -55,14 +57,14 @@ impl ProduceRequest {
         let mut ranges = Vec::new();
         let mut request = {
             let mut reader = Reader::new(&body, flexible);
-            let _transactional_id = reader.text()?;
+            let transactional_id = reader.text()?.map(str::to_owned);
             let acks = reader.i16()?;
             let _timeout_ms = reader.i32()?;
             let topics = (0..reader.count(1)?.unwrap_or(0))
                 .map(|_| ProduceTopic::read(&mut reader, version >= IDS_FROM, &mut ranges))
                 .collect::<Result<_>>()?;
             reader.skip_tags()?;
-            ProduceRequest { acks, topics }
+            ProduceRequest { acks, transactional_id, topics }
         };
         let mut consumed = 0;
         let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);

@@ -25,6 +25,8 @@ pub enum Rule {
     ClusterOrGroup(Operation),
     /// The operation on each topic or group, and on the cluster for a broker.
     EachResource(Operation),
+    /// Only [`Api::on_transactional_id`].
+    TransactionalId,
 }
 
 impl Rule {
@@ -36,7 +38,11 @@ impl Rule {
             | Rule::ClusterOrTopic(operation, _)
             | Rule::ClusterOrGroup(operation)
             | Rule::EachResource(operation) => Some(operation),
-            Rule::Open | Rule::Topic(_) | Rule::Group(_) | Rule::GroupAndTopic(..) => None,
+            Rule::Open
+            | Rule::TransactionalId
+            | Rule::Topic(_)
+            | Rule::Group(_)
+            | Rule::GroupAndTopic(..) => None,
         }
     }
 
@@ -48,6 +54,7 @@ impl Rule {
             | Rule::ClusterOrGroup(operation)
             | Rule::EachResource(operation) => Some(operation),
             Rule::Open
+            | Rule::TransactionalId
             | Rule::Cluster(_)
             | Rule::SecurityAdmin(_)
             | Rule::Topic(_)
@@ -63,6 +70,7 @@ impl Rule {
             | Rule::ClusterOrTopic(_, operation)
             | Rule::EachResource(operation) => Some(operation),
             Rule::Open
+            | Rule::TransactionalId
             | Rule::Cluster(_)
             | Rule::SecurityAdmin(_)
             | Rule::Group(_)
@@ -72,6 +80,15 @@ impl Rule {
 }
 
 impl Api {
+    /// The operation on the transactional id that a request names, in addition to [`Api::rule`]. For FindCoordinator and
+    /// InitProducerId it takes the place of that rule.
+    pub const fn on_transactional_id(self) -> Operation {
+        match self {
+            Api::FindCoordinator | Api::DescribeTransactions | Api::ListTransactions => Operation::Describe,
+            _ => Operation::Write,
+        }
+    }
+
     /// The rights that the API needs.
     #[inline]
     pub const fn rule(self) -> Rule {
@@ -80,7 +97,9 @@ impl Api {
             Api::ApiVersions | Api::SaslHandshake | Api::SaslAuthenticate | Api::DescribeCluster => {
                 Rule::Open
             }
-            Api::Produce => Rule::Topic(Write),
+            Api::Produce | Api::AddPartitionsToTxn => Rule::Topic(Write),
+            Api::EndTxn | Api::DescribeTransactions | Api::ListTransactions => Rule::TransactionalId,
+            Api::AddOffsetsToTxn => Rule::Group(Read),
             Api::Fetch | Api::DescribeProducers => Rule::Topic(Read),
             Api::ListOffsets | Api::Metadata | Api::OffsetForLeaderEpoch | Api::DescribeTopicPartitions => {
                 Rule::Topic(Describe)
@@ -94,9 +113,11 @@ impl Api {
             Api::FindCoordinator | Api::DescribeGroups => Rule::Group(Describe),
             Api::DeleteGroups => Rule::Group(Delete),
             Api::ListGroups => Rule::ClusterOrGroup(Describe),
-            Api::OffsetCommit | Api::ShareFetch | Api::ShareAcknowledge | Api::AlterShareGroupOffsets => {
-                Rule::GroupAndTopic(Read, Read)
-            }
+            Api::OffsetCommit
+            | Api::TxnOffsetCommit
+            | Api::ShareFetch
+            | Api::ShareAcknowledge
+            | Api::AlterShareGroupOffsets => Rule::GroupAndTopic(Read, Read),
             Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat => Rule::GroupAndTopic(Read, Describe),
             Api::OffsetFetch
             | Api::ConsumerGroupDescribe
@@ -108,7 +129,9 @@ impl Api {
             Api::DescribeLogDirs | Api::ListPartitionReassignments | Api::DescribeQuorum => {
                 Rule::Cluster(Describe)
             }
-            Api::ElectLeaders | Api::AlterPartitionReassignments => Rule::Cluster(Alter),
+            Api::ElectLeaders | Api::WriteTxnMarkers | Api::AlterPartitionReassignments => {
+                Rule::Cluster(Alter)
+            }
             Api::ListConfigResources => Rule::Cluster(DescribeConfigs),
             Api::DescribeAcls | Api::DescribeUserScramCredentials => Rule::SecurityAdmin(Describe),
             Api::CreateAcls | Api::DeleteAcls | Api::AlterUserScramCredentials => Rule::SecurityAdmin(Alter),

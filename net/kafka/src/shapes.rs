@@ -159,3 +159,29 @@ pub(crate) const DESCRIBE_SHARE_GROUP_OFFSETS: &[Field] =
 pub(crate) const ALTER_SHARE_GROUP_OFFSETS: &[Field] =
     &[of(Text), of(StructArray(&[of(Text), of(StructArray(&[of(I32), of(I64)]))]))];
 pub(crate) const DELETE_SHARE_GROUP_OFFSETS: &[Field] = &[of(Text), of(StructArray(&[of(Text)]))];
+
+pub(crate) const ADD_PARTITIONS_TO_TXN: &[Field] =
+    &[of(Text), of(I64), of(I16), of(StructArray(&[of(Text), of(Array(&I32))]))];
+
+pub(crate) const ADD_OFFSETS_TO_TXN: &[Field] = &[of(Text), of(I64), of(I16), of(Text)];
+
+pub(crate) const END_TXN: &[Field] = &[of(Text), of(I64), of(I16), of(BOOL)];
+
+pub(crate) const WRITE_TXN_MARKERS: &[Field] =
+    &[of(StructArray(&[of(I64), of(I16), of(BOOL), of(StructArray(&[of(Text), of(Array(&I32))])), of(I32)]))];
+
+pub(crate) const TXN_OFFSET_COMMIT: &[Field] = &[
+    of(Text),
+    of(Text),
+    of(I64),
+    of(I16),
+    from(3, I32),
+    from(3, Text),
+    from(3, Text),
+    of(StructArray(&[of(Text), of(StructArray(&[of(I32), of(I64), from(2, I32), of(Text)]))])),
+];
+
+pub(crate) const DESCRIBE_TRANSACTIONS: &[Field] = &[of(Array(&Text))];
+
+pub(crate) const LIST_TRANSACTIONS: &[Field] =
+    &[of(Array(&Text)), of(Array(&I64)), from(1, I64), from(2, Text)];

@@ -2,15 +2,15 @@
 //! before they are handled or forwarded, and before it is known whether their topic or group exists.
 
 use crate::connection::{Connection, disconnected};
-use flumen_access::Resource::{Cluster, Group, Topic};
+use flumen_access::Resource::{Cluster, Group, Topic, TransactionalId};
 use flumen_io::IoBackend;
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::topic::{DEAD_LETTER_PREFIX, TopicSettings};
 use flumen_model::security::Operation::{self, *};
 use flumen_model::security::ResourceType;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_wire::OffsetCommit;
 use flumen_wire::node::AnyRequest;
+use flumen_wire::{CommitAsMemberRequest, OffsetCommit};
 
 impl<B: IoBackend> Connection<B> {
     /// The rule of every request kind; keep the table in `net/wire/FORMAT.md` in step. The match has no default, so
@@ -27,11 +27,19 @@ impl<B: IoBackend> Connection<B> {
             | R::Routes(_)
             | R::Describe(_)
             | R::DescribeQueues(_)
-            | R::ListSubscriptions(_) => Ok(()),
+            | R::ListSubscriptions(_)
+            | R::ListTransactions(_) => Ok(()),
 
             R::Produce(request) => self.authorize_produce(request.group),
             R::InitProducer(_) if access.allows_any(Write, ResourceType::Topic) => Ok(()),
             R::InitProducer(_) => access.authorize(IdempotentWrite, Cluster),
+            R::InitTransactions(request) => access.authorize(Write, TransactionalId(&request.id)),
+            R::AbortTransaction(request) => access.authorize(Write, TransactionalId(&request.id)),
+            R::AddToTransaction(request) => {
+                self.authorize_transaction(&request.id, &request.partitions, None)
+            }
+            R::EndTransaction(end) => self.authorize_transaction(&end.id, &[], Some(&end.offsets)),
+            R::DescribeTransaction(request) => access.authorize(Describe, TransactionalId(&request.id)),
             R::Fetch(request) => self.authorize_read(request.group),
             R::Subscribe(request) => self.authorize_read(request.group),
             R::Take(request) => self.authorize_worker(&request.groups),
@@ -67,7 +75,9 @@ impl<B: IoBackend> Connection<B> {
             R::Status(_) => access.authorize(Describe, Cluster),
             R::Order(request) if request.order == AdminOperation::Look => access.authorize(Describe, Cluster),
             R::Order(_) => access.authorize(Alter, Cluster),
-            R::Copy(_) | R::CopyCompacted(_) | R::Recover(_) => access.authorize_super_user(),
+            R::Copy(_) | R::CopyCompacted(_) | R::Recover(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => {
+                access.authorize_super_user()
+            }
 
             // `flumen security enforce` finds the nodes without security by this request.
             R::SecurityStatus(_) if !access.is_enabled() => Ok(()),
@@ -115,6 +125,18 @@ impl<B: IoBackend> Connection<B> {
                 None => self.authorize_read(raft_group),
             })
         })
+    }
+
+    fn authorize_transaction(
+        &self,
+        id: &str,
+        partitions: &[RaftGroupId],
+        offsets: Option<&CommitAsMemberRequest>,
+    ) -> Result<()> {
+        self.access.authorize(Write, TransactionalId(id))?;
+        partitions.iter().try_for_each(|raft_group| self.authorize_produce(*raft_group))?;
+        let offsets = offsets.filter(|offsets| !offsets.positions.is_empty());
+        offsets.map_or(Ok(()), |offsets| self.authorize_commit(&offsets.subscription, &offsets.positions))
     }
 
     fn authorize_commit(&self, group: &str, offsets: &[OffsetCommit]) -> Result<()> {

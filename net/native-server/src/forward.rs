@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
+use flumen_model::node::transactions::Isolation;
 use flumen_model::{Code, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
 use std::rc::Rc;
@@ -105,10 +106,14 @@ impl<B: IoBackend> Connection<B> {
         (bytes_max, bytes_min): (usize, usize),
         wait: Duration,
     ) -> Result<FetchedPart> {
-        let bounds = FetchBounds { bytes_max, bytes_min, wait, was_refused: false };
+        let bounds =
+            FetchBounds { bytes_max, bytes_min, wait, was_refused: false, isolation: Isolation::Filtered };
         let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
         let interruption = self.interruption(|| self.authorize_read(raft_group));
-        match select2(self.router.fetch_at(leader, bounds, part), interruption).await {
+        // A task of its own, because a fetch from this core's shard must run to its end to unregister itself.
+        let router = self.router.clone();
+        let fetch = self.shard.backend().spawn(async move { router.fetch_at(leader, bounds, part).await });
+        match select2(fetch, interruption).await {
             Either::Left(fetched) => fetched,
             Either::Right(error) => Err(error),
         }

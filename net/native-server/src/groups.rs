@@ -20,6 +20,10 @@ use std::rc::Rc;
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) async fn commit_offsets(&self, request: CommitAsMemberRequest) -> Result<()> {
+        self.router.call_coordinator(self.commit_of(request)?).await
+    }
+
+    pub(crate) fn commit_of(&self, request: CommitAsMemberRequest) -> Result<CommitOffsets> {
         let view = self.shard.view();
         let entry = |position: Position| {
             let home = view.partition_ref(position.group).ok_or_else(|| {
@@ -47,7 +51,7 @@ impl<B: IoBackend> Connection<B> {
 
             offsets: entries,
         };
-        self.router.call_coordinator(commit).await
+        Ok(commit)
     }
 
     pub(crate) async fn fetch_offsets(&self, request: FetchOffsetsRequest) -> Result<FetchOffsetsReply> {

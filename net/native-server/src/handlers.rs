@@ -13,6 +13,7 @@ use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::CLEANUP_POLICY;
+use flumen_model::node::transactions::Isolation;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_rpc::{
@@ -161,6 +162,9 @@ impl<B: IoBackend> Connection<B> {
             // Boxed to keep the future small: thousands of reads may be waiting for capacity.
             other if (FrameKind::ListUsers..=FrameKind::SecurityStatus).contains(&other.kind()) => {
                 Box::pin(self.handle_security_admin(correlation, other)).await
+            }
+            other if (FrameKind::InitTransactions..=FrameKind::ReleaseMarkers).contains(&other.kind()) => {
+                Box::pin(self.handle_transaction(correlation, other)).await
             }
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }
@@ -385,7 +389,7 @@ impl<B: IoBackend> Connection<B> {
             OffsetOf::MaxTimestamp => -3,
             OffsetOf::Time(time) => time.0,
         };
-        let lookup = OffsetsByTime(vec![(request.group, None, time)]);
+        let lookup = OffsetsByTime(vec![(request.group, None, time)], Isolation::Filtered);
         let (offset, timestamp) = single_result(self.call_leader(request.group, lookup).await?)?;
         Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
     }
@@ -413,11 +417,13 @@ impl<B: IoBackend> Connection<B> {
         let watch = partition.watch(waker.clone(), 0);
         let result = loop {
             let moved = waker.0.notified();
-            let read = self.shard.read(&partition, request.offset, bytes_max).await;
-            let batches = match self.authorize_read(request.group).and(read).and_then(fit_to_frame) {
-                Ok(batches) => batches,
-                Err(error) => break Err(error),
-            };
+            let read = async || self.shard.read(&partition, request.offset, bytes_max).await;
+            let read = self.shard.read_stable(&partition, request.offset, Isolation::Filtered, read).await;
+            let batches =
+                match self.authorize_read(request.group).and(read).and_then(|read| fit_to_frame(read.runs)) {
+                    Ok(batches) => batches,
+                    Err(error) => break Err(error),
+                };
             let bytes: usize = batches.iter().map(Bytes::len).sum();
             let left = until.since(backend.now());
             let enough = bytes >= (request.bytes_min as usize).min(bytes_max);

@@ -24,6 +24,7 @@ mod server;
 mod status;
 mod throttle;
 mod topics;
+mod transactions;
 
 pub use acceptor::{Acceptor, Handoff, Handshake};
 pub use server::{Server, ServerStatus};

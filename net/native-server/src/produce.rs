@@ -91,8 +91,11 @@ impl<B: IoBackend> Connection<B> {
             self.shard.flush();
             std::future::pending().await
         };
-        let (Either::Left(result) | Either::Right(result)) =
-            select2(self.router.validate_batch(&self.shard, raft_group, batch), flush).await;
+        let validation = async {
+            let keyless = self.router.validate_batch(&self.shard, raft_group, batch).await?;
+            self.join_transaction(raft_group, batch).await.map(|()| keyless)
+        };
+        let (Either::Left(result) | Either::Right(result)) = select2(validation, flush).await;
         result?
             .check()
             .map_err(|error| self.shard.partition_name(raft_group).error(error.code, &error.message))

@@ -280,6 +280,10 @@ impl<B: IoBackend> Connection<B> {
             };
             return self.end(&round, &self.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
+        if partition.has_transactions() {
+            // The shard's own fetch leaves out open and aborted transactions.
+            return self.push_from_leader(round, Ok((self.shard.node(), self.shard.id())));
+        }
         match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices) {
             Ok(TailRead::Hit) => {
                 self.push(&round, (partition.high_watermark(), partition.log_start()), slices);
@@ -295,7 +299,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Long-polls a remote leader in a separate task and pushes the result. If there is no leader, requeues
+    /// Long-polls the leader in a separate task and pushes the result. If there is no leader, requeues
     /// the subscription after a delay.
     fn push_from_leader(self: &Rc<Self>, round: PushRound<B>, leader: Result<ShardAddress>) {
         if let Some(one) = self.subscriptions.borrow_mut().get_mut(&round) {
@@ -364,7 +368,8 @@ impl<B: IoBackend> Connection<B> {
                 }
                 this.wait_for_push_quota().await;
                 let ends = (partition.high_watermark(), partition.log_start());
-                !this.is_closed() && this.push(&round, ends, runs)
+                // The first transaction may have begun since the round started.
+                !this.is_closed() && !partition.has_transactions() && this.push(&round, ends, runs)
             };
             let read = this.shard.read_stored(&partition, round.from, round.bytes_max, &mut sink).await;
             this.pushing_bytes.set(this.pushing_bytes.get() - ahead);

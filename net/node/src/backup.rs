@@ -4,16 +4,19 @@
 //! Committed offsets are read first and written last, so none points beyond the copied records. The end
 //! offsets of all partitions are read before any is copied; they define the backup's point in time.
 
+mod cut;
 pub(crate) mod label;
+mod source;
 
 pub use label::Label;
 
 use crate::NodeConfig;
 use crate::directory::{claim_directory, format, journal_specs, shard_spec};
 use crate::security::marker::{self, Marker};
+use cut::Cut;
 use flumen_engine::Feature;
 use flumen_engine::backup::{BackupShard, BackupSource};
-use flumen_engine::metadata::{Metadata, MetadataView};
+use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::Offsets;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupState;
@@ -21,6 +24,7 @@ use flumen_log::journal::{JournalSpec, sparse};
 use flumen_log::superblock::Superblock;
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, Kind, RaftGroupId, Result, ShardId, UnixMillis};
+use source::DeferringSource;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -71,10 +75,9 @@ pub async fn back_up<B: IoBackend>(
 ) -> Result<BackupOutcome> {
     let (_lock, names) = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
-    let offsets = snapshot(source, RaftGroupId::OFFSETS).await?;
+    let source = &mut DeferringSource::new(backend, source);
+    let Cut { offsets, metadata, machine, partitions } = Box::pin(Cut::take(source)).await?;
     let committed = Offsets::restore(&offsets.machine)?;
-    let metadata = snapshot(source, RaftGroupId::METADATA).await?;
-    let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().identity().map(|identity| identity.cluster).unwrap_or_default();
     let superblock = superblock(backend, config, of).await?;
     let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
@@ -87,22 +90,19 @@ pub async fn back_up<B: IoBackend>(
         marker::store(backend, &config.data, Some(Marker::Enforced)).await?;
     }
     let shards = open_shards(backend, config, &superblock).await?;
+    // Until the run is complete, the partitions are of different cuts.
+    let has_transactions = committed.transactions().is_used();
+    if has_transactions {
+        label::begin(backend, &config.data).await?;
+    }
     let (mut snapshots, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
-    for partition in view.partitions() {
-        let (raft_group, shard) = (partition.raft_group, usize::from(partition.shard().0));
-        let snapshot = snapshot(source, raft_group).await;
-        match &snapshot {
-            Ok(snapshot) => {
-                let here = shards[shard]
-                    .log()
-                    .raft_group(raft_group)
-                    .map(|log| log.high_watermark())
-                    .unwrap_or_default();
-                records += snapshot.next_offset.0.saturating_sub(here.max(snapshot.log_start).0);
-            }
-            // If no node is reachable, the other partitions would fail too.
-            Err(error) if error.kind() == Kind::Closed => return Err(error.clone()),
-            Err(_) => {}
+    for (raft_group, snapshot) in partitions {
+        let (_, partition) = view.partition(raft_group).expect("the cut has the metadata's partitions");
+        let shard = usize::from(partition.shard().0);
+        if let Ok(snapshot) = &snapshot {
+            let copied = shards[shard].log().raft_group(raft_group);
+            let here = copied.map(|log| log.high_watermark()).unwrap_or_default();
+            records += snapshot.next_offset.0.saturating_sub(here.max(snapshot.log_start).0);
         }
         snapshots[shard].insert(raft_group, snapshot);
     }
@@ -117,6 +117,7 @@ pub async fn back_up<B: IoBackend>(
                     view.partition(raft_group).expect("the metadata has every copied partition");
                 ends.insert((topic.id, partition.number), shard.checkpoint_partial(raft_group).await?);
             }
+            source.resume_compaction(raft_group).await;
         }
         Ok(())
     };
@@ -141,7 +142,10 @@ pub async fn back_up<B: IoBackend>(
     for journal in journal_specs(config, &superblock) {
         sparse::shrink(backend, &journal).await?;
     }
-    Label { of, moment: Some(moment), missing: outcome.missing.len() }.finish(backend, &config.data).await?;
+    if outcome.missing.is_empty() || !has_transactions {
+        let label = Label { of, moment: Some(moment), missing: outcome.missing.len() };
+        label.finish(backend, &config.data).await?;
+    }
     Ok(outcome)
 }
 
@@ -153,6 +157,7 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
         .chain(names_validation.then_some(Feature::CompressionValidation))
         .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
+        .chain(committed.transactions().is_used().then_some(Feature::Transactions))
         .chain(view.security().mode().map(|_| Feature::Security))
 }
 
@@ -168,10 +173,6 @@ async fn open_shards<B: IoBackend>(
         shards.push(BackupShard::open(backend, spec).await?);
     }
     Ok(shards)
-}
-
-async fn snapshot(source: &mut impl BackupSource, raft_group: RaftGroupId) -> Result<RaftGroupState> {
-    RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)
 }
 
 /// An operator who names a running node's directory meant it as the source, and must not be told to stop the

@@ -34,7 +34,7 @@ pub use flumen_engine::metadata::Address;
 pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
 pub use flumen_peers::Secret;
 pub use ports::code_of_port;
-pub use report::{CoreReport, GroupReport, PartitionEnd, ShardReport};
+pub use report::{CoreReport, GroupReport, PartitionEnd, ShardReport, TransactionMetrics};
 pub use security::{SecurityConfig, refuse_without_security};
 
 use arc_swap::ArcSwapOption;

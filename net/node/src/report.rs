@@ -2,6 +2,9 @@
 //! it. A request never wakes a core, and building a report yields frequently.
 
 mod groups;
+mod transactions;
+
+pub use transactions::TransactionMetrics;
 
 use crate::Handle;
 use flumen_engine::compaction::CompactionMetrics;
@@ -29,6 +32,8 @@ pub struct CoreReport {
     pub groups_count: usize,
     /// Partitions that these groups may read and that have no replica on this node, as their leaders describe them.
     pub remote_partitions: Vec<PartitionEnd>,
+    /// The state of transactions, on the core of shard 0 only.
+    pub transactions: Option<TransactionMetrics>,
     /// Open connections of the whole node.
     pub connections: usize,
 }
@@ -108,6 +113,7 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
     for shard in shards() {
         report.shards.push(of_shard(backend, &shard).await);
         groups::add(backend, router, &shard, &mut report).await;
+        report.transactions = report.transactions.or(TransactionMetrics::of(&shard).await);
     }
     handle.publish_report(core, report);
 }

@@ -192,6 +192,20 @@ kinds! {
     42 ChangeSecurity;
     47 Compact;
     48 DescribeCompaction;
+    49 JoinTransaction;
+    50 WriteMarkers;
+    51 OpenTransactions;
+    96 InitTransactions;
+    97 AddToTransaction;
+    98 StageOffsets;
+    99 EndTransaction;
+    100 AbortTransaction;
+    101 FindOrphans;
+    102 ListTransactions;
+    103 DescribeTransaction;
+    104 FetchStableOffsets;
+    105 HoldMarkers;
+    106 ReleaseMarkers;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

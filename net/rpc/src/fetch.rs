@@ -5,6 +5,7 @@ use crate::codec::malformed;
 use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
 use crate::router::Router;
 use flumen_io::IoBackend;
+use flumen_model::node::transactions::Isolation;
 use flumen_model::{NodeId, Result, ShardId};
 use std::cell::Cell;
 use std::future::Future;
@@ -39,6 +40,8 @@ pub struct FetchBounds {
     /// The client has just received the same partition errors. They then shorten the wait instead of ending
     /// it.
     pub was_refused: bool,
+    /// As in [`Fetch`].
+    pub isolation: Isolation,
 }
 
 /// A fetch in progress on more than one shard.
@@ -57,7 +60,7 @@ impl<B: IoBackend> Router<B> {
         bounds: FetchBounds,
         by_shard: Vec<(ShardId, Vec<FetchPart>)>,
     ) -> Vec<Vec<Result<FetchedPart>>> {
-        let FetchBounds { bytes_max, bytes_min, wait, was_refused } = bounds;
+        let FetchBounds { bytes_max, bytes_min, wait, was_refused, isolation } = bounds;
         let shards: Vec<ShardId> = by_shard.iter().map(|(shard, _)| *shard).collect();
         let (fetch_id, count) = (self.next_fetch_id(), shards.len());
         if count > 1 {
@@ -67,7 +70,8 @@ impl<B: IoBackend> Router<B> {
         let reads = by_shard.into_iter().map(|(shard, parts)| {
             let parts_count = parts.len();
             let (bytes_max, is_multi_shard) = (bytes_max / count, count > 1);
-            let request = Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused };
+            let request =
+                Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused, isolation };
             (parts_count, self.read(shard, request))
         });
         let reads: Vec<_> = reads.collect();
@@ -88,9 +92,10 @@ impl<B: IoBackend> Router<B> {
         bounds: FetchBounds,
         part: FetchPart,
     ) -> Result<FetchedPart> {
-        let FetchBounds { bytes_max, bytes_min, wait, was_refused } = bounds;
+        let FetchBounds { bytes_max, bytes_min, wait, was_refused, isolation } = bounds;
         let (fetch_id, parts, is_multi_shard) = (self.next_fetch_id(), vec![part], false);
-        let request = Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused };
+        let request =
+            Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused, isolation };
         single_result(self.call_node(node, shard, request).await?)
     }
 

@@ -34,7 +34,11 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         AnyRequest::Groups(AnyGroupRequest::AuthenticatedHeartbeat(request)),
         AnyResponse::Groups(AnyGroupResponse::AuthenticatedHeartbeat(response)),
     ));
-    samples.extend(pairs! { CompactedRecords Compact DescribeCompaction });
+    samples.extend(pairs! {
+        CompactedRecords Compact DescribeCompaction JoinTransaction WriteMarkers OpenTransactions InitTransactions
+        AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions DescribeTransaction
+        FetchStableOffsets HoldMarkers ReleaseMarkers
+    });
     samples
 }
 

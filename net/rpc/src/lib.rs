@@ -24,6 +24,7 @@ mod request;
 mod router;
 mod security;
 mod share;
+pub mod transactions;
 
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
 pub use cluster::{ElectPreferred, ForceReconfigure, Reassign};

@@ -178,6 +178,17 @@ impl<B: IoBackend> Router<B> {
         async move { call.await.map(Q::from_response) }
     }
 
+    /// Calls the transaction coordinator, which runs beside the group coordinator.
+    ///
+    /// # Errors
+    /// See [`Router::call_controller`].
+    pub fn call_transaction_coordinator<R: Request>(
+        self: &Rc<Self>,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
+        self.call_leader(RaftGroupId::OFFSETS, request)
+    }
+
     fn call_leader<R: Request>(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
@@ -328,6 +339,9 @@ fn is_idempotent(request: &AnyRequest) -> bool {
         | AnyRequest::MetadataVersion(_)
         | AnyRequest::AdminOperation(_)
         | AnyRequest::ReaderHeartbeat(_)
+        | AnyRequest::ListTransactions(_)
+        | AnyRequest::DescribeTransaction(_)
+        | AnyRequest::FetchStableOffsets(_)
         | AnyRequest::Reassign(_) => true,
         AnyRequest::ChangeSecurity(request) => request.0.is_idempotent(),
         AnyRequest::Groups(request) => matches!(
@@ -348,11 +362,15 @@ fn is_idempotent(request: &AnyRequest) -> bool {
 }
 
 /// Whether the request must not wait for a leader: by then its client may have left and committed newer
-/// offsets elsewhere.
+/// offsets elsewhere, or begun another transaction.
 fn must_not_wait(request: &AnyRequest) -> bool {
     matches!(
         request,
         AnyRequest::Groups(AnyGroupRequest::CommitOffsets(_) | AnyGroupRequest::ClearOffsets(_))
+            | AnyRequest::InitTransactions(_)
+            | AnyRequest::AddToTransaction(_)
+            | AnyRequest::StageOffsets(_)
+            | AnyRequest::EndTransaction(_)
     )
 }
 

@@ -10,8 +10,10 @@ use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
+use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records, groups};
@@ -19,7 +21,10 @@ use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::topic::Change;
+use flumen_model::node::transaction_report::{TransactionReport, TransactionSummary};
+use flumen_model::node::transactions::{AbortedTransaction, Isolation, ProducerEpoch, TransactionNumber};
 use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
+use rkyv::with::Skip;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::time::Duration;
 
@@ -65,6 +70,9 @@ pub struct Fetch {
     /// The client has just received the same partition errors. They then shorten the wait instead of ending
     /// it.
     pub was_refused: bool,
+    /// It is not sent between nodes, where only native clients' fetches go: they get the default.
+    #[rkyv(with = Skip)]
+    pub isolation: Isolation,
 }
 
 /// One partition of a fetch.
@@ -91,6 +99,10 @@ pub struct FetchedPart {
     pub records: Vec<Bytes>,
     /// The partition has more records than fit, so the fetch should not wait.
     pub is_truncated: bool,
+    /// The last stable offset. From another node it is the high watermark.
+    pub last_stable: Offset,
+    /// The aborted transactions among the records, under [`Isolation::Committed`].
+    pub aborted: Vec<AbortedTransaction>,
 }
 
 /// Completes a waiting fetch now, because its client has enough data.
@@ -99,9 +111,9 @@ pub struct CompleteFetch(pub FetchId);
 
 /// Looks up offsets by timestamp, or by one of Kafka's special timestamps. Each item is a partition, a leader
 /// epoch as in [`FetchPart`], and a timestamp. The result is the first offset at or after that time with its
-/// timestamp, or −1 if there is none.
+/// timestamp, or −1 if there is none. The isolation level is as in [`Fetch`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct OffsetsByTime(pub Vec<(RaftGroupId, Option<u32>, i64)>);
+pub struct OffsetsByTime(pub Vec<(RaftGroupId, Option<u32>, i64)>, #[rkyv(with = Skip)] pub Isolation);
 
 /// Looks up the end offsets of leader epochs. Each item is a partition, a leader epoch as in [`FetchPart`],
 /// and the epoch to look up. The result is the latest epoch up to that one with its end offset; `None` for an
@@ -324,6 +336,9 @@ requests! {
     CompactedRecords(CompactedRecords) -> CompactedChunk;
     Compact(Compact) -> Vec<Result<(Offset, Offset)>>;
     DescribeCompaction(DescribeCompaction) -> Vec<Result<CompactionReport>>;
+    JoinTransaction(JoinTransaction) -> ();
+    WriteMarkers(WriteMarkers) -> Vec<Result<()>>;
+    OpenTransactions(OpenTransactions) -> Vec<Result<Vec<OpenTransaction>>>;
     // Handled by shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.
@@ -338,6 +353,18 @@ requests! {
     ChangeMetadata(ChangeMetadata) -> ();
     MetadataVersion(MetadataVersion) -> u64;
     ChangeSecurity(ChangeSecurity) -> SecurityChanged;
+    // Handled by the transaction coordinator.
+    InitTransactions(InitTransactions) -> ProducerEpoch;
+    AddToTransaction(AddToTransaction) -> TransactionNumber;
+    StageOffsets(StageOffsets) -> ();
+    EndTransaction(EndTransaction) -> ProducerEpoch;
+    AbortTransaction(AbortTransaction) -> ();
+    FindOrphans(FindOrphans) -> Vec<TransactionNumber>;
+    ListTransactions(ListTransactions) -> Vec<TransactionSummary>;
+    DescribeTransaction(DescribeTransaction) -> TransactionReport;
+    FetchStableOffsets(FetchStableOffsets) -> StableOffsets;
+    HoldMarkers(HoldMarkers) -> u64;
+    ReleaseMarkers(ReleaseMarkers) -> bool;
     // Handled by the group coordinator.
     Groups(groups::AnyGroupRequest) -> groups::AnyGroupResponse;
 }

@@ -1,4 +1,4 @@
-//! The table that maps each RPC request to its handler, in the shard service or in the controller.
+//! The table that maps each RPC request to its handler, in the shard service or in a role of shard 0.
 
 use crate::ShardService;
 use flumen_engine::Shard;
@@ -12,17 +12,15 @@ macro_rules! dispatch {
     (
         $service:ident, $request:ident,
         shard { $($kind:ident => $handler:ident,)* }
-        controller { $($controller_kind:ident => $controller_handler:ident,)* }
+        $($role:ident { $($role_kind:ident => $role_handler:ident,)* })*
     ) => {
         match $request {
             AnyRequest::Append(request) => $service.append(request),
             $(AnyRequest::$kind(request) => PendingResponse::boxed($service.$handler(request), AnyResponse::$kind),)*
-            $(AnyRequest::$controller_kind(request) => match $service.controller.clone() {
-                Some(controller) => {
-                    PendingResponse::boxed(controller.$controller_handler(request), AnyResponse::$controller_kind)
-                }
+            $($(AnyRequest::$role_kind(request) => match $service.$role.clone() {
+                Some(role) => PendingResponse::boxed(role.$role_handler(request), AnyResponse::$role_kind),
                 None => wrong_shard(),
-            },)*
+            },)*)*
         }
     };
 }
@@ -69,6 +67,22 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 DescribeCompaction => describe_compaction,
                 ExchangeDefaults => exchange_defaults,
                 Groups => coordinator_request,
+                JoinTransaction => join_transaction,
+                WriteMarkers => write_markers,
+                OpenTransactions => open_transactions,
+            }
+            transactions {
+                InitTransactions => init,
+                AddToTransaction => add,
+                StageOffsets => stage_offsets,
+                EndTransaction => end,
+                AbortTransaction => abort,
+                FindOrphans => find_orphans,
+                ListTransactions => list,
+                DescribeTransaction => describe,
+                FetchStableOffsets => fetch_stable_offsets,
+                HoldMarkers => hold_markers,
+                ReleaseMarkers => release_markers,
             }
             controller {
                 AdminOperation => admin_operation,
@@ -89,6 +103,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
     fn close(&self) {
         self.appends.close();
         self.read_ahead.clear();
+        self.transactions.iter().for_each(|coordinator| coordinator.close());
         self.fetches.borrow().values().for_each(|fetch| fetch.complete());
     }
 }

@@ -3,10 +3,11 @@
 
 use crate::ShardService;
 use bytes::Bytes;
-use flumen_engine::{Partition, TailRead, Watcher};
+use flumen_engine::{Partition, StableRead, TailRead, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
+use flumen_model::node::transactions::Isolation;
 use flumen_model::{Offset, Result};
 use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchedPart, REFUSED_WAIT};
 use std::cell::{Cell, RefCell};
@@ -200,22 +201,25 @@ impl<B: IoBackend> ShardService<B> {
             (true, true) => state.request.bytes_max,
             (false, _) => bytes_max,
         };
-        let mut records = match bytes_max == 0 && !is_first {
-            true => partition.check_readable(part.offset).map(|()| Vec::new())?,
-            false => {
-                let mut part = FetchPart { bytes_max, ..part };
-                loop {
-                    let records = self.read(&partition, part, usual, is_first, capacity).await?;
-                    match self.end_of_exhausted_batch(&records, part.offset).await {
-                        Some(end) if end < partition.high_watermark() => part.offset = end,
-                        _ => break records,
-                    }
+        let read = async || {
+            let mut part = FetchPart { bytes_max, ..part };
+            loop {
+                let records = self.read(&partition, part, usual, is_first, capacity).await?;
+                match self.end_of_exhausted_batch(&records, part.offset).await {
+                    Some(end) if end < partition.high_watermark() => part.offset = end,
+                    _ => break Ok(records),
                 }
             }
         };
-        if !is_first && bytes_of(&records) > bytes_max {
-            records.clear();
+        let isolation = state.request.isolation;
+        let mut found = match bytes_max == 0 && !is_first {
+            true => partition.check_readable(part.offset).map(|()| StableRead::default())?,
+            false => self.shard.read_stable(&partition, part.offset, isolation, read).await?,
+        };
+        if !is_first && bytes_of(&found.runs) > bytes_max {
+            found = StableRead::default();
         }
+        let StableRead { runs: records, aborted } = found;
         let next = match records.is_empty() {
             true => (!is_first).then_some(part.offset),
             // Only needed if the fetch would otherwise wait for more.
@@ -225,8 +229,16 @@ impl<B: IoBackend> ShardService<B> {
         // A new leader does not know the previous high watermark yet, and a client must never see it
         // decrease.
         let high_watermark = partition.readable_end()?;
-        let is_truncated = next.is_some_and(|next| next < high_watermark);
-        Ok(FetchedPart { high_watermark, log_start: partition.log_start(), records, is_truncated })
+        let is_truncated = next.is_some_and(|next| next < partition.visible_end(isolation, high_watermark));
+        let last_stable = partition.visible_end(Isolation::Committed, high_watermark);
+        Ok(FetchedPart {
+            high_watermark,
+            log_start: partition.log_start(),
+            records,
+            is_truncated,
+            last_stable,
+            aborted,
+        })
     }
 
     /// The end of the only batch read, if compaction has removed all its records from `from` on. Some Kafka

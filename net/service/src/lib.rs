@@ -1,7 +1,8 @@
 //! The per-shard service: the handlers of the RPC requests that reach a shard from any core or node.
 //!
 //! [`ShardService`] queues appends, runs delayed fetches with read-ahead, serves queue workers and share groups,
-//! and writes dead-letter records. It passes requests for the controller to `flumen-controller`.
+//! and writes dead-letter records. On shard 0 it runs the transaction coordinator.
+//! It passes requests for the controller to `flumen-controller`.
 #![forbid(unsafe_code)]
 
 mod append;
@@ -16,5 +17,7 @@ mod read_ahead;
 mod sequence_gaps;
 mod service;
 mod share;
+mod transaction_coordinator;
+mod transactions;
 
 pub use service::ShardService;

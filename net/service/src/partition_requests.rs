@@ -40,7 +40,7 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
         self.each(request.0, async |(raft_group, leader_epoch, time)| {
             let partition = self.partition(raft_group, leader_epoch)?;
-            let found = self.shard.offset_for_time(&partition, time).await?;
+            let found = self.shard.visible_offset_for_time(&partition, time, request.1).await?;
             Ok((found.offset, found.timestamp))
         })
         .await

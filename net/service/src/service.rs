@@ -6,6 +6,7 @@ use crate::append::Proposal;
 use crate::fetch::FetchWaiter;
 use crate::read_ahead::ReadAhead;
 use crate::sequence_gaps::SequenceGaps;
+use crate::transaction_coordinator::TransactionCoordinator;
 use flumen_controller::ControllerService;
 use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
@@ -30,6 +31,8 @@ pub struct ShardService<B: IoBackend> {
     pub(crate) read_ahead: ReadAhead,
     /// Handles the requests for the controller; shard 0 only.
     pub(crate) controller: Option<Rc<ControllerService<B>>>,
+    /// Shard 0 only.
+    pub(crate) transactions: Option<Rc<TransactionCoordinator<B>>>,
 }
 
 impl<B: IoBackend> ShardService<B> {
@@ -41,6 +44,7 @@ impl<B: IoBackend> ShardService<B> {
         controller: Option<Rc<ControllerService<B>>>,
     ) -> Rc<ShardService<B>> {
         let service = Rc::new(ShardService {
+            transactions: TransactionCoordinator::start(&shard, router),
             shard,
             router: Rc::downgrade(router),
             appends: LocalQueue::unbounded(),
@@ -50,6 +54,7 @@ impl<B: IoBackend> ShardService<B> {
         });
         drop(router.backend().spawn(service.clone().run()));
         drop(router.backend().spawn(service.clone().run_dead_letter_writer()));
+        drop(router.backend().spawn(service.clone().abort_orphans()));
         service
     }
 

@@ -28,6 +28,7 @@ mod routes;
 mod security;
 mod subscribe;
 mod topics;
+mod transactions;
 
 pub use aliases::*;
 pub use cluster::*;

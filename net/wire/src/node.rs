@@ -10,6 +10,7 @@ use flumen_model::{Error, Offset, RaftGroupId, Result};
 
 pub use crate::compaction::*;
 pub use crate::security::*;
+pub use crate::transactions::*;
 
 /// The feature bit with which a client accepts [`Skip`] frames.
 pub const FEATURE_SKIP: u64 = 1;
@@ -18,8 +19,11 @@ pub const FEATURE_SKIP: u64 = 1;
 pub const FEATURE_SECURITY: u64 = 2;
 /// The feature bit with which a client accepts [`Compacted`] frames.
 pub const FEATURE_COMPACTED: u64 = 4;
+/// The feature bit of a node that knows the kinds from InitTransactions to ReleaseMarkers.
+pub const FEATURE_TRANSACTIONS: u64 = 8;
+
 /// All feature bits of this release.
-pub const FEATURES: u64 = FEATURE_SKIP | FEATURE_SECURITY | FEATURE_COMPACTED;
+pub const FEATURES: u64 = FEATURE_SKIP | FEATURE_SECURITY | FEATURE_COMPACTED | FEATURE_TRANSACTIONS;
 
 kinds! {
     requests {
@@ -53,6 +57,22 @@ kinds! {
         Compact = 49, CompactRequest => CompactReply, Answered, Any, since 1;
         /// Returns the state of compaction on each replica.
         DescribeCompaction = 50, DescribeCompactionRequest => DescribeCompactionReply, Answered, Any, since 1;
+        /// Starts a transactional producer.
+        InitTransactions = 51, InitTransactionsRequest => ProducerEpochReply, Answered, Any, since 1;
+        /// Adds partitions to a transaction.
+        AddToTransaction = 52, AddToTransactionRequest => Empty, Answered, Any, since 1;
+        /// Commits or aborts a transaction.
+        EndTransaction = 53, EndTransactionRequest => ProducerEpochReply, Answered, Any, since 1;
+        /// Lists transactional ids.
+        ListTransactions = 54, ListTransactionsRequest => ListTransactionsReply, Answered, Any, since 1;
+        /// Describes a transactional id.
+        DescribeTransaction = 55, DescribeTransactionRequest => DescribeTransactionReply, Answered, Any, since 1;
+        /// Aborts a transaction for an operator.
+        AbortTransaction = 56, AbortTransactionRequest => Empty, Answered, Any, since 1;
+        /// Holds back transaction markers for a backup.
+        HoldMarkers = 57, HoldMarkersRequest => HoldMarkersReply, Answered, Any, since 1;
+        /// Ends a hold on markers.
+        ReleaseMarkers = 58, ReleaseMarkersRequest => ReleaseMarkersReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -27,7 +27,16 @@ use flumen_replication::{Conf, Index, ReplicaId, SnapshotPoint, Term};
 use uuid::Uuid;
 
 pub(super) fn seeds() -> Vec<Seed> {
-    [metadata(), reassignments(), security(), committed_offsets(), checkpoints(), queues()].concat()
+    [
+        metadata(),
+        reassignments(),
+        security(),
+        committed_offsets(),
+        checkpoints(),
+        queues(),
+        super::transactions::seeds(),
+    ]
+    .concat()
 }
 
 fn topic() -> TopicId {
@@ -303,12 +312,12 @@ fn queues() -> Vec<Seed> {
     seeds.push(seed(
         "partition_snapshot",
         "compacted",
-        partition_snapshot::join(producers(), &state, Some(&orders)),
+        partition_snapshot::join(producers(), &state, Some(&orders), None),
     ));
     seeds
 }
 
-fn producers() -> Bytes {
+pub(super) fn producers() -> Bytes {
     let mut table = Producers::new(8);
     for number in 0..12 {
         let sequence = BatchSequence {

@@ -1,10 +1,12 @@
 //! Targets for replicated data: commands, snapshots and Raft configurations. An input that decodes must
 //! re-encode to the same bytes, and the state after a command must survive snapshot and restore.
 
+use crate::seeds::transactions::with_transactions;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::compaction::CompactionOrder;
 use flumen_engine::metadata::{self, Init, Member, Metadata};
 use flumen_engine::offsets::{self, Offsets};
+use flumen_engine::open_transactions::TransactionCommand;
 use flumen_engine::partition_snapshot::{self, PartitionSnapshot};
 use flumen_engine::producers::Producers;
 use flumen_engine::security::SecurityChange;
@@ -127,15 +129,16 @@ pub(super) fn offsets_command(data: &[u8]) {
     if let Ok(command) = offsets::Command::decode(data) {
         assert_eq!(command.encode(), data, "the encoding is canonical");
     }
-    let mut state = Offsets::new();
-    // The result is irrelevant here. Apply twice, to catch bugs that only a repeated command triggers.
-    for index in 1..=2 {
-        let _ = state.apply(index, data);
+    for mut state in [Offsets::new(), with_transactions()] {
+        // The result is irrelevant here. Apply twice, to catch bugs that only a repeated command triggers.
+        for index in 11..=12 {
+            let _ = state.apply(index, data);
+        }
+        let bytes = state.snapshot();
+        let again = Offsets::restore(&bytes).expect("a snapshot can be restored");
+        assert_eq!(again.snapshot(), bytes, "the restored state is equal");
+        assert_eq!(again.state_bytes(), state.state_bytes(), "incremental and restored sizes agree");
     }
-    let bytes = state.snapshot();
-    let again = Offsets::restore(&bytes).expect("a snapshot can be restored");
-    assert_eq!(again.snapshot(), bytes, "the restored state is equal");
-    assert_eq!(again.state_bytes(), state.state_bytes(), "incremental and restored sizes agree");
 }
 
 pub(super) fn offsets_snapshot(data: &[u8]) {
@@ -160,6 +163,9 @@ pub(super) fn share_command(data: &[u8]) {
     if let Ok(Some(order)) = CompactionOrder::decode(data) {
         assert_eq!(order.encode(), data, "the encoding is canonical");
     }
+    if let Ok(Some(command)) = TransactionCommand::decode(data) {
+        assert_eq!(command.encode(), data, "the encoding is canonical");
+    }
     let Ok(Some(command)) = Command::decode(data) else { return };
     assert_eq!(command.encode(), data, "the encoding is canonical");
     let mut shares = Shares::default();
@@ -171,8 +177,10 @@ pub(super) fn share_command(data: &[u8]) {
 
 pub(super) fn partition_snapshot(data: &[u8]) {
     let data = Bytes::copy_from_slice(data);
-    if let Ok(PartitionSnapshot { producers, shares, orders }) = partition_snapshot::split(&data) {
-        let again = partition_snapshot::join(producers, &shares, orders.as_ref());
+    if let Ok(PartitionSnapshot { producers, shares, orders, transactions }) =
+        partition_snapshot::split(&data)
+    {
+        let again = partition_snapshot::join(producers, &shares, orders.as_ref(), transactions.as_ref());
         assert_eq!(again, data, "the encoding is canonical");
     }
 }

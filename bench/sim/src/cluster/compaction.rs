@@ -49,7 +49,7 @@ impl CompactedTopic {
     /// Creates the topic and starts its clients, if the plan has one.
     pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<CompactedTopic>> {
         let plan = context.plan.compaction.clone()?;
-        let id = admin::create_topic(context, &plan).await?;
+        let id = super::extra_topic::create(context, TOPIC, 1, admin::settings(&plan)).await?;
         let mut history = History::default();
         history.retention = plan.guaranteed_retention();
         let topic = Rc::new(CompactedTopic {

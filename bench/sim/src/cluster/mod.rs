@@ -10,6 +10,7 @@
 //!   clients. `verify` has the final checks.
 //! - `queue` adds a queue and its workers.
 //! - `compaction` adds a compacted topic, its clients and backups.
+//! - `transactions` adds a topic with transactional producers, and restores its backups. `backup` takes them.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
 //! - [`scale`] measures the cost of a very large cluster, without faults or seeds.
@@ -18,10 +19,12 @@
 //! - [`run`] runs one seed, [`shrink`] minimizes a failing one, and [`campaign`] runs many and keeps a
 //!   `resume_file`.
 
+mod backup;
 pub mod campaign;
 mod checks;
 mod compaction;
 mod context;
+mod extra_topic;
 pub mod fault;
 mod group;
 mod member;
@@ -39,9 +42,11 @@ pub mod shrink;
 mod sim_node;
 mod targeted;
 pub mod topology;
+mod transactions;
 mod verify;
 
 pub use compaction::CompactionPlan;
+pub use transactions::TransactionPlan;
 
 use std::time::Duration;
 

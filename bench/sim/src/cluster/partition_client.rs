@@ -77,6 +77,11 @@ impl PartitionClient {
         PartitionClient { topic: TopicName(StrBytes::from_static_str(name)), ..self }
     }
 
+    pub(super) fn with_dialect(mut self, dialect: Dialect) -> PartitionClient {
+        self.rpc.dialect = dialect;
+        self
+    }
+
     pub(super) fn disconnect(&mut self) {
         self.rpc.disconnect();
     }

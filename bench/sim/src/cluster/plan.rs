@@ -5,6 +5,7 @@ use super::compaction::{self, CompactionPlan};
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
+use super::transactions::{self, TransactionPlan};
 use super::{NODES, REQUEST_TIMEOUT, security};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
@@ -13,7 +14,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The seeds that must find the injected bugs. They never draw a scenario with a compacted topic.
+/// The seeds that must find the injected bugs. They never draw a scenario with compaction or transactions.
 const INJECTED_BUG_SEEDS: u64 = 1_000;
 /// The maximum number of faults per seed.
 const FAULTS_MAX: u64 = 8;
@@ -83,10 +84,10 @@ const MIXES: [ClusterScenario; 7] = [
 
 /// All scenarios, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
-    uncompacted_scenarios().chain(&compaction::SCENARIOS)
+    basic_scenarios().chain(&compaction::SCENARIOS).chain(&transactions::SCENARIOS)
 }
 
-fn uncompacted_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
+fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
     MIXES.iter().chain(&TARGETED).chain(&TOPOLOGY_SCENARIOS).chain([&security::SCENARIO])
 }
 
@@ -97,7 +98,10 @@ impl ClusterScenario {
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
             return &compaction::SCENARIOS[rng.index(compaction::SCENARIOS.len())];
         }
-        let count = uncompacted_scenarios().count() as u64;
+        if seed > INJECTED_BUG_SEEDS && rng.one_in(4) {
+            return &transactions::SCENARIOS[rng.index(transactions::SCENARIOS.len())];
+        }
+        let count = basic_scenarios().count() as u64;
         // The last scenario has a draw of its own, so that the seeds which do not get it keep their scenario.
         let drawn = match rng::stream(seed, 0xc5cf).one_in(count) {
             true => count - 1,
@@ -197,6 +201,8 @@ pub struct ClusterPlan {
     pub has_security: bool,
     /// The parameters of an additional compacted topic.
     pub compaction: Option<CompactionPlan>,
+    /// The parameters of an additional topic with transactions.
+    pub transactions: Option<TransactionPlan>,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,
     /// Invariants that are known to be violated, and are ignored.
@@ -243,6 +249,7 @@ impl ClusterPlan {
             workers: 0,
             has_security: false,
             compaction: None,
+            transactions: None,
             faults,
             except: Vec::new(),
         };

@@ -12,6 +12,7 @@ use super::producer::{Producer, Progress};
 use super::queue::Queue;
 use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
+use super::transactions::TransactionalTopic;
 use super::{
     BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, REPLICAS, TOPIC, partition_client::PartitionClient, reader,
     security, verify,
@@ -179,6 +180,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let queue = Queue::begin(context).await;
     let tenants = security::begin(context).await;
     let compacted = CompactedTopic::begin(context).await;
+    let transactional = TransactionalTopic::begin(context).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }
@@ -188,6 +190,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let mut clients = begin_clients(context);
     let steady = clients.clone();
     clients.extend(tenants);
+    clients.extend(transactional.iter().flat_map(|topic| topic.progress.clone()));
     clients.extend(compacted.as_ref().and_then(|topic| topic.progress()));
     if context.plan.has_operator {
         let (operator, progress) = Operator::new(context);
@@ -224,6 +227,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
         queue.finish().await;
     }
     if let Some(topic) = compacted {
+        topic.finish().await;
+    }
+    if let Some(topic) = transactional {
         topic.finish().await;
     }
     verify::all_replicas_caught_up(context).await;

@@ -163,9 +163,17 @@ fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     if let Some(compaction) = &plan.compaction {
         config.limits = compaction.limits(config.limits);
     }
+    if let Some(transactions) = &plan.transactions {
+        config.limits.segment_bytes = transactions.segment_bytes;
+    }
     config.cluster = config.cluster.filter(|_| plan.nodes > 1);
     config.security = plan.has_security.then(|| security(LoginConfig::default()));
     config
+}
+
+/// Starts a standalone node, without a supervisor, on a machine that has a backup.
+pub(super) fn start_restored(machine: &ClusterMachine, number: usize, cores: usize) {
+    start(machine, &NodeConfig { cluster: None, ..config(number, 1, cores) });
 }
 
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {

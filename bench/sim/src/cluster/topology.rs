@@ -6,7 +6,7 @@ use super::context::ClusterContext;
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
 use super::targeted::targeted;
-use super::{REPLICAS, TOPIC, compaction, sim_node};
+use super::{REPLICAS, TOPIC, compaction, sim_node, transactions};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
 use crate::transport::{NativeClient, Response};
@@ -220,7 +220,11 @@ impl TopologyChanger {
     }
 
     async fn reassign_randomly(&mut self, replicas: usize) -> Option<()> {
-        let topic = if self.context.plan.compaction.is_some() { compaction::TOPIC } else { TOPIC };
+        let topic = match (&self.context.plan.compaction, &self.context.plan.transactions) {
+            (Some(_), _) => compaction::TOPIC,
+            (_, Some(_)) => transactions::TOPIC,
+            _ => TOPIC,
+        };
         let metadata = self
             .until(&MetadataRequest { topics: vec![topic.to_owned()] }, |metadata| {
                 !metadata.topics.is_empty()

@@ -105,6 +105,12 @@ pub enum Invariant {
     ConsumersReachTheEnd,
     /// After faults end, every replica holds exactly what the naive model leaves, and no replaced file.
     CompactionCompletes,
+    /// A transaction's records and offsets are all visible or all invisible, and visible if its commit was acked.
+    AllOrNothing,
+    /// No consumer of committed data sees a record or an offset of an open or aborted transaction.
+    NoAbortedRead,
+    /// The last stable offset never moves back, waits for no finished transaction, and reaches the end after faults end.
+    LastStableOffsetAdvances,
     /// The simulated process never panics.
     NoPanic,
     /// The same seed gives the same trace.

@@ -18,6 +18,7 @@ mod order;
 mod partition;
 mod subscriptions;
 mod topics;
+pub mod transactions;
 
 pub use bounded::{Memory, Recovery};
 pub use corruption::Health;

@@ -11,7 +11,7 @@ use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, ShardId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -190,7 +190,11 @@ impl<E: Engine> Driver<E> {
     /// Runs one connection from connect to close.
     async fn connection(self: Rc<Self>, socket: SocketId) {
         let wait = self.held.lock().engine.session().settings().connect_timeout;
-        let address = NATIVE.parse().expect("a constant address");
+        let address = self.held.lock().engine.session().address(socket);
+        let address = address
+            .and_then(|address| address.parse().ok())
+            .filter(|address: &SocketAddr| !address.ip().is_loopback());
+        let address = address.unwrap_or_else(|| NATIVE.parse().expect("a constant address"));
         let stream = match timeout(&self.backend, wait, self.backend.connect(address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return self.lost(socket, Error::new(Code::Closed, error.to_string())),

@@ -16,13 +16,17 @@ const TOMBSTONES_REMOVED: &str = "compaction: tombstones removed";
 const CRASH_BEFORE_SWAP: &str = "compaction: crashes before a swap was durable";
 const CRASH_BEFORE_DELETION: &str = "compaction: crashes before replaced files were deleted";
 
-fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
+pub(super) fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
     run(&ClusterPlan::of(seed, scenario.parse().expect("the scenario exists"), OUTAGE_MAX), EventLog::kept())
 }
 
-/// Runs seeds until all of these counters have risen.
 fn holds(scenario: &str, counters: &[&str]) {
-    let (mut stats, mut missing) = (Stats::default(), [counters, &COMMON].concat());
+    holds_until(scenario, [counters, &COMMON].concat());
+}
+
+/// Runs seeds until all of these counters have risen.
+pub(super) fn holds_until(scenario: &str, mut missing: Vec<&str>) {
+    let mut stats = Stats::default();
     for seed in 1..=SEEDS_MAX {
         let verdict = verdict(seed, scenario);
         assert_eq!(verdict.violation, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));

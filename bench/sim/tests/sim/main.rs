@@ -7,3 +7,4 @@ mod compaction;
 mod descriptors;
 mod oracle;
 mod single_node;
+mod transactions;

@@ -2,8 +2,10 @@
 //! placed in a segment can be evicted; the pending ones after them cannot. Batches are never copied.
 
 use crate::segment::BatchRef;
+use crate::segment::format::abort_span::AbortSpan;
 use bytes::Bytes;
 use flumen_model::Offset;
+use flumen_model::node::transactions::AbortedTransaction;
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
 
@@ -19,6 +21,15 @@ pub(crate) struct Cache {
     start: u64,
     /// The Raft index of the newest batch that is not cached.
     last_evicted: u64,
+    /// `None` while no cached batch is an abort marker.
+    aborts: Option<Box<CachedAborts>>,
+}
+
+/// The abort markers among the cached batches, in log order.
+#[derive(Default)]
+struct CachedAborts {
+    markers: VecDeque<AbortedTransaction>,
+    span: AbortSpan,
 }
 
 impl Cache {
@@ -33,6 +44,11 @@ impl Cache {
         self.bytes += batch.bytes.len();
         self.pending_bytes += batch.bytes.len() as u64;
         self.pending += 1;
+        if let Some(aborted) = AbortedTransaction::of(&batch.bytes) {
+            let aborts = self.aborts.get_or_insert_default();
+            aborts.markers.push_back(aborted);
+            aborts.span = aborts.span.max(aborted.into());
+        }
         self.batches.push_back(batch);
     }
 
@@ -68,6 +84,10 @@ impl Cache {
             self.last_evicted = batch.index;
         }
         self.bytes -= freed;
+        self.aborts.take_if(|aborts| {
+            while aborts.markers.pop_front_if(|one| one.marker_offset.0 < self.start).is_some() {}
+            aborts.markers.is_empty()
+        });
         if self.batches.is_empty() {
             self.batches.shrink_to(0);
         }
@@ -97,6 +117,17 @@ impl Cache {
     /// Whether all records from an offset on are cached.
     pub(crate) fn reaches(&self, from: u64) -> bool {
         from >= self.start
+    }
+
+    /// The transactions that begin below `end`, and whose abort marker is cached at or after `from`.
+    pub(crate) fn aborted(&self, from: Offset, end: Offset) -> impl Iterator<Item = AbortedTransaction> {
+        self.aborts.iter().flat_map(move |aborts| {
+            let first = aborts.markers.partition_point(|one| one.marker_offset.0 < from.0.max(self.start));
+            let later = aborts.markers.range(first..).copied();
+            later
+                .take_while(move |one| aborts.span.reaches_below(one.marker_offset.0, end.0))
+                .filter(move |one| one.first_offset < end)
+        })
     }
 
     /// The batches from a Raft index on, up to `bytes_max`. The first batch is returned even if it is larger.

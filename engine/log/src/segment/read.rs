@@ -2,6 +2,7 @@
 //! from disk is verified, offset gaps are skipped, and corruption is an error with file and position. A batch
 //! within one disk read is never copied.
 
+mod abort_lookup;
 pub(super) mod budget;
 mod index_lookup;
 pub(super) mod reader;

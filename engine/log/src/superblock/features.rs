@@ -40,6 +40,8 @@ pub enum Feature {
     Security = 2048,
     /// Compacted topics, their compaction orders and their replaced segments. Finalized like queues.
     Compaction = 4096,
+    /// Transactional ids, open transactions and their markers. Finalized like queues.
+    Transactions = 8192,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -63,7 +65,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::CompressionValidation as u64
     | Feature::GroupSettings as u64
     | Feature::Security as u64
-    | Feature::Compaction as u64;
+    | Feature::Compaction as u64
+    | Feature::Transactions as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -81,6 +84,7 @@ impl Feature {
             Feature::GroupSettings,
             Feature::Security,
             Feature::Compaction,
+            Feature::Transactions,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -102,6 +106,7 @@ impl Feature {
             Feature::GroupSettings => "consumer group settings",
             Feature::Security => "users and ACLs",
             Feature::Compaction => "compacted topics",
+            Feature::Transactions => "transactions",
         }
     }
 }

@@ -36,6 +36,7 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     max_timestamp: i64,
     sequence: Option<Sequence>,
+    is_transactional: bool,
 }
 
 impl BatchBuilder {
@@ -53,6 +54,7 @@ impl BatchBuilder {
             base_timestamp: 0,
             max_timestamp: 0,
             sequence: None,
+            is_transactional: false,
         })
     }
 
@@ -112,6 +114,11 @@ impl BatchBuilder {
         self.sequence = Some(sequence);
     }
 
+    /// Sets whether this and all later batches belong to a transaction of their producer.
+    pub fn set_transactional(&mut self, is_transactional: bool) {
+        self.is_transactional = is_transactional;
+    }
+
     /// Returns the finished batch and resets the builder. Records that compression does not shrink stay
     /// uncompressed.
     ///
@@ -164,7 +171,9 @@ impl BatchBuilder {
             leader_epoch: I32::new(-1),
             magic: BATCH_MAGIC,
             crc: U32::new(0),
-            attributes: U16::new(codec as u16),
+            attributes: U16::new(
+                codec as u16 | if self.is_transactional { super::ATTRIBUTE_TRANSACTIONAL } else { 0 },
+            ),
             last_offset_delta: I32::new(self.count as i32 - 1),
             base_timestamp: I64::new(self.base_timestamp),
             max_timestamp: I64::new(self.max_timestamp),
@@ -178,7 +187,7 @@ impl BatchBuilder {
 }
 
 /// The size of a record, excluding its length prefix.
-fn body_bytes(
+pub(super) fn body_bytes(
     timestamp_delta: i64,
     offset_delta: u32,
     key: Option<&[u8]>,
@@ -202,7 +211,7 @@ fn nullable_bytes(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varint::bytes_of(bytes.len() as i64) + bytes.len())
 }
 
-fn put_body(
+pub(super) fn put_body(
     out: &mut BytesMut,
     timestamp_delta: i64,
     offset_delta: u32,

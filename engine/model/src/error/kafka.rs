@@ -8,8 +8,11 @@ use super::Code::{self, *};
 const TRANSIENT: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, LogFailed, Closed];
 
 /// APIs that a partition leader serves: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
-/// DescribeProducers, ShareFetch and ShareAcknowledge.
-const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61, SHARE_FETCH, SHARE_ACKNOWLEDGE];
+/// DescribeProducers, ShareFetch, ShareAcknowledge and WriteTxnMarkers.
+const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61, SHARE_FETCH, SHARE_ACKNOWLEDGE, 27];
+/// APIs that the transaction coordinator serves: AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, TxnOffsetCommit and
+/// DescribeTransactions.
+const TRANSACTION: &[i16] = &[24, 25, 26, TXN_OFFSET_COMMIT, 65];
 /// APIs that the controller serves: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions,
 /// IncrementalAlterConfigs, and those that change ACLs, quotas and users.
 const CONTROLLER: &[i16] = &[19, 20, 33, 37, 44, 30, 31, 49, 51];
@@ -27,6 +30,8 @@ const LIST_OFFSETS: i16 = 2;
 const OFFSET_COMMIT: i16 = 8;
 const JOIN_GROUP: i16 = 11;
 const INIT_PRODUCER_ID: i16 = 22;
+const TXN_OFFSET_COMMIT: i16 = 28;
+const LIST_TRANSACTIONS: i16 = 66;
 const CONSUMER_HEARTBEAT: i16 = 68;
 const SHARE_HEARTBEAT: i16 = 76;
 const SHARE_FETCH: i16 = 78;
@@ -42,7 +47,7 @@ const BY_API: &[(&[Code], &[i16], i16)] = &[
     (&[Timeout, Closed, LogFailed], &[PRODUCE], 7),
     // NOT_ENOUGH_REPLICAS: the batch was not written, and the leader is unchanged. librdkafka does not retry
     // 89.
-    (&[Busy], &[PRODUCE], 19),
+    (&[Busy, ConcurrentTransactions], &[PRODUCE], 19),
     // NOT_LEADER_OR_FOLLOWER: all clients refresh their metadata and retry. For the Java consumer, 5, 7 and 8
     // are fatal in a fetch.
     (TRANSIENT, LEADER, 6),
@@ -59,7 +64,15 @@ const BY_API: &[(&[Code], &[i16], i16)] = &[
     (&[LimitReached], &[JOIN_GROUP, 12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 81),
     // NOT_COORDINATOR: any code that is not specified for this API is fatal for a consumer.
     (&[DiskFull, Corrupt, RebalanceInProgress], &[CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 16),
-    (&[LimitReached], &[OFFSET_COMMIT], 28),
+    (&[LimitReached], &[OFFSET_COMMIT, TXN_OFFSET_COMMIT], 28),
+    // NOT_COORDINATOR: every transactional producer finds the coordinator again, and resends the request.
+    (TRANSIENT, TRANSACTION, 16),
+    (TRANSIENT, &[LIST_TRANSACTIONS], 14),
+    // For the Java producer, any code that is not specified for this API is fatal.
+    (&[StaleMemberEpoch, Code::UnknownGroup], &[TXN_OFFSET_COMMIT], 22),
+    (&[ConcurrentTransactions], &[TXN_OFFSET_COMMIT], 15),
+    // TRANSACTIONAL_ID_NOT_FOUND.
+    (&[UnknownTransactionalId], &[65], 105),
     // COORDINATOR_LOAD_IN_PROGRESS: after 15 or 16, an idempotent producer would look for a transaction
     // coordinator.
     (TRANSIENT, &[INIT_PRODUCER_ID], 14),

@@ -11,6 +11,7 @@ mod nodes;
 mod peers;
 mod retention;
 mod security;
+mod transactions;
 
 pub use clients::*;
 pub use formats::*;
@@ -19,6 +20,7 @@ pub use nodes::*;
 pub use peers::*;
 pub use retention::*;
 pub use security::*;
+pub use transactions::*;
 
 /// The largest journal of a shard. Positions within a journal file must fit in 32 bits.
 pub const JOURNAL_BYTES_MAX: u64 =
@@ -133,6 +135,12 @@ pub struct Limits {
     /// How long a consumer group without members keeps its committed offsets; Kafka's
     /// `offsets.retention.minutes`.
     pub group_retention_ms: u64,
+    /// The longest transaction timeout that a producer may request; Kafka's `transaction.max.timeout.ms`.
+    pub transaction_timeout_ms_max: u32,
+    /// The most transactional ids. Each takes about 300 bytes of memory on every node.
+    pub transactional_ids_max: u32,
+    /// How long an unused transactional id is kept; Kafka's `transactional.id.expiration.ms`.
+    pub transactional_id_retention_ms: u64,
     /// Time-based retention keeps a record for at least this long after its append, or for `retention.ms` if
     /// that is shorter, so that consumers see records with old timestamps.
     pub retention_grace_ms: u64,
@@ -208,6 +216,9 @@ impl Limits {
             group_session_ms_max: 1_800_000,
             group_initial_rebalance_delay_ms: 3_000,
             group_retention_ms: 7 * 24 * 3_600_000,
+            transaction_timeout_ms_max: 15 * 60_000,
+            transactional_ids_max: 100_000,
+            transactional_id_retention_ms: 7 * 24 * 3_600_000,
             retention_grace_ms: 5 * 60_000,
             scrub_interval_ms: 7 * 24 * 3_600_000,
             catch_up_bytes_per_second: 64 << 20,

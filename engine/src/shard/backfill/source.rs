@@ -1,6 +1,7 @@
 //! The source side of backfills and backups: chunks of this replica's stored records.
 
 use crate::CompactedChunk;
+use crate::backup::RESUME_COMPACTION;
 use crate::raft_replica::Records;
 use crate::shard::Shard;
 use flumen_io::IoBackend;
@@ -92,7 +93,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// As [`Shard::compacted_records`]. It also defers compaction orders for a while, or until a request for
-    /// an empty range. Each order moves the backup's end, so a slow backup would otherwise never finish.
+    /// [`RESUME_COMPACTION`]. Each order moves the backup's end, so a slow backup would otherwise never finish.
     ///
     /// # Errors
     /// As [`Shard::compacted_records`].
@@ -104,7 +105,7 @@ impl<B: IoBackend> Shard<B> {
         self.partition(raft_group)?;
         let deferral = Duration::from_millis(self.limits.compaction_check_ms) * BACKUP_DEFERRAL_CHECKS;
         let until = self.backend.now().plus(deferral);
-        match from < to {
+        match (from, to) != RESUME_COMPACTION {
             true => self.catch_up.backups.borrow_mut().insert(raft_group, until),
             false => self.catch_up.backups.borrow_mut().remove(&raft_group),
         };

@@ -187,6 +187,7 @@ impl<B: IoBackend> Shard<B> {
         }
         state.order_hold = match state.planner.plan(&input) {
             Plan::Idle => None,
+            Plan::OpenTransaction => Some(CompactionHoldReason::Transaction),
             Plan::TooYoung => Some(CompactionHoldReason::MinLag),
             Plan::Order(_) if self.expiry_time().is_none() => Some(CompactionHoldReason::Clock),
             Plan::Order(_) if self.is_backup_reading(partition.raft_group()) => {
@@ -224,6 +225,7 @@ impl<B: IoBackend> Shard<B> {
                 .first_dirty
                 .filter(|(offset, _)| *offset == from)
                 .and_then(|(_, time)| time),
+            last_stable: partition.last_stable_offset(),
             is_urgent: state.requested > from || self.log.is_full(),
             horizon_max: state.progress.horizon_max(layout),
             tombstones_end: state.progress.tombstones_end(up_to),

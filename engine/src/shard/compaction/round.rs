@@ -16,6 +16,7 @@ use flumen_log::segment::ReadBudget;
 use flumen_log::{Cleaning, Origin, Replacement, RollLimits, SegmentInfo};
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::cleaner::{BatchFilter, Filtered, KeyMap, Mapped, loses_records};
+use flumen_model::node::transactions::AbortedSet;
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
 use std::rc::Rc;
@@ -130,11 +131,18 @@ impl<B: IoBackend> Round<'_, B> {
         let last = layout.sealed.iter().rfind(|segment| segment.base_offset < dirty.end && !dirty.is_empty());
         let mut reader = self.reader(dirty.start..last.map_or(dirty.start, |last| last.end_offset));
         'reading: while let Some(runs) = self.read(&mut reader).await? {
+            let aborted =
+                self.replica.segments().aborted_in(&self.shard.backend, &self.reads[0], &runs).await?;
+            let aborted = AbortedSet::new(&aborted);
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 if batch.base_offset() >= dirty.end {
                     break 'reading;
                 }
-                match self.pacer.run(map.add(batch)).await {
+                let mapped = match aborted.contains(&batch) {
+                    true => Ok(map.add_aborted(&batch)),
+                    false => self.pacer.run(map.add(batch)).await,
+                };
+                match mapped {
                     Ok(Mapped::Added) => {}
                     Ok(Mapped::Full) => {
                         self.done.dirty.end = map.end();

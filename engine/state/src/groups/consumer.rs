@@ -42,6 +42,7 @@ pub(super) use describe::describe_empty;
 pub(super) use durable::is_consumer_protocol;
 pub use partition_set::Assigned;
 pub(super) use patterns::MatchBudget;
+pub use patterns::compile as compile_pattern;
 pub(super) use subscriber::Subscriber;
 
 /// The epochs with which a member leaves permanently or temporarily.

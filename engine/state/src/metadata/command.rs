@@ -5,7 +5,7 @@
 use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
-use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_flag, read_member};
+use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_member};
 use super::topology::TopologyChange;
 use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -309,7 +309,7 @@ impl Command {
             (10, 1) => {
                 Command::SetNodeState { node: NodeId(reader.u32()?), state: NodeState::read(&mut reader)? }
             }
-            (11, 1) => Command::SetOffline { node: NodeId(reader.u32()?), offline: read_flag(&mut reader)? },
+            (11, 1) => Command::SetOffline { node: NodeId(reader.u32()?), offline: reader.flag()? },
             (12, 1) => Command::ReplaceNode(read_member(&mut reader)?),
             (13, 1) => Command::NodeRebuilt { node: NodeId(reader.u32()?), directory: reader.uuid()? },
             (14, 1) => Command::RenewReplica {

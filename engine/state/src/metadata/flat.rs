@@ -3,7 +3,8 @@
 //! to be present.
 
 use bytes::{BufMut, BytesMut};
-use flumen_model::{Code, Error, Result, TopicId};
+use flumen_model::node::transactions::ProducerEpoch;
+use flumen_model::{Code, Error, ProducerId, Result, TopicId};
 use uuid::Uuid;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -76,6 +77,37 @@ impl<'a> Reader<'a> {
     /// The next `i64`.
     pub(crate) fn i64(&mut self) -> Result<i64> {
         Ok(self.fixed::<zerocopy::little_endian::I64>()?.get())
+    }
+
+    /// The next byte, which must be 0 or 1.
+    pub(crate) fn flag(&mut self) -> Result<bool> {
+        match self.u8()? {
+            byte @ (0 | 1) => Ok(byte == 1),
+            _ => Err(self.malformed("a flag is neither 0 nor 1")),
+        }
+    }
+
+    /// A flag, followed by a value if it is set.
+    pub(crate) fn option<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
+        self.flag()?.then(|| read(self)).transpose()
+    }
+
+    /// The next producer id and epoch.
+    pub(crate) fn producer(&mut self) -> Result<ProducerEpoch> {
+        Ok(ProducerEpoch { id: ProducerId(self.i64()?), epoch: self.u16()? as i16 })
+    }
+
+    /// A list in strictly ascending order of `key`.
+    pub(crate) fn sorted<T, K: Ord + ?Sized>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T>,
+        key: impl Fn(&T) -> &K,
+    ) -> Result<Vec<T>> {
+        let items: Vec<T> = self.list(read)?;
+        match items.is_sorted_by(|one, next| key(one) < key(next)) {
+            true => Ok(items),
+            false => Err(self.malformed("a list is out of order")),
+        }
     }
 
     /// The next topic id: 16 bytes in the order of its text form.
@@ -160,6 +192,20 @@ pub(crate) fn put_count(out: &mut BytesMut, count: usize) {
 pub(crate) fn put_list<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
     put_count(out, items.len());
     items.iter().for_each(|item| put(out, item));
+}
+
+/// Appends a flag, and the value if there is one.
+pub(crate) fn put_option<T>(out: &mut BytesMut, value: Option<T>, put: impl FnOnce(&mut BytesMut, T)) {
+    out.put_u8(value.is_some().into());
+    if let Some(value) = value {
+        put(out, value);
+    }
+}
+
+/// Appends a producer id and epoch.
+pub(crate) fn put_producer(out: &mut BytesMut, producer: ProducerEpoch) {
+    out.put_i64_le(producer.id.0);
+    out.put_i16_le(producer.epoch);
 }
 
 /// Appends a fixed-size structure.

@@ -199,14 +199,14 @@ impl Node {
     pub(super) fn read(reader: &mut Reader<'_>, version: u16) -> Result<Node> {
         let mut node = Node::from_member(&read_member(reader)?);
         let state = NodeState::read(reader)?;
-        let (offline, is_later, is_rebuilding) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
-        let (rack, addresses) = match read_flag(reader)? {
+        let (offline, is_later, is_rebuilding) = (reader.flag()?, reader.flag()?, reader.flag()?);
+        let (rack, addresses) = match reader.flag()? {
             false => (String::new(), None),
             true => (reader.string()?.to_string(), Some(Addresses::read(reader)?)),
         };
         if version > 2 {
-            (node.votes, node.throttles) = (read_flag(reader)?, [reader.u64()?, reader.u64()?]);
-            node.joined_at = read_flag(reader)?.then(|| Address::read(reader)).transpose()?;
+            (node.votes, node.throttles) = (reader.flag()?, [reader.u64()?, reader.u64()?]);
+            node.joined_at = reader.flag()?.then(|| Address::read(reader)).transpose()?;
         }
         Ok(Node { state, offline, joined_later: is_later, is_rebuilding, rack, addresses, ..node })
     }
@@ -294,14 +294,6 @@ pub(super) fn is_valid_announcement(batch_bytes_max: u32, rack: &str, addresses:
         && rack.len() <= NAME_BYTES_MAX
         && addresses.kafka.len() <= LISTENERS_MAX
         && addresses.all().all(Address::is_reachable)
-}
-
-pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool> {
-    match reader.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(reader.malformed("a flag is neither 0 nor 1")),
-    }
 }
 
 /// The encoded size of a member. A node's encoding starts with one.

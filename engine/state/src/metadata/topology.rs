@@ -4,7 +4,7 @@
 use super::command::Command;
 use super::factor::ReplicationFactor;
 use super::flat::{Reader, put_list};
-use super::node::{Address, Member, ThrottleSide, put_member, read_flag, read_member};
+use super::node::{Address, Member, ThrottleSide, put_member, read_member};
 use super::topic::{Places, ShardAddress};
 use bytes::{BufMut, BytesMut};
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId};
@@ -120,7 +120,7 @@ impl TopologyChange {
             15 => TopologyChange::Join(JoinNode {
                 member: read_member(reader)?,
                 peers: Address::read(reader)?,
-                rebalances: read_flag(reader)?,
+                rebalances: reader.flag()?,
             }),
             16 => TopologyChange::RemoveNode(NodeId(reader.u32()?)),
             17 => TopologyChange::SetVoters(reader.list(|reader| reader.u32().map(NodeId))?),
@@ -137,7 +137,7 @@ impl TopologyChange {
             23 => TopologyChange::Balance,
             24 => TopologyChange::EndBalance(reader.u64()?),
             25 => {
-                let (node, follows) = (NodeId(reader.u32()?), read_flag(reader)?);
+                let (node, follows) = (NodeId(reader.u32()?), reader.flag()?);
                 TopologyChange::Throttle(
                     node,
                     if follows { ThrottleSide::Follower } else { ThrottleSide::Leader },

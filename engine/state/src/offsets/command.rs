@@ -6,6 +6,7 @@ use super::generation::Generation;
 use super::settings::{UpdateSettings, put_updates, read_updates};
 use super::subscription::{Key, OFFSET_BYTES, OffsetAndMetadata, SubscriptionName};
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_fixed, put_head, put_string};
+use crate::transactions::TransactionChange;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
 use uuid::Uuid;
@@ -18,8 +19,8 @@ pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 
 const READING: ReadContext = ReadContext { what: "offsets command", malformed: Code::InvalidRequest };
 
-/// A command of the offsets Raft group. Kinds 1 to 31 are for offsets, 32 to 63 for consumer groups, and 64
-/// to 95 are reserved for share groups.
+/// A command of the offsets Raft group. Kinds 1 to 31 are for offsets, 32 to 63 for consumer groups, 64 to 95
+/// are reserved for share groups, and 96 is for transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Commits offsets atomically. The first commit creates the subscription.
@@ -54,6 +55,8 @@ pub enum Command {
     SetGeneration(SetGeneration),
     /// Updates the settings of a consumer group. Needs the feature *group settings*.
     UpdateSettings(UpdateSettings),
+    /// Changes a transactional id. Needs the feature *transactions*.
+    Transaction(Box<TransactionChange>),
 }
 
 /// A consumer group's new generation.
@@ -147,7 +150,8 @@ impl Command {
         let mut out = BytesMut::with_capacity(64);
         put_head(&mut out, self.kind(), self.version());
         match self {
-            Command::Commit(commit) => put_commit(&mut out, commit),
+            Command::Commit(commit) => commit.put(&mut out),
+            Command::Transaction(change) => change.put(&mut out),
             Command::DeleteSubscription { subscription } => put_string(&mut out, subscription.as_str()),
             Command::DeleteTopic { topic } => out.put_slice(topic.0.as_bytes()),
             Command::Reset { subscription, topic, partitions } => {
@@ -182,7 +186,9 @@ impl Command {
     pub fn decode(bytes: &[u8]) -> Result<Command> {
         let mut reader = Reader::new(bytes, READING);
         let command = match reader.head()? {
-            (1, version @ 1..=2) => Command::Commit(read_commit(&mut reader, version)?),
+            (1, version @ 1..=2) => {
+                Command::Commit(Commit::read_for(read_name(&mut reader, version)?, &mut reader)?)
+            }
             (2, version @ 1..=2) => {
                 Command::DeleteSubscription { subscription: read_name(&mut reader, version)? }
             }
@@ -203,6 +209,7 @@ impl Command {
                 bounds: read_bounds(&mut reader)?,
                 updates: read_updates(&mut reader)?,
             }),
+            (96, 1) => Command::Transaction(Box::new(TransactionChange::read(&mut reader)?)),
             (kind, version) => return Err(reader.unsupported(kind, version)),
         };
         reader.end()?;
@@ -218,6 +225,7 @@ impl Command {
             Command::Expire { .. } => 5,
             Command::SetGeneration(_) => 32,
             Command::UpdateSettings(_) => 33,
+            Command::Transaction(_) => 96,
         }
     }
 
@@ -236,20 +244,35 @@ impl Command {
     }
 }
 
-fn put_commit(out: &mut BytesMut, commit: &Commit) {
-    put_string(out, commit.subscription.as_str());
-    out.put_i64_le(commit.time.0);
-    put_bounds(out, commit.bounds);
-    put_count(out, commit.entries.len());
-    for entry in &commit.entries {
-        let row = EntryRow {
-            topic: entry.topic.0.into_bytes(),
-            offset: entry.offset.0.into(),
-            partition: entry.partition.0.into(),
-            leader_epoch: entry.leader_epoch.into(),
-        };
-        put_fixed(out, &row);
-        put_string(out, &entry.metadata);
+impl Commit {
+    /// Reads a commit for a group of any name.
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Commit> {
+        Commit::read_for(SubscriptionName::read(reader)?, reader)
+    }
+
+    fn read_for(subscription: SubscriptionName, reader: &mut Reader<'_>) -> Result<Commit> {
+        let time = UnixMillis(reader.i64()?);
+        let bounds = read_bounds(reader)?;
+        let count = reader.count(size_of::<EntryRow>() + size_of::<u32>())?;
+        let entries = (0..count).map(|_| read_entry(reader)).collect::<Result<_>>()?;
+        Ok(Commit { subscription, time, bounds, entries })
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        put_string(out, self.subscription.as_str());
+        out.put_i64_le(self.time.0);
+        put_bounds(out, self.bounds);
+        put_count(out, self.entries.len());
+        for entry in &self.entries {
+            let row = EntryRow {
+                topic: entry.topic.0.into_bytes(),
+                offset: entry.offset.0.into(),
+                partition: entry.partition.0.into(),
+                leader_epoch: entry.leader_epoch.into(),
+            };
+            put_fixed(out, &row);
+            put_string(out, &entry.metadata);
+        }
     }
 }
 
@@ -260,15 +283,6 @@ fn put_bounds(out: &mut BytesMut, bounds: Bounds) {
 
 fn read_bounds(reader: &mut Reader<'_>) -> Result<Bounds> {
     Ok(Bounds { subscriptions_max: reader.u32()?, state_bytes_max: reader.u64()? })
-}
-
-fn read_commit(reader: &mut Reader<'_>, version: u16) -> Result<Commit> {
-    let subscription = read_name(reader, version)?;
-    let time = UnixMillis(reader.i64()?);
-    let bounds = read_bounds(reader)?;
-    let count = reader.count(size_of::<EntryRow>() + size_of::<u32>())?;
-    let entries = (0..count).map(|_| read_entry(reader)).collect::<Result<_>>()?;
-    Ok(Commit { subscription, time, bounds, entries })
 }
 
 fn read_entry(reader: &mut Reader<'_>) -> Result<Entry> {

@@ -102,8 +102,7 @@ pub(super) fn put_all(out: &mut BytesMut, all: &AllSettings) {
 pub(super) fn read_all(reader: &mut Reader<'_>) -> Result<AllSettings> {
     let mut all = BTreeMap::new();
     for _ in 0..reader.count(ROW_BYTES)? {
-        let group = SubscriptionName::of_group(reader.string()?);
-        let group = group.map_err(|error| reader.malformed(&error.message))?;
+        let group = SubscriptionName::read(reader)?;
         let rows = read_updates(reader)?;
         let is_valid = !rows.is_empty()
             && rows.iter().all(|(_, value)| value.is_some())

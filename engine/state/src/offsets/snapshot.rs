@@ -5,12 +5,14 @@ use super::Offsets;
 use super::command::OFFSET_METADATA_BYTES_MAX;
 use super::generation::Generation;
 use super::settings;
-use super::shared_map::SharedMap;
+use super::staged::put_staged;
 use super::subscription::{
     Key, OFFSET_BYTES, OffsetAndMetadata, SUBSCRIPTION_BYTES, Subscription, SubscriptionName,
     bytes_of_generation,
 };
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_fixed, put_string};
+use crate::shared_map::SharedMap;
+use crate::transactions::Transactions;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Pieces, Result, TopicId, UnixMillis};
 use uuid::Uuid;
@@ -23,6 +25,8 @@ const PLAIN: u16 = 1;
 const WITH_GROUPS: u16 = 2;
 /// Adds the group settings after the generations.
 const WITH_SETTINGS: u16 = 3;
+/// Adds the staged offsets and the transactional ids after the settings.
+const WITH_TRANSACTIONS: u16 = 4;
 
 const COUNT_BYTES: usize = 4;
 /// Version, applied index, count.
@@ -61,8 +65,9 @@ impl Offsets {
     }
 
     fn snapshot_bytes(&self) -> usize {
+        let transactions = if self.transactions.is_used() { self.transactions.snapshot_bytes() } else { 0 };
         // Each version adds one list.
-        HEAD_BYTES + self.bytes as usize + usize::from(self.version() - PLAIN) * COUNT_BYTES
+        HEAD_BYTES + transactions + self.bytes as usize + usize::from(self.version() - PLAIN) * COUNT_BYTES
     }
 
     /// Encodes the current state lazily, piece by piece, unaffected by later changes.
@@ -75,11 +80,18 @@ impl Offsets {
         });
         let groups = (version >= WITH_GROUPS).then(|| self.subscriptions.clone());
         let subscriptions = each(self.subscriptions.clone()).flat_map(pieces_of_subscription);
-        let settings = (version == WITH_SETTINGS).then(|| self.settings.clone());
+        let settings = (version >= WITH_SETTINGS).then(|| self.settings.clone());
+        let transactions = (version >= WITH_TRANSACTIONS).then(|| {
+            let count = piece(|out| put_count(out, self.staged.len()));
+            let staged = each(self.staged.clone())
+                .map(|(group, staged)| piece(|out| put_staged(out, &group, &staged)));
+            std::iter::once(count).chain(staged).chain(self.transactions.pieces())
+        });
         std::iter::once(head)
             .chain(subscriptions)
             .chain(groups.into_iter().flat_map(pieces_of_groups))
             .chain(settings.into_iter().map(|all| piece(|out| settings::put_all(out, &all))))
+            .chain(transactions.into_iter().flatten())
     }
 
     /// Restores the state from a snapshot.
@@ -89,9 +101,9 @@ impl Offsets {
     pub fn restore(bytes: &[u8]) -> Result<Offsets> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
-        if !(PLAIN..=WITH_SETTINGS).contains(&version) {
+        if !(PLAIN..=WITH_TRANSACTIONS).contains(&version) {
             let message = format!(
-                "the offsets snapshot has version {version}, this release reads {PLAIN} to {WITH_SETTINGS}"
+                "the offsets snapshot has version {version}, this release reads {PLAIN} to {WITH_TRANSACTIONS}"
             );
             return Err(Error::new(Code::Unsupported, message));
         }
@@ -107,8 +119,12 @@ impl Offsets {
         if version >= WITH_GROUPS {
             state.read_generations(&mut reader)?;
         }
-        if version == WITH_SETTINGS {
+        if version >= WITH_SETTINGS {
             state.set_all_settings(settings::read_all(&mut reader)?);
+        }
+        if version >= WITH_TRANSACTIONS {
+            state.read_staged(&mut reader)?;
+            state.transactions = Transactions::read(&mut reader)?;
         }
         if state.version() != version {
             return Err(reader.malformed("its version is higher than its content needs"));
@@ -119,6 +135,9 @@ impl Offsets {
 
     /// The lowest version that can encode the state.
     fn version(&self) -> u16 {
+        if self.transactions.is_used() {
+            return WITH_TRANSACTIONS;
+        }
         if self.has_group_settings() {
             return WITH_SETTINGS;
         }
@@ -206,7 +225,7 @@ fn read_subscription(reader: &mut Reader<'_>, version: u16) -> Result<(Subscript
     Ok((name, subscription))
 }
 
-fn put_offset(
+pub(super) fn put_offset(
     out: &mut BytesMut,
     (topic, partition, committed): (TopicId, PartitionNumber, &OffsetAndMetadata),
 ) {
@@ -221,7 +240,7 @@ fn put_offset(
     put_string(out, &committed.metadata);
 }
 
-fn read_offset(reader: &mut Reader<'_>) -> Result<(Key, OffsetAndMetadata)> {
+pub(super) fn read_offset(reader: &mut Reader<'_>) -> Result<(Key, OffsetAndMetadata)> {
     let row: &OffsetRow = reader.fixed()?;
     let metadata = reader.string()?;
     if metadata.len() > OFFSET_METADATA_BYTES_MAX {

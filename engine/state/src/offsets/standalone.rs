@@ -1,5 +1,5 @@
 //! The committed offsets of a backup: the same groups without their members, with no offset beyond the
-//! records that were copied.
+//! records that were copied. Ongoing transactions are aborted.
 
 use super::{Generation, OffsetAndMetadata, Offsets};
 use flumen_model::{Offset, PartitionNumber, TopicId, UnixMillis};
@@ -15,6 +15,8 @@ impl Offsets {
     ) -> Offsets {
         let mut standalone = Offsets { applied: self.applied, ..Offsets::default() };
         standalone.set_all_settings(self.settings.clone());
+        standalone.transactions = self.transactions.clone();
+        standalone.with_transactions(|transactions, offsets| transactions.retire_producers(offsets));
         for (name, original) in self.subscriptions() {
             let mut copy = original.clone();
             if let Some(generation) = original.generation().filter(|_| original.has_members()) {

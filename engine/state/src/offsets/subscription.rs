@@ -1,7 +1,8 @@
 //! A named subscription and its committed offsets, as plain values without limits or commands.
 
 use super::generation::Generation;
-use super::shared_map::SharedMap;
+use crate::metadata::flat::Reader;
+use crate::shared_map::SharedMap;
 use flumen_model::node::limits::NAME_BYTES_MAX;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
@@ -37,6 +38,11 @@ impl SubscriptionName {
         }
         let message = format!("the group id has {} bytes, at most {NAME_BYTES_MAX} are allowed", id.len());
         Err(Error::new(Code::InvalidGroup, message))
+    }
+
+    /// Reads a stored group id.
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<SubscriptionName> {
+        SubscriptionName::of_group(reader.string()?).map_err(|error| reader.malformed(&error.message))
     }
 
     /// The name.

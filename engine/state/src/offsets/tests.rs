@@ -332,8 +332,8 @@ fn a_truncated_snapshot_is_corrupt_and_another_version_unsupported() {
         }
         let longer = [&bytes[..], &[0]].concat();
         assert_eq!(Offsets::restore(&longer).expect_err("longer").code, Code::Corrupt);
-        let version = [&[4], &bytes[1..]].concat();
-        assert_eq!(Offsets::restore(&version).expect_err("version 4").code, Code::Unsupported);
+        let version = [&[5], &bytes[1..]].concat();
+        assert_eq!(Offsets::restore(&version).expect_err("version 5").code, Code::Unsupported);
     }
 }
 
@@ -406,6 +406,7 @@ type Model = BTreeMap<(String, TopicId, PartitionNumber), (u64, String)>;
 
 fn play(model: &mut Model, command: &Command, still: &Offsets) {
     match command {
+        Command::Transaction(_) => unreachable!("transactions have their own tests"),
         Command::Commit(commit) => {
             for Entry { topic, partition, offset, metadata, .. } in &commit.entries {
                 let key = (commit.subscription.to_string(), *topic, *partition);

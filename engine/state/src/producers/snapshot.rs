@@ -62,6 +62,14 @@ impl Producers {
     /// # Errors
     /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for invalid bytes.
     pub fn restore(bytes: &[u8], producers_max: usize) -> Result<Producers> {
+        Producers::new(producers_max).with_snapshot(bytes)
+    }
+
+    /// As [`Producers::restore`], into an empty table. Its pinned producers remain too.
+    ///
+    /// # Errors
+    /// As [`Producers::restore`].
+    pub fn with_snapshot(mut self, bytes: &[u8]) -> Result<Producers> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
         if version != VERSION {
@@ -69,16 +77,16 @@ impl Producers {
                 format!("the producer snapshot has version {version}, this release reads {VERSION}");
             return Err(Error::new(Code::Unsupported, message));
         }
-        let mut table = Producers::new(producers_max);
+
         let count = reader.count(size_of::<ProducerRow>() + size_of::<BatchRow>())?;
         for place in 0..count {
             let (producer, history) = read_producer(&mut reader)?;
-            if count - place <= table.producers_max {
-                table.insert_restored(producer, history).map_err(|why| reader.malformed(why))?;
+            if count - place <= self.producers_max || self.pinned.contains(&producer) {
+                self.insert_restored(producer, history).map_err(|why| reader.malformed(why))?;
             }
         }
         reader.end()?;
-        Ok(table)
+        Ok(self)
     }
 
     fn insert_restored(

@@ -81,7 +81,7 @@ impl Command {
             (3, 1) => Command::Open {
                 name: reader.string()?.into(),
                 start: Offset(reader.u64()?),
-                deletes_acknowledged: read_flag(&mut reader)?,
+                deletes_acknowledged: reader.flag()?,
             },
             (4, 1) => Command::Acknowledge(Acknowledge {
                 name: reader.string()?.into(),
@@ -95,13 +95,6 @@ impl Command {
         };
         reader.end()?;
         Ok(Some(command))
-    }
-}
-
-pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool> {
-    match reader.u8()? {
-        flag @ 0..=1 => Ok(flag == 1),
-        _ => Err(reader.malformed("a flag is neither 0 nor 1")),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The share group section of a partition's checkpoint, which follows the producer state. A partition without
 //! share groups keeps the format from before they existed.
 
-use super::command::{put_runs, read_flag, read_runs};
+use super::command::{put_runs, read_runs};
 use super::{Ledger, RecordState, Shares};
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -77,7 +77,7 @@ pub(crate) fn read_ledgers(reader: &mut Reader<'_>) -> Result<Shares> {
 fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     let name = reader.string()?.into();
     let (start, acquired_to) = (Offset(reader.u64()?), Offset(reader.u64()?));
-    let deletes_acknowledged = read_flag(reader)?;
+    let deletes_acknowledged = reader.flag()?;
     let (mut runs, mut last) = (RangeMap::new(), (start, RecordState::Acknowledged));
     for (range, state) in read_runs(reader)? {
         let (from, before) = last;

@@ -3,6 +3,7 @@
 
 use flumen_model::node::limits::{SHARE_GROUP_WINDOW_RECORDS, SHARE_WINDOW_RECORDS};
 use flumen_model::node::topic::TopicSettings;
+use flumen_model::node::transactions::Isolation;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::time::Duration;
 
@@ -27,6 +28,17 @@ pub struct Terms {
     pub deliveries_max: Option<u8>,
     /// See [`Rules::window`].
     pub window: Option<u64>,
+    /// `share.isolation.level` is `read_committed`. Terms go only to shards of the member's node, and their
+    /// archived form is fixed.
+    #[rkyv(with = rkyv::with::Skip)]
+    pub reads_committed: bool,
+}
+
+impl Terms {
+    /// What the group sees of transactions.
+    pub fn isolation(&self) -> Isolation {
+        if self.reads_committed { Isolation::Filtered } else { Isolation::Uncommitted }
+    }
 }
 
 /// Kafka's `share.auto.offset.reset`.

@@ -1,12 +1,13 @@
 //! The blocking client, a factory for producers, subscribers and admin clients.
 
-use crate::blocking::{Admin, Producer, RawConnection, Subscriber};
+use crate::blocking::{Admin, Producer, RawConnection, Subscriber, TransactionalProducer};
 use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
 use crate::security::Security;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
 use crate::target::Target;
+use crate::transaction::TransactionSettings;
 use flumen_model::Result;
 use flumen_wire::PingRequest;
 
@@ -75,6 +76,11 @@ impl Client {
     /// records may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
         Producer::new(&self.target, self.settings.clone(), settings)
+    }
+
+    /// Creates a transactional producer, and waits until the earlier producers of its id are fenced.
+    pub fn transactional_producer(&self, settings: TransactionSettings) -> Result<TransactionalProducer> {
+        TransactionalProducer::new(&self.target, self.settings.clone(), settings)
     }
 
     /// Creates a subscriber. Add topics or partitions to it; it connects on its first read.

@@ -9,6 +9,7 @@ mod producer;
 mod raw;
 mod socket;
 mod subscriber;
+mod transactional;
 
 pub use admin::Admin;
 pub use client::Client;
@@ -16,3 +17,5 @@ pub(crate) use producer::wall_clock;
 pub use producer::{Producer, Ticket};
 pub use raw::RawConnection;
 pub use subscriber::Subscriber;
+
+pub use transactional::TransactionalProducer;

@@ -19,9 +19,9 @@ pub struct Ticket(pub u64);
 /// Sends records on the caller's thread. Created by [`Client::producer`](crate::blocking::Client::producer).
 #[derive(Debug)]
 pub struct Producer {
-    driver: Driver<ProducerEngine>,
+    pub(super) driver: Driver<ProducerEngine>,
     last_tag: u64,
-    completed: VecDeque<(Ticket, Result<RecordMetadata>)>,
+    pub(super) completed: VecDeque<(Ticket, Result<RecordMetadata>)>,
     batch_bytes: usize,
     /// Bytes buffered since the sockets were last serviced.
     gathered_bytes: usize,
@@ -30,8 +30,17 @@ pub struct Producer {
 impl Producer {
     pub(crate) fn new(target: &Target, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
         let batch_bytes = producer.effective_batch_bytes();
-        let driver = Driver::new(target, ProducerEngine::new(settings, producer)?);
-        Ok(Producer { driver, last_tag: 0, completed: VecDeque::new(), batch_bytes, gathered_bytes: 0 })
+        Ok(Producer::with_engine(target, ProducerEngine::new(settings, producer)?, batch_bytes))
+    }
+
+    pub(super) fn with_engine(target: &Target, engine: ProducerEngine, batch_bytes: usize) -> Producer {
+        Producer {
+            driver: Driver::new(target, engine),
+            last_tag: 0,
+            completed: VecDeque::new(),
+            batch_bytes,
+            gathered_bytes: 0,
+        }
     }
 
     /// Sends one record and waits for its ack. On an established connection this takes one write and one

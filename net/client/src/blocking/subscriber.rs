@@ -17,7 +17,7 @@ const LEFT_WITHIN: Duration = Duration::from_secs(1);
 /// [`Client::subscriber`](crate::blocking::Client::subscriber).
 #[derive(Debug)]
 pub struct Subscriber {
-    driver: Driver<SubscriberEngine>,
+    pub(super) driver: Driver<SubscriberEngine>,
 }
 
 impl Subscriber {

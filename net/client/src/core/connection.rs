@@ -11,7 +11,8 @@ use crate::security::Security;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_wire::node::{
-    self, AuthenticateRequest, Compacted, FEATURE_COMPACTED, FEATURE_SECURITY, FEATURE_SKIP, Skip,
+    self, AuthenticateRequest, Compacted, FEATURE_COMPACTED, FEATURE_SECURITY, FEATURE_SKIP,
+    FEATURE_TRANSACTIONS, Skip,
 };
 use flumen_wire::{
     Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, Led, ProduceReply, ProduceRequest,
@@ -120,7 +121,10 @@ impl Connection {
         address: Option<&str>,
         now: Moment,
     ) -> Result<Connection> {
-        let hello = HelloRequest { features: hello.features | FEATURE_SECURITY, ..hello.clone() };
+        let hello = HelloRequest {
+            features: hello.features | FEATURE_SECURITY | FEATURE_TRANSACTIONS,
+            ..hello.clone()
+        };
         let mut connection = Connection::greet(&hello)?;
         if security.is_enabled() {
             address.map_or(Ok(()), |address| security.check_destination(address))?;
@@ -139,7 +143,8 @@ impl Connection {
         address: Option<&str>,
         now: Moment,
     ) -> Result<Connection> {
-        let hello = HelloRequest { features: FEATURE_SKIP | FEATURE_COMPACTED, ..hello };
+        let hello =
+            HelloRequest { features: FEATURE_SKIP | FEATURE_COMPACTED | FEATURE_TRANSACTIONS, ..hello };
         match security.is_enabled() {
             true => Connection::open_secure(&hello, security, address, now),
             false => Connection::greet(&hello),
@@ -263,6 +268,10 @@ impl Connection {
     pub fn take_node_reply(&mut self, correlation: u32) -> Option<Bytes> {
         let at = self.node_replies.iter().position(|(of, _)| *of == correlation)?;
         Some(self.node_replies.swap_remove(at).1)
+    }
+
+    pub(crate) fn take_node_replies(&mut self) -> Vec<(u32, Bytes)> {
+        std::mem::take(&mut self.node_replies)
     }
 
     /// Queues a batch and returns its correlation id. [`Acks::None`] gets no response.

@@ -3,6 +3,8 @@
 //! directly to the leaders. The I/O layer opens sockets and moves bytes on the session's instructions. The
 //! session does not interpret batches or subscriptions.
 
+mod disconnect;
+
 use crate::core::backoff::Rng;
 use crate::core::bootstrap::BootstrapNodes;
 use crate::core::calls::{CallId, CallOutcome, Calls, OnLoss, Route, is_retriable};
@@ -20,18 +22,14 @@ use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_wire::node;
 use flumen_wire::{
     FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
     decode_reply,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 use uuid::Uuid;
-
-/// A leader that was never reached and is still reported after this time is alive but unreachable from this
-/// client. An election takes less time.
-const PROXY_FALLBACK_AFTER: Duration = Duration::from_secs(3);
 
 /// An event for the engine.
 #[derive(Debug)]
@@ -266,6 +264,25 @@ impl Session {
         self.calls.add(send, route, on_loss, now, &self.settings)
     }
 
+    /// Starts a call to the transaction coordinator; `CallCompleted` follows.
+    pub(crate) fn call_transaction_coordinator<R: node::Request + Send + 'static>(
+        &mut self,
+        request: R,
+        now: Moment,
+    ) -> CallId {
+        let send = move |connection: &mut Connection| {
+            if connection.hello().is_none_or(|hello| hello.features & node::FEATURE_TRANSACTIONS == 0) {
+                return Err(Error::new(
+                    Code::Unsupported,
+                    "the node does not support transactions; upgrade all nodes",
+                ));
+            }
+            connection.send_node(&request)
+        };
+        self.resume();
+        self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings)
+    }
+
     /// Allows connections again after the nodes have refused the client, because the caller waits for a result.
     pub(crate) fn resume(&mut self) {
         self.is_suspended = false;
@@ -491,6 +508,9 @@ impl Session {
         let connection = live.connection.as_mut().expect("only a connection receives");
         let event = connection.next_event();
         let (led, gaps) = (connection.take_led(), connection.take_gap_frames());
+        for (correlation, body) in connection.take_node_replies() {
+            self.reply(place, correlation, body, now);
+        }
         self.notices.extend(gaps.into_iter().map(|(handle, frame)| Notice::Gap { handle, frame }));
         if self.routes.update_leaders(&led) {
             // Reported before the error that the leader change caused.
@@ -562,108 +582,6 @@ impl Session {
             CallOutcome::Retry { misrouted: false } => {}
             CallOutcome::Unknown => self.notices.push_back(Notice::Reply { place, correlation, body }),
         }
-    }
-
-    /// Closes a connection from this side.
-    fn close_link(&mut self, place: Endpoint, error: Error, now: Moment) {
-        // It may have been closed together with another link.
-        let Some(live) = self.links[&place].live.as_ref() else { return };
-        self.to_close.push(live.socket);
-        self.went_down(place, error, now);
-    }
-
-    fn went_down(&mut self, place: Endpoint, error: Error, now: Moment) {
-        if place.node != BOOTSTRAP {
-            return self.lost_leader(place, &error, now);
-        }
-        let has_served = self.links[&place].has_served();
-        let was_up = self.links[&place].is_up() && (has_served || !is_security_refusal(&error));
-        let is_other = |other: &Endpoint| other.node == BOOTSTRAP && *other != place;
-        let has_others = self.links.iter().any(|(other, link)| is_other(other) && link.is_up());
-        // The node is still up if only one of several connections broke, or if it merely lacks the shard.
-        let is_gone = error.code != Code::WrongShard && !(was_up && has_others);
-        let at_once = is_gone && self.bootstrap.advance(&error, now, self.settings.backoff_max);
-        let refusal = (!has_served).then(|| self.refusals.record(&error, self.bootstrap.count())).flatten();
-        let error = self.bootstrap.explain(error);
-        self.drop_link(place, &error, at_once, now);
-        if is_gone && self.bootstrap.has_others() {
-            // Fail over: close all connections to the old bootstrap node.
-            self.drop_links(|place| place.node == BOOTSTRAP, &error, at_once, now);
-            self.routes.change_bootstrap_node();
-        }
-        if let Some(refusal) = refusal {
-            self.is_suspended = true;
-            let next_attempt = now.plus(self.settings.backoff_max);
-            self.links.get_mut(&place).expect("it has just gone down").pause_until(next_attempt);
-            self.refuse(refusal, now);
-        } else if !was_up && self.bootstrap.are_all_fatal() {
-            self.refuse(error, now);
-        }
-    }
-
-    fn refuse(&mut self, error: Error, now: Moment) {
-        self.calls.end_all().into_iter().for_each(|call| self.complete_call(call, Err(error.clone()), now));
-        self.notices.push_back(Notice::Refused(error));
-    }
-
-    /// Handles a lost connection to a leader. The next refresh shows whether the leader has changed.
-    fn lost_leader(&mut self, place: Endpoint, error: &Error, now: Moment) {
-        let began = self.links[&place].live.as_ref().map_or(now, |live| live.last_activity);
-        let is_failed_login = |error: &Error| error.code == Code::AuthenticationFailed;
-        let is_repeated = self.trouble_at(place).is_some_and(is_failed_login);
-        if is_failed_login(error) && !self.links[&place].has_served() {
-            // A leader that keeps refusing the login is as unusable as one that was never reached.
-            self.reached.remove(&place.node);
-        }
-        self.drop_link(place, error, false, now);
-        self.routes.lost(place.node);
-        if is_failed_login(error) && !is_repeated && !self.calls.has_unrepeatable_in_flight() {
-            // The bootstrap connection may be older than a password change. A new login there shows whether all
-            // nodes refuse the credentials, or only this one lags.
-            self.drop_links(|place| place.node == BOOTSTRAP, error, true, now);
-        }
-        if !self.reached.contains(&place.node) {
-            self.missed.entry(place.node).or_insert(began);
-        }
-    }
-
-    /// Falls back to proxying if a reported leader has never been reachable for a while, perhaps because of
-    /// NAT. The bootstrap node then forwards all requests, as for clients of protocol version 1.
-    fn check_unreachable_leaders(&mut self, now: Moment) {
-        self.missed.retain(|node, _| self.routes.is_named(*node) && !self.reached.contains(node));
-        if self.missed.values().any(|since| since.until(now) >= PROXY_FALLBACK_AFTER) {
-            self.uses_proxy = true;
-            self.bootstrap.learn(std::iter::empty());
-            self.routes.use_proxy();
-            let error = Error::new(
-                Code::Closed,
-                "a leader is unreachable or refuses the login; routing all requests through one node",
-            );
-            self.drop_links(|_| true, &error, true, now);
-        }
-    }
-
-    fn drop_links(&mut self, which: impl Fn(&Endpoint) -> bool, error: &Error, at_once: bool, now: Moment) {
-        let live = self.links.iter().filter(|(place, _)| which(place));
-        let live = live.filter_map(|(place, link)| Some((*place, link.live.as_ref()?.socket)));
-        for (place, socket) in live.collect::<Vec<_>>() {
-            self.to_close.push(socket);
-            self.drop_link(place, error, at_once, now);
-        }
-    }
-
-    fn drop_link(&mut self, place: Endpoint, error: &Error, at_once: bool, now: Moment) {
-        let link = self.links.get_mut(&place).expect("a live link");
-        let is_refused = !link.has_served() && is_security_refusal(error);
-        if place.node == BOOTSTRAP && link.has_served() {
-            self.refusals.clear();
-        }
-        link.went_down(error.clone(), at_once, now, &mut self.rng);
-        for (call, error) in self.calls.lost(place, error, is_refused, now, &mut self.rng) {
-            self.complete_call(call, Err(error), now);
-        }
-        self.calls.note(error);
-        self.notices.push_back(Notice::Down(place));
     }
 }
 

@@ -7,7 +7,8 @@ use crate::security::Security;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
 use crate::target::Target;
-use crate::tokio_api::{Admin, Producer, Subscriber, Worker};
+use crate::tokio_api::{Admin, Producer, Subscriber, TransactionalProducer, Worker};
+use crate::transaction::TransactionSettings;
 use flumen_model::Result;
 
 /// The bootstrap addresses and client settings. It holds no connection: each producer, subscriber and admin
@@ -82,6 +83,14 @@ impl Client {
     /// records may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
         Producer::new(&self.target, self.settings.clone(), settings)
+    }
+
+    /// Creates a transactional producer, and waits until the earlier producers of its id are fenced.
+    pub async fn transactional_producer(
+        &self,
+        settings: TransactionSettings,
+    ) -> Result<TransactionalProducer> {
+        TransactionalProducer::new(&self.target, self.settings.clone(), settings).await
     }
 
     /// Creates a subscriber. Add topics or partitions to it.

@@ -9,6 +9,7 @@ mod delivery;
 mod producer;
 mod shared;
 mod subscriber;
+mod transactional;
 mod worker;
 
 pub use admin::Admin;
@@ -17,3 +18,5 @@ pub use delivery::Delivery;
 pub use producer::Producer;
 pub use subscriber::Subscriber;
 pub use worker::{Job, Worker};
+
+pub use transactional::TransactionalProducer;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Sends records. Created by [`Client::producer`](crate::Client::producer).
 #[derive(Clone)]
 pub struct Producer {
-    owner: Arc<Owner<ProducerEngine>>,
+    pub(super) owner: Arc<Owner<ProducerEngine>>,
 }
 
 impl Producer {

@@ -52,7 +52,7 @@ impl AsyncEngine for SubscriberEngine {
 
 /// Reads records. Created by [`Client::subscriber`](crate::Client::subscriber).
 pub struct Subscriber {
-    owner: Owner<SubscriberEngine>,
+    pub(super) owner: Owner<SubscriberEngine>,
 }
 
 impl Subscriber {

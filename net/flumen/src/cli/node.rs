@@ -238,7 +238,8 @@ pub(crate) struct CheckArgs {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Discards the corrupt records of the named partitions only, so that their other records can be served again. Irreversible:
-look for another copy of the data first. The node must be stopped.
+look for another copy of the data first. The node must be stopped. Transactions may lose some of their records, and if an
+abort marker is lost, the records of its transaction pass as committed.
 
 Examples:
   flumen check /var/lib/flumen

@@ -78,6 +78,9 @@ pub(crate) struct AddUserArgs {
     /// [default: any].
     #[arg(long = "group", value_name = "GROUP", value_parser = acl::name_pattern, requires = "consume")]
     pub(crate) groups: Vec<acl::NamePattern>,
+    /// With --produce, allow transactions under this transactional id, or prefix such as 'billing-*'.
+    #[arg(long = "transactional-id", value_name = "ID", value_parser = acl::name_pattern, requires = "produce")]
+    pub(crate) transactional_ids: Vec<acl::NamePattern>,
     /// Make it a super user, which may do everything.
     #[arg(long = "super")]
     pub(crate) is_super_user: bool,

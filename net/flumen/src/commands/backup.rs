@@ -16,7 +16,9 @@ use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_node::{NodeConfig, on_one_core};
-use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
+use flumen_wire::node::{
+    CopyCompactedReply, CopyCompactedRequest, HoldMarkersRequest, ReleaseMarkersRequest,
+};
 use flumen_wire::{CopyReply, CopyRequest, FrameKind, HelloReply};
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -163,6 +165,14 @@ impl BackupSource for RemoteSource {
                 Ok(CopyCompactedReply { copy: join_pieces(connection, &rest, reply.copy)?, ..reply })
             })?;
         Ok(CompactedChunk { records: self.count(began, from, copy), cleaned, horizon, up_to, stored_bytes })
+    }
+
+    async fn hold_markers(&mut self, timeout_ms: u64) -> Result<u64> {
+        Ok(self.with_retries(|connection| connection.call_node(&HoldMarkersRequest { timeout_ms }))?.token)
+    }
+
+    async fn release_markers(&mut self, token: u64) -> Result<bool> {
+        Ok(self.with_retries(|connection| connection.call_node(&ReleaseMarkersRequest { token }))?.has_lasted)
     }
 
     fn expect_records(&mut self, records: u64) {

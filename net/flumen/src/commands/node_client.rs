@@ -126,6 +126,11 @@ impl NodeClient {
         with_retries(|| connection.call_node(request))
     }
 
+    /// Whether the node's release has transactions.
+    pub(crate) fn supports_transactions(&mut self) -> Result<bool> {
+        Ok(self.latest_protocol()?.hello().features & node::FEATURE_TRANSACTIONS != 0)
+    }
+
     fn latest_protocol(&mut self) -> Result<&mut RawConnection> {
         Ok(match &mut self.latest_protocol {
             Some(connection) => connection,

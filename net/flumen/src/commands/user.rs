@@ -138,7 +138,8 @@ fn with_remedy(error: Error, remedy: &str) -> Error {
 /// Saves the password before the cluster learns of it, so that no failure leaves a user with a lost password.
 fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) -> Result<UserChange> {
     let (name, principal) = (&args.name, principal_of(&args.name));
-    let acls = grants::acls(&principal, &args.grants, &args.groups);
+    let mut acls = grants::acls(&principal, &args.grants, &args.groups);
+    acls.extend(grants::transactional(&principal, &args.transactional_ids));
     acls.iter().try_for_each(Acl::validate)?;
     let password = password::read_or_generate(args.password.password_file.as_deref())?;
     folder.create(&password)?;

@@ -145,6 +145,7 @@ pub(crate) fn keys() -> Vec<Key> {
     keys.extend(machine());
     keys.extend(topic());
     keys.extend(limits());
+    keys.extend(disk_limits());
     keys
 }
 
@@ -331,6 +332,13 @@ fn limits() -> Vec<Key> {
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "How long committed offsets are kept after a group's last member leaves, or after its last \
              commit if it never had members (Kafka's offsets.retention.minutes)."),
+        key!("limits" "transaction_timeout_ms_max", Duration, limits.transaction_timeout_ms_max,
+            "Maximum transaction timeout that a producer can request (Kafka's transaction.max.timeout.ms)."),
+        key!("limits" "transactional_ids_max", Count, limits.transactional_ids_max,
+            "Maximum number of transactional ids. Each takes about 300 bytes of memory on every node."),
+        key!("limits" "transactional_id_retention_ms", Duration, limits.transactional_id_retention_ms,
+            "How long an unused transactional id is kept (Kafka's transactional.id.expiration.ms). At most \
+             an hour while the ids are above 90% of their limit."),
         key!("limits" "retention_grace_ms", Duration, limits.retention_grace_ms,
             "Time-based retention keeps a record for this long after it was appended, or for \
              retention.ms if that is shorter, so that consumers can read records with old timestamps. A \
@@ -372,6 +380,11 @@ fn limits() -> Vec<Key> {
             "A connection that is idle for this long is closed."),
         key!("limits" "handshake_ms_max", Duration, limits.handshake_ms_max,
             "Timeout for a new connection's handshake."),
+    ]
+}
+
+fn disk_limits() -> Vec<Key> {
+    vec![
         key!("limits" "disk_warn_bytes", Size, limits.disk_warn_bytes,
             "The node logs a warning when free disk space falls below this. If unset, this and the \
              next two are lower on disks smaller than 64 GiB."),

@@ -72,6 +72,16 @@ impl ValueType<i32> for Duration {
     }
 }
 
+impl ValueType<u32> for Duration {
+    const NAME: &'static str = "duration";
+    fn parse(text: &str) -> Result<u32, String> {
+        <Duration as ValueType<i32>>::parse(text).map(i32::unsigned_abs)
+    }
+    fn literal(value: &u32) -> String {
+        <Duration as ValueType<u64>>::literal(&u64::from(*value))
+    }
+}
+
 impl ValueType<u64> for Duration {
     const NAME: &'static str = "duration";
     fn parse(text: &str) -> Result<u64, String> {

@@ -5,6 +5,7 @@ mod cluster;
 mod compaction;
 mod process;
 mod security;
+mod transactions;
 
 use super::lag::Lag;
 use flumen_engine::HoldReason;
@@ -118,6 +119,7 @@ pub(super) fn text(
     families.extend(of_shards(cores));
     families.extend(of_retention(cores));
     families.extend(compaction::families(cores));
+    families.extend(transactions::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));
     families.extend(security.into_iter().flat_map(security::families));

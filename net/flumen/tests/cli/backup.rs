@@ -129,7 +129,7 @@ fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone
     let start = |name: &str, more: &[&str]| {
         let data = directory.path().join(name);
         let mut command = start_command(&data, "127.0.0.1:0");
-        command.args(more);
+        command.args(["--set", "auto_balance=false"]).args(more);
         Node::try_run(command, &data).unwrap()
     };
     let (peer, copy) = (free(), directory.path().join("copy"));

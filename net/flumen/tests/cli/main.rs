@@ -39,5 +39,6 @@ mod start;
 mod stop;
 mod systemd;
 mod topic_compact;
+mod transactions;
 mod usability;
 mod warnings;

@@ -125,6 +125,14 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
     }
     let written = node.feed(&["--json", "produce", "orders"], b"x\n");
     see("produce", &serde_json::from_slice(&written.stdout).unwrap());
+    node.ok(&["topic", "create", "t"]);
+    crate::transactions::open(&node, "id", "x");
+    see("transaction list", &node.json(&["transaction", "list"]));
+    let described = node.json(&["transaction", "describe", "id"]);
+    see("transaction describe", &described);
+    let mut aborted = node.json(&["transaction", "abort", "id"]);
+    aborted["partitions"] = described["partitions"].clone();
+    see("transaction abort", &aborted);
     let mut status = node.json(&["status"]);
     status["shards"] = Value::Null;
     see("status", &status);

@@ -36,6 +36,12 @@ impl<B: IoBackend> Connection<B> {
         self.access.authorize(required(api.rule().on_topic()), Resource::Topic(topic))
     }
 
+    pub(super) fn check_transactional_id(&self, api: Api, id: &str) -> KafkaResult<()> {
+        self.access
+            .authorize(api.on_transactional_id(), Resource::TransactionalId(id))
+            .map_err(|error| error.code.kafka())
+    }
+
     /// [`Connection::authorize_topic`], for responses without error messages.
     pub(super) fn check_topic(&self, api: Api, topic: &str) -> KafkaResult<()> {
         self.authorize_topic(api, topic).map_err(|error| error.code.kafka())

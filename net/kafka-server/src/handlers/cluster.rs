@@ -1,8 +1,7 @@
-//! Handlers for cluster-level APIs: ApiVersions, DescribeCluster, DescribeLogDirs, FindCoordinator and
-//! InitProducerId.
+//! Handlers for cluster-level APIs: ApiVersions, DescribeCluster, DescribeLogDirs and FindCoordinator.
 
 use crate::connection::Connection;
-use crate::handlers::{outcome, partition, text};
+use crate::handlers::{partition, text};
 use crate::setup::Broker;
 use bytes::Bytes;
 use flumen_access::Resource;
@@ -13,20 +12,15 @@ use flumen_kafka::messages::find_coordinator_response::Coordinator;
 use flumen_kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, BrokerId, DescribeClusterRequest, DescribeClusterResponse,
     DescribeLogDirsRequest, DescribeLogDirsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
-    InitProducerIdRequest, InitProducerIdResponse, ProducerId,
 };
 use flumen_kafka::{APIS, Api, EncodedList, Header, StrBytes, codes, encode_reply};
 use flumen_model::Result;
-use flumen_rpc::NewProducer;
 use std::rc::Rc;
 
 /// The FindCoordinator key type of a consumer group.
 const GROUP: i8 = 0;
 /// The FindCoordinator key type of a transactional producer.
 const TRANSACTION: i8 = 1;
-/// The only transaction error that every client treats as fatal. On any other, librdkafka retries until its
-/// timeout.
-const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 /// Kafka's placeholder for a missing coordinator.
 static NO_BROKER: Broker = Broker { id: -1, host: String::new(), port: 0 };
 /// DescribeCluster endpoint types (KIP-919).
@@ -34,13 +28,16 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 /// The client expected a controller at this address, but it is a broker.
 const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
-/// The features that advertise server-side assignment (KIP-848) and share groups (KIP-932).
-const FEATURES: [&str; 2] = ["group.version", "share.version"];
+/// The features and levels that advertise server-side assignment (KIP-848), share groups (KIP-932), and an epoch bump
+/// with each transaction (KIP-890).
+const FEATURES: [(&str, i16); 3] = [("group.version", 1), ("share.version", 1), ("transaction.version", 2)];
+/// Raised with each change of [`FEATURES`]: during an upgrade, clients take the list with the highest epoch.
+const FEATURES_EPOCH: i64 = 1;
 /// The maximum length of a client's software name and version in logs.
 const SOFTWARE_CHARS_MAX: usize = 100;
-const NO_COORDINATOR: &str = "no group coordinator is available; retry";
+const NO_COORDINATOR: &str = "no coordinator is available; retry";
 const NOT_AUTHORIZED: &str = "the ACLs do not allow this client to describe the group";
-const NO_TRANSACTIONS: &str = "transactions are not supported; use a producer without transactional.id";
+const ID_NOT_AUTHORIZED: &str = "the ACLs do not allow this client to describe the transactional id";
 
 impl<B: IoBackend> Connection<B> {
     pub(super) fn versions(&self, request: ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
@@ -52,19 +49,19 @@ impl<B: IoBackend> Connection<B> {
             let software = format!("{} {}", name.as_str(), release.as_str());
             *self.software.borrow_mut() = software.chars().take(SOFTWARE_CHARS_MAX).collect();
         }
-        let supported = FEATURES.map(|name| {
-            SupportedFeatureKey::default().with_name(text(name)).with_min_version(1).with_max_version(1)
+        let supported = FEATURES.map(|(name, level)| {
+            SupportedFeatureKey::default().with_name(text(name)).with_min_version(1).with_max_version(level)
         });
-        let finalized = FEATURES.map(|name| {
+        let finalized = FEATURES.map(|(name, level)| {
             FinalizedFeatureKey::default()
                 .with_name(text(name))
-                .with_min_version_level(1)
-                .with_max_version_level(1)
+                .with_min_version_level(level)
+                .with_max_version_level(level)
         });
         ApiVersionsResponse::default()
             .with_api_keys(supported_apis(self.access.is_enabled()))
             .with_supported_features(supported.into())
-            .with_finalized_features_epoch(0)
+            .with_finalized_features_epoch(FEATURES_EPOCH)
             .with_finalized_features(finalized.into())
     }
 
@@ -155,12 +152,14 @@ impl<B: IoBackend> Connection<B> {
             GROUP if self.authorize_group(Api::FindCoordinator, key).is_err() => {
                 (&NO_BROKER, codes::GROUP_AUTHORIZATION_FAILED, Some(NOT_AUTHORIZED))
             }
-            GROUP => match known.coordinator() {
+            TRANSACTION if let Err(code) = self.check_transactional_id(Api::FindCoordinator, key) => {
+                (&NO_BROKER, code, Some(ID_NOT_AUTHORIZED))
+            }
+            GROUP | TRANSACTION => match known.coordinator() {
                 Some(coordinator) => (coordinator, codes::NONE, None),
                 None => (&NO_BROKER, codes::COORDINATOR_NOT_AVAILABLE, Some(NO_COORDINATOR)),
             },
-            TRANSACTION => (&NO_BROKER, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(NO_TRANSACTIONS)),
-            _ => (&NO_BROKER, codes::INVALID_REQUEST, Some("only group coordinators are supported")),
+            _ => (&NO_BROKER, codes::INVALID_REQUEST, Some("only groups and transactions have coordinators")),
         };
         if header.version < 4 {
             let (Broker { id, host, port }, error, message) = find(&request.key);
@@ -185,28 +184,6 @@ impl<B: IoBackend> Connection<B> {
             self.push(&mut coordinators, coordinator.with_key(key)).await;
         }
         coordinators.finish(|coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators))
-    }
-
-    /// Assigns a new id to every non-transactional producer, as Kafka does. Its previous id needs no fencing.
-    pub(super) async fn init_producer(
-        self: &Rc<Self>,
-        request: InitProducerIdRequest,
-        _version: i16,
-    ) -> InitProducerIdResponse {
-        let refused =
-            InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
-        if request.transactional_id.is_some() {
-            return refused.with_error_code(TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
-        }
-        if let Err(error) = self.authorize_producer_id() {
-            return refused.with_error_code(error.code.kafka());
-        }
-        match self.router().call_controller(NewProducer).await {
-            Ok(id) => {
-                InitProducerIdResponse::default().with_producer_id(ProducerId(id.0)).with_producer_epoch(0)
-            }
-            error => refused.with_error_code(outcome(Api::InitProducerId, &error).0),
-        }
     }
 }
 

@@ -168,6 +168,7 @@ impl<B: IoBackend> Connection<B> {
             bytes_min: usize::try_from(request.bytes_min).unwrap_or(0).min(bytes_max),
             wait: if is_urgent { Duration::ZERO } else { wait },
             was_refused,
+            isolation: request.isolation,
         };
         let (mut indexes, mut plan) =
             (Vec::with_capacity(shard_fetches.len()), Vec::with_capacity(shard_fetches.len()));
@@ -207,8 +208,15 @@ impl<B: IoBackend> Connection<B> {
 
     fn partition_response(&self, found: Result<FetchedPart>) -> PartitionResponse {
         match found {
-            Ok(FetchedPart { high_watermark, log_start, records, .. }) => {
-                PartitionResponse { high_watermark, log_start, records, ..PartitionResponse::default() }
+            Ok(FetchedPart { high_watermark, log_start, last_stable, records, aborted, .. }) => {
+                PartitionResponse {
+                    high_watermark,
+                    log_start,
+                    last_stable,
+                    records,
+                    aborted,
+                    ..PartitionResponse::default()
+                }
             }
             Err(error) => {
                 self.metrics().error_sent(&error);
@@ -264,10 +272,11 @@ fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>, thro
                 number: requested.number,
                 error: part.error,
                 high_watermark: offset(part.high_watermark),
+                last_stable: offset(part.last_stable),
                 log_start: offset(part.log_start),
                 leader: part.leader,
             };
-            reply.partition(head, part.records);
+            reply.partition(head, &part.aborted, part.records);
         }
         reply.end_topic();
     }

@@ -4,6 +4,7 @@ use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
 use crate::{KafkaResult, kafka_code};
 use flumen_io::IoBackend;
+use flumen_kafka::fetch::isolation_of;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use flumen_kafka::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use flumen_kafka::messages::{
@@ -75,7 +76,8 @@ impl<B: IoBackend> Connection<B> {
             topics
                 .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
         }
-        let mut found = times.into_iter().zip(self.call_shards(requested, OffsetsByTime).await);
+        let lookup = |queries| OffsetsByTime(queries, isolation_of(request.isolation_level));
+        let mut found = times.into_iter().zip(self.call_shards(requested, lookup).await);
         let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if part.error_code != codes::NONE {

@@ -232,7 +232,10 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// The partition and what to commit there. A negative offset gives `None`, which clears the committed offset.
-fn entry(topic: &Topic, part: &OffsetCommitRequestPartition) -> KafkaResult<(Partition, Option<Entry>)> {
+pub(super) fn entry(
+    topic: &Topic,
+    part: &OffsetCommitRequestPartition,
+) -> KafkaResult<(Partition, Option<Entry>)> {
     let partition = super::partition(topic, part.partition_index)?.number;
     let metadata = part.committed_metadata.as_ref().map_or("", |metadata| metadata.as_str());
     check_metadata(metadata).map_err(|error| error.code.kafka())?;

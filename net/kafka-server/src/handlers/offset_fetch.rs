@@ -17,7 +17,8 @@ use flumen_kafka::messages::offset_fetch_response::{
 use flumen_kafka::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
-use flumen_model::{PartitionNumber, Result, TopicId};
+use flumen_model::{Code, PartitionNumber, Result, TopicId};
+use flumen_rpc::transactions::{FetchStableOffsets, StableOffsets};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The requested topics and partitions.
@@ -34,13 +35,16 @@ struct GroupOffsets {
     /// The named topics that the client may not describe.
     denied: BTreeSet<TopicName>,
     committed: BTreeMap<Partition, OffsetAndMetadata>,
+    /// Whether the client waits for ongoing transactions, and the partitions that have one.
+    requires_stable: bool,
+    unstable: BTreeSet<Partition>,
 }
 
-/// Builds a partition of the response from its number, its committed offset and whether its topic is denied. The two
+/// Builds a partition of the response from its number, its committed offset and its own error. The two
 /// layouts have different types.
 macro_rules! partition_entry {
     ($type:ident, $code:expr) => {
-        |number, committed: Option<&OffsetAndMetadata>, is_denied: bool| {
+        |number, committed: Option<&OffsetAndMetadata>, error: Option<i16>| {
             $type::default()
                 .with_partition_index(number)
                 .with_committed_offset(committed.map_or(-1, |committed| signed(committed.offset.0)))
@@ -48,7 +52,7 @@ macro_rules! partition_entry {
                 .with_metadata(Some(
                     committed.map_or_else(StrBytes::new, |committed| text(&*committed.metadata)),
                 ))
-                .with_error_code(if is_denied { codes::TOPIC_AUTHORIZATION_FAILED } else { $code })
+                .with_error_code(error.unwrap_or($code))
         }
     };
 }
@@ -70,7 +74,7 @@ impl<B: IoBackend> Connection<B> {
                 continue;
             }
             let named = group.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
-            let mut offsets = GroupOffsets::new(id.clone(), named.collect());
+            let mut offsets = GroupOffsets::new(id.clone(), named.collect(), request.require_stable);
             let entry = OffsetFetchResponseGroup::default().with_group_id(id.clone());
             if let Err(code) = self.load_offsets(&view, &mut offsets, is_for_all).await {
                 groups.push(&entry.with_error_code(code));
@@ -93,7 +97,7 @@ impl<B: IoBackend> Connection<B> {
     async fn fetch_offsets_of_one(&self, request: OffsetFetchRequest, header: Header) -> Result<Vec<Bytes>> {
         let (view, is_for_all) = (self.view(), request.topics.is_none());
         let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
-        let mut offsets = GroupOffsets::new(request.group_id, named.collect());
+        let mut offsets = GroupOffsets::new(request.group_id, named.collect(), request.require_stable);
         let code = self.load_offsets(&view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
         if code != codes::NONE && header.version >= 2 {
             let response = OffsetFetchResponse::default().with_error_code(code);
@@ -133,16 +137,16 @@ impl<B: IoBackend> Connection<B> {
         }
         let of = (!is_for_all).then(|| Vec::from_iter(wanted));
         let request = FetchOffsets { group: offsets.group.as_str().to_owned(), partitions: of };
-        let found = self
-            .router()
-            .call_coordinator(request)
+        let (found, unstable) = self
+            .committed_offsets(request, offsets.requires_stable)
             .await
             .map_err(|error| kafka_code(Api::OffsetFetch, &error))?;
         offsets.committed =
             found.into_iter().map(|one| ((one.topic, one.partition), one.committed)).collect();
+        offsets.unstable = unstable.into_iter().collect();
         if is_for_all {
             let mut by_topic = BTreeMap::<TopicId, Vec<i32>>::new();
-            for (topic, number) in offsets.committed.keys() {
+            for (topic, number) in BTreeSet::from_iter(offsets.committed.keys().chain(&offsets.unstable)) {
                 by_topic.entry(*topic).or_default().push(number.0 as i32);
             }
             let named = |(id, numbers)| Some((name_of(view.topic_by_id(id)?), numbers));
@@ -153,27 +157,40 @@ impl<B: IoBackend> Connection<B> {
         Ok(())
     }
 
+    async fn committed_offsets(&self, request: FetchOffsets, requires_stable: bool) -> Result<StableOffsets> {
+        if requires_stable {
+            match self.router().call_transaction_coordinator(FetchStableOffsets(request.clone())).await {
+                // A coordinator of an older release has no transactions.
+                Err(error) if error.code == Code::Unsupported => {}
+                found => return found,
+            }
+        }
+        Ok((self.router().call_coordinator(request).await?, Vec::new()))
+    }
+
     async fn encode_offsets<P: Encodable + Default, T: Encodable + Default>(
         &self,
         header: Header,
         (view, offsets): (&MetadataView, GroupOffsets),
         repeats: &mut Repeats<ResponseKey>,
-        partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>, bool) -> P,
+        partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>, Option<i16>) -> P,
         topic_entry: impl Fn(TopicName, Vec<P>) -> T,
     ) -> EncodedList<T> {
         let mut topics = EncodedList::new(header);
         for (name, numbers) in offsets.named {
-            let is_denied = offsets.denied.contains(&name);
+            let denial = offsets.denied.contains(&name).then_some(codes::TOPIC_AUTHORIZATION_FAILED);
             let (id, mut partitions) =
                 (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
             for (done, number) in numbers.into_iter().enumerate() {
                 let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
                 let committed_offset = partition.and_then(|partition| offsets.committed.get(&partition));
                 let key = (offsets.group.clone(), partition);
-                if committed_offset.is_none() || is_denied {
-                    partitions.push(&partition_entry(number, None, is_denied));
+                let unstable = partition.filter(|partition| offsets.unstable.contains(partition));
+                let error = denial.or(unstable.map(|_| codes::UNSTABLE_OFFSET_COMMIT));
+                if committed_offset.is_none() || error.is_some() {
+                    partitions.push(&partition_entry(number, None, error));
                 } else if repeats.allows(&key) {
-                    repeats.record(key, partitions.push(&partition_entry(number, committed_offset, false)));
+                    repeats.record(key, partitions.push(&partition_entry(number, committed_offset, None)));
                 }
                 self.pace(done).await;
             }
@@ -185,7 +202,14 @@ impl<B: IoBackend> Connection<B> {
 }
 
 impl GroupOffsets {
-    fn new(group: GroupId, named: RequestedTopics) -> GroupOffsets {
-        GroupOffsets { group, named, denied: BTreeSet::new(), committed: BTreeMap::new() }
+    fn new(group: GroupId, named: RequestedTopics, requires_stable: bool) -> GroupOffsets {
+        GroupOffsets {
+            group,
+            named,
+            denied: BTreeSet::new(),
+            committed: BTreeMap::new(),
+            requires_stable,
+            unstable: BTreeSet::new(),
+        }
     }
 }

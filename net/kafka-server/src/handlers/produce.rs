@@ -2,6 +2,8 @@
 //! follows once all of them meet the requested acks. The connection keeps reading in the meantime. A client
 //! that produced to the wrong node receives the current leader.
 
+mod transactional;
+
 use crate::budget::Reservation;
 use crate::connection::Connection;
 use crate::handlers::{partition, signed};
@@ -38,6 +40,8 @@ type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
 struct ShardAppend {
     batches: Vec<(RaftGroupId, BytesMut)>,
     indexes: Vec<(usize, usize, RaftGroupId)>,
+    /// Why the coordinator has not confirmed their transaction.
+    unconfirmed: Option<Box<ProducePartitionResult>>,
 }
 
 impl<B: IoBackend> Connection<B> {
@@ -53,11 +57,15 @@ impl<B: IoBackend> Connection<B> {
         received: Option<Reservation>,
     ) -> Result<()> {
         let (since, bytes) = (self.server.backend().now(), body.len());
-        let request = ProduceRequest::read(header, body)?;
+        let mut request = ProduceRequest::read(header, body)?;
+        let transaction = self.transaction_of(&mut request);
         let acks = acks_of(request.acks);
         let (throttle_ms, rights) = (self.charge(QuotaKind::Produce, bytes), self.access.version());
-        let (mut response, mut appends) =
-            self.batches_by_shard(header.version, request, acks.as_ref().err()).await;
+        let refused = transaction.as_ref().err().or(acks.as_ref().err());
+        let (mut response, mut appends) = self.batches_by_shard(header.version, request, refused).await;
+        if let Ok(Some((id, producer))) = transaction {
+            Box::pin(self.join_transaction(header.version, &id, producer, &mut appends)).await;
+        }
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
         let reservation = self.server.budgets().appends.reserve(bytes + overhead(&response)).await;
         drop(received);
@@ -70,8 +78,8 @@ impl<B: IoBackend> Connection<B> {
             Acks::None => self.transport.start_one_way_request(),
             _ => self.record_owners(appends.keys().copied(), bytes),
         }
-        let submit = |(shard, ShardAppend { batches, indexes })| {
-            (indexes, self.router().call(shard, Append { batches, acks }))
+        let submit = |(shard, ShardAppend { batches, indexes, unconfirmed })| {
+            (indexes, unconfirmed, self.router().call(shard, Append { batches, acks }))
         };
         let pending: Vec<_> = appends.into_iter().map(submit).collect();
         let slot = (acks != Acks::None).then(|| self.reserve_response());
@@ -79,7 +87,7 @@ impl<B: IoBackend> Connection<B> {
         drop(self.server.backend().spawn(async move {
             let (mut accepted, mut durable) = (since, since);
             let brokers = OnceCell::new();
-            for (indexes, appended) in pending {
+            for (indexes, unconfirmed, appended) in pending {
                 let results = match appended.await {
                     Ok(done) => {
                         (accepted, durable) = (accepted.max(done.accepted), durable.max(done.durable));
@@ -89,10 +97,7 @@ impl<B: IoBackend> Connection<B> {
                 };
                 for ((topic, partition, raft_group), result) in indexes.into_iter().zip(results) {
                     let part = &mut response[topic].1[partition];
-                    if let Err(error) = &result {
-                        this.metrics().error_sent(error);
-                    }
-                    *part = produced(part.number, result);
+                    *part = this.result_of(part.number, result, unconfirmed.as_deref());
                     if part.error != codes::NONE {
                         let brokers = brokers.get_or_init(|| this.brokers());
                         part.leader = brokers.new_leader(raft_group, part.error);
@@ -117,14 +122,26 @@ impl<B: IoBackend> Connection<B> {
                 None => {
                     this.transport.finish_one_way_request();
                     if failed {
-                        // With acks=0 there is no response, and Kafka signals a failure by closing the
-                        // connection.
+                        // Without a response, Kafka signals a failure by closing the connection.
                         this.close();
                     }
                 }
             }
         }));
         Ok(())
+    }
+
+    #[inline]
+    fn result_of(
+        &self,
+        number: i32,
+        result: Result<Appended>,
+        unconfirmed: Option<&ProducePartitionResult>,
+    ) -> ProducePartitionResult {
+        match (result.inspect_err(|error| self.metrics().error_sent(error)), unconfirmed) {
+            (Err(_), Some(cause)) => ProducePartitionResult { number, ..cause.clone() },
+            (result, _) => produced(number, result),
+        }
     }
 
     fn record_latency(&self, received: Mono, accepted: Mono, durable: Mono) {
@@ -159,6 +176,9 @@ impl<B: IoBackend> Connection<B> {
                     Ok((shard, to.raft_group))
                 });
                 let validated = match (all, here) {
+                    (Some(denied), _) if denied.error == codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
+                        Err(denied.clone())
+                    }
                     (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
                     (Some(refused), _) => Err(refused.clone()),
                     (None, Ok(to)) => {
@@ -196,7 +216,8 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<()> {
         self.access.check_session()?;
         appends.retain(|_, append| {
-            let ShardAppend { batches, indexes } = std::mem::take(append);
+            let (batches, indexes) =
+                (std::mem::take(&mut append.batches), std::mem::take(&mut append.indexes));
             for (batch, index) in batches.into_iter().zip(indexes) {
                 let (topic, parts) = &mut response[index.0];
                 match self.authorized_topic(Api::Produce, topic) {

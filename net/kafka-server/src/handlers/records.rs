@@ -5,6 +5,7 @@ use crate::connection::Connection;
 use crate::handlers::{name_of, signed, text};
 use crate::kafka_code;
 use bytes::Bytes;
+use flumen_engine::open_transactions::OpenTransaction;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -19,6 +20,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::{Api, EncodedList, Header, codes};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
+use flumen_rpc::transactions::OpenTransactions;
 use flumen_rpc::{DeleteRecords, DiskBytes, Producers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -142,13 +144,17 @@ impl<B: IoBackend> Connection<B> {
                     .filter(|(_, raft_group)| repeats.allows(raft_group))
                     .collect();
                 let found = self.call_shards(distinct.iter().copied().collect(), Producers).await;
-                let found: BTreeMap<_, _> = distinct.into_iter().zip(found).collect();
+                let open = self.call_shards(distinct.iter().copied().collect(), OpenTransactions).await;
+                let found = found.into_iter().zip(open).map(|(producers, open)| Ok((producers?, open?)));
+                let found: BTreeMap<_, Result<_>> = distinct.into_iter().zip(found).collect();
                 for (number, location) in numbers.iter().zip(locations) {
                     let entry = PartitionResponse::default().with_partition_index(*number);
                     match location.map(|location| (location.1, found.get(&location))) {
                         Err(code) => _ = partitions.push(&entry.with_error_code(code)),
-                        Ok((raft_group, Some(Ok(producers)))) if repeats.allows(&raft_group) => {
-                            let entry = entry.with_active_producers(producers.iter().map(shown).collect());
+                        Ok((raft_group, Some(Ok((producers, open))))) if repeats.allows(&raft_group) => {
+                            let entry = entry.with_active_producers(
+                                producers.iter().map(|known| shown(known, open)).collect(),
+                            );
                             repeats.record(raft_group, partitions.push(&entry));
                         }
                         Ok((_, Some(Err(error)))) => {
@@ -169,13 +175,14 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// Converts a producer's state to Kafka's format.
-fn shown(known: &flumen_engine::producers::ProducerState) -> ProducerState {
+fn shown(known: &flumen_engine::producers::ProducerState, open: &[OpenTransaction]) -> ProducerState {
+    let open = open.binary_search_by_key(&known.producer, |open| open.producer.id).map(|at| open[at]);
     ProducerState::default()
         .with_producer_id(ProducerId(known.producer.0))
         .with_producer_epoch(i32::from(known.epoch))
         .with_last_sequence(known.newest.last_sequence())
         .with_last_timestamp(known.newest.timestamp.0)
-        // There are no transactions, so there is no coordinator epoch or transaction start offset.
+        // Transaction numbers take the place of coordinator epochs.
         .with_coordinator_epoch(-1)
-        .with_current_txn_start_offset(-1)
+        .with_current_txn_start_offset(open.map_or(-1, |open| signed(open.first_offset.0)))
 }

@@ -8,6 +8,8 @@ use flumen_kafka::messages::{FetchResponse, ProduceResponse};
 use flumen_kafka::produce::{ProducePartitionResult, ProduceRequest, encode_reply};
 use flumen_kafka::{Api, CurrentLeader, Endpoint, Header, TopicRef};
 use flumen_model::TopicId;
+use flumen_model::node::transactions::AbortedTransaction;
+use flumen_model::{Offset, ProducerId};
 use kafka_protocol::protocol::Decodable;
 use uuid::Uuid;
 
@@ -108,9 +110,17 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
         let run = Bytes::from(vec![7; 300]);
         let mut reply = FetchReply::new(header, 0, 0, 1, 250);
         reply.topic(&named(version), 2);
-        let part =
-            FetchPartitionResult { number: 4, error: 0, high_watermark: 90, log_start: 2, leader: None };
-        reply.partition(part, vec![run.clone(), run.clone()]);
+        let part = FetchPartitionResult {
+            number: 4,
+            error: 0,
+            high_watermark: 90,
+            last_stable: 80,
+            log_start: 2,
+            leader: None,
+        };
+        let aborted =
+            AbortedTransaction { producer: ProducerId(7), first_offset: Offset(5), marker_offset: Offset(9) };
+        reply.partition(part, &[aborted], vec![run.clone(), run.clone()]);
         let moved = FetchPartitionResult {
             error: 6,
             high_watermark: -1,
@@ -118,7 +128,7 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
             leader: Some(LEADER),
             ..part
         };
-        reply.partition(moved, Vec::new());
+        reply.partition(moved, &[], Vec::new());
         reply.end_topic();
         let slices = reply.finish(&[ENDPOINT]);
         assert_eq!(slices.iter().filter(|slice| slice.as_ptr() == run.as_ptr()).count(), 2, "not copied");
@@ -128,7 +138,9 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
         assert_eq!(read.throttle_time_ms, 250);
         let parts = &read.responses[0].partitions;
         assert_eq!(parts[0].records.as_ref().unwrap()[..], [7; 600]);
-        assert_eq!((parts[0].high_watermark, parts[0].last_stable_offset), (90, 90));
+        assert_eq!((parts[0].high_watermark, parts[0].last_stable_offset), (90, 80));
+        let aborted = parts[0].aborted_transactions.iter().flatten();
+        assert_eq!(Vec::from_iter(aborted.map(|one| (one.producer_id.0, one.first_offset))), [(7, 5)]);
         assert_eq!((parts[1].error_code, parts[1].high_watermark), (6, -1));
         assert_eq!(parts[1].records.as_ref().map(Bytes::len), Some(0), "empty, and not null");
         let leaders: Vec<_> = parts.iter().map(|part| part.current_leader.leader_id.0).collect();

@@ -1,6 +1,7 @@
 //! The label of a backup: its source cluster, its point in time, and whether partitions are missing. It is
 //! stored as the node name in the superblock. Until the first run completes, a marker file also keeps nodes
-//! from starting; it is created before the superblock, and an operator can delete it.
+//! from starting; it is created before the superblock, and an operator can delete it. With transactions, every run sets
+//! it, because an incomplete one may leave half a transaction.
 
 use crate::NodeConfig;
 use crate::directory::{failed, journal_specs};
@@ -60,21 +61,21 @@ impl Label {
     }
 }
 
-/// Creates the marker file at the start of the first run.
+/// Creates the marker file at the start of a run.
 pub(super) async fn begin<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     let path = data.join(UNFINISHED);
     backend.open(&path, Access::WRITE).await.map_err(|error| failed("failed to create", &path, &error))?;
     backend.sync_dir(data).await.map_err(|error| failed("failed to fsync", data, &error))
 }
 
-/// Keeps a node from starting on a backup whose first run never completed.
+/// Keeps a node from starting on a backup that has the marker file.
 pub(crate) fn refuse_unfinished(data: &Path, names: &[String]) -> Result<()> {
     if !names.iter().any(|name| name == UNFINISHED) {
         return Ok(());
     }
     let message = format!(
         "{} is an incomplete backup; run `flumen backup` on it again, or delete {} to start with the \
-         data that it has",
+         data that it has, which may include half a transaction",
         data.display(),
         data.join(UNFINISHED).display()
     );

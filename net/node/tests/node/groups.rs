@@ -109,7 +109,7 @@ fn permanent_failures_get_error_codes_that_clients_do_not_retry() {
 }
 
 #[test]
-fn there_is_no_transaction_coordinator_and_the_error_is_permanent() {
+fn the_transaction_coordinator_is_found_in_every_version() {
     on_a_node(false, |backend| async move {
         let client = Client::connect(&backend, KAFKA).await;
         for version in 1..=6 {
@@ -121,7 +121,7 @@ fn there_is_no_transaction_coordinator_and_the_error_is_permanent() {
             let response: FindCoordinatorResponse =
                 client.0.call_version(Api::FindCoordinator, version, &request).await;
             let code = response.coordinators.first().map_or(response.error_code, |one| one.error_code);
-            assert_eq!(code, 53, "version {version}");
+            assert_eq!(code, 0, "version {version}");
         }
     });
 }

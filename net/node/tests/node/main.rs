@@ -38,5 +38,6 @@ mod share_groups;
 mod single_node;
 mod topics;
 mod torture;
+mod transactions;
 mod untrusted_input;
 mod workers;

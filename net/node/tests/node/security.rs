@@ -1,8 +1,8 @@
 //! Tests of security on simulated nodes.
 
-mod authorization_kafka;
+pub mod authorization_kafka;
 mod authorization_native;
-mod fixture;
+pub mod fixture;
 mod login;
 mod metadata;
 mod startup;

@@ -419,19 +419,15 @@ fn describing_controller_endpoints_at_a_broker_is_rejected() {
 }
 
 #[test]
-fn a_transactional_client_gets_an_error_immediately() {
+fn an_unknown_kind_of_coordinator_is_refused() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
-        for (kind, code) in [(0, 0), (1, 53), (2, INVALID_REQUEST)] {
+        for (kind, code) in [(0, 0), (1, 0), (2, INVALID_REQUEST)] {
             let request = FindCoordinatorRequest::default().with_key_type(kind);
             let request = request.with_coordinator_keys(vec![text("payments")]);
             let found: FindCoordinatorResponse = admin.0.call(Api::FindCoordinator, &request).await;
             let coordinator = &found.coordinators[0];
             assert_eq!((coordinator.error_code, coordinator.node_id.0 > 0), (code, code == 0), "type {kind}");
         }
-        let request = InitProducerIdRequest::default();
-        let request = request.with_transactional_id(Some(TransactionalId(text("payments"))));
-        let refused: InitProducerIdResponse = admin.0.call(Api::InitProducerId, &request).await;
-        assert_eq!(refused.error_code, 53);
     });
 }

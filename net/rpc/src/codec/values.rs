@@ -16,6 +16,7 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, AuthenticatedHeartbeat, ClearOffsets, CommitOffsets,
@@ -26,6 +27,7 @@ use flumen_engine::groups::{
     SyncGroup, SyncResponse,
 };
 use flumen_engine::metadata::Command;
+use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Acquired;
@@ -34,6 +36,8 @@ use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
+use flumen_model::node::transaction_report::{TransactionReport, TransactionSummary};
+use flumen_model::node::transactions::{ProducerEpoch, TransactionNumber};
 use flumen_model::{Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
 use rkyv::from_bytes;
@@ -87,7 +91,11 @@ archived! {
     ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
     Compact, DescribeCompaction,
+    JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
+    AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
     // Responses.
+    bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
+    StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>,
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<ReplicaReport>, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
@@ -210,7 +218,14 @@ impl Codec for Vec<Result<FetchedPart>> {
                         .into_iter()
                         .map(|bytes| split_off_front(&mut records, bytes))
                         .collect::<Result<_>>()?;
-                    Ok(FetchedPart { high_watermark, log_start, records, is_truncated })
+                    Ok(FetchedPart {
+                        high_watermark,
+                        log_start,
+                        records,
+                        is_truncated,
+                        last_stable: high_watermark,
+                        aborted: Vec::new(),
+                    })
                 }
                 Err(error) => Err(error),
             });

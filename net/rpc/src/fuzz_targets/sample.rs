@@ -16,6 +16,7 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat,
@@ -28,6 +29,7 @@ use flumen_engine::groups::{
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
+use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
@@ -39,6 +41,8 @@ use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport,
 use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
+use flumen_model::node::transaction_report::{TransactionReport, TransactionStatus, TransactionSummary};
+use flumen_model::node::transactions::{Decision, Isolation, ProducerEpoch, TransactionNumber};
 use flumen_model::security::{Acl, Operation, ResourceType};
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
@@ -112,9 +116,11 @@ macro_rules! one_of {
 numbers! { u8 u16 u32 u64 i16 i32 i64 }
 tuples! { (A B) (A B C) }
 wrappers! {
-    RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch OffsetsByTime EpochEnds DeleteRecords
+    RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
+    TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
+    ReleaseMarkers OpenTransactions
 }
 structs! {
     CompactionReport {
@@ -144,9 +150,15 @@ structs! {
     Acquired { first end deliveries }
     Append { batches acks }
     Appended { base_offset append_time log_start }
-    Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused }
+    Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused isolation }
     FetchPart { raft_group leader_epoch offset bytes_max }
-    FetchedPart { high_watermark log_start records is_truncated }
+    ProducerEpoch { id epoch }
+    OpenTransaction { producer number first_offset }
+    InitTransactions { id timeout_ms current }
+    AddToTransaction { id producer partitions verify_only }
+    StageOffsets { id producer begins offsets }
+    EndTransaction { id producer decision bumps_epoch offsets }
+    WriteMarkers { producer number decision partitions }
     BatchMetadata { first_sequence last_offset_delta base_offset timestamp }
     ProducerState { producer epoch newest }
     PartitionDescription { log_start high_watermark log_end bytes leader_epoch is_full corrupt_from }
@@ -186,7 +198,8 @@ structs! {
     ConsumerGroupDescription { status epoch assignment_epoch assignor members }
     ConsumerDescription { member instance epoch client_id client_host topics pattern assigned target is_classic }
     Share { name terms }
-    Terms { start lock_ms deliveries_max window }
+    TransactionSummary { id status producer timeout_ms started age_ms }
+    TransactionReport { summary partitions groups unmarked }
     AcquireShared { share acquire whole_batches }
     AcquireOutcome { acquired refused }
     AcknowledgeShared { share acknowledge }
@@ -206,6 +219,9 @@ structs! {
 }
 one_of! {
     bool: rng => false, true,;
+    Decision: rng => Decision::Abort, Decision::Commit,;
+    TransactionStatus: rng => TransactionStatus::Empty, TransactionStatus::Ongoing, TransactionStatus::CompleteAbort,;
+    AbortTransaction: rng => AbortTransaction::Id(Sample::draw(rng)), AbortTransaction::Number(Sample::draw(rng)),;
     ReplicaReportScope: rng => ReplicaReportScope::Moving, ReplicaReportScope::Led, ReplicaReportScope::All,;
     OutOfSync: rng => OutOfSync::Shard, OutOfSync::Node(Sample::draw(rng)),;
     AdminOperation: rng =>
@@ -260,6 +276,40 @@ one_of! {
 
 impl Sample for () {
     fn draw(_: &mut Rng) {}
+}
+
+/// Like other fields that are not sent between nodes, it has the value that the receiver assumes.
+impl Sample for Isolation {
+    fn draw(_: &mut Rng) -> Isolation {
+        Isolation::default()
+    }
+}
+
+impl Sample for OffsetsByTime {
+    fn draw(rng: &mut Rng) -> OffsetsByTime {
+        OffsetsByTime(Sample::draw(rng), Sample::draw(rng))
+    }
+}
+
+impl Sample for FetchedPart {
+    fn draw(rng: &mut Rng) -> FetchedPart {
+        let ((high_watermark, log_start), (records, is_truncated)) = Sample::draw(rng);
+        FetchedPart {
+            high_watermark,
+            log_start,
+            records,
+            is_truncated,
+            last_stable: high_watermark,
+            aborted: Vec::new(),
+        }
+    }
+}
+
+impl Sample for Terms {
+    fn draw(rng: &mut Rng) -> Terms {
+        let ((start, lock_ms), (deliveries_max, window)) = Sample::draw(rng);
+        Terms { start, lock_ms, deliveries_max, window, reads_committed: false }
+    }
 }
 
 impl Sample for MetadataVersion {

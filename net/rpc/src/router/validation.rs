@@ -11,7 +11,7 @@ use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
 use flumen_model::node::keyless::KeylessRecords;
-use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_model::{RaftGroupId, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -68,14 +68,14 @@ impl Drop for LaneGuard {
     }
 }
 
-/// Whether [`Router::validate_batch`] has anything to check.
+/// Whether a batch needs [`Router::validate_batch`], or its transaction must be confirmed.
 pub fn needs_validation(batch: &[u8]) -> bool {
     BatchView::parse(batch)
         .is_ok_and(|batch| batch.is_transactional() || batch.compression() != Compression::None)
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Refuses a transactional batch, and a compressed batch that consumers could not read unless its topic has turned that
+    /// Refuses a compressed batch that consumers could not read unless its topic has turned that
     /// check off. `shard` is any shard of this core. All other checks are left to the partition's leader.
     ///
     /// Returns the records without a key in a compressed batch of a compacted topic. The caller must refuse the batch if there
@@ -90,10 +90,6 @@ impl<B: IoBackend> Router<B> {
         bytes: &[u8],
     ) -> Result<KeylessRecords> {
         let Ok(batch) = BatchView::parse(bytes) else { return Ok(KeylessRecords::default()) };
-        if batch.is_transactional() {
-            let message = "transactions are not supported; use a producer without transactional.id";
-            return check_produced(bytes, usize::MAX).and(Err(Error::new(Code::InvalidBatch, message)));
-        }
         if batch.compression() == Compression::None {
             return Ok(KeylessRecords::default());
         }

@@ -88,7 +88,13 @@ async fn fetch(
 ) -> Vec<Result<FetchedPart>> {
     let part =
         |raft_group| FetchPart { raft_group, leader_epoch: None, offset: Offset(0), bytes_max: 1 << 20 };
-    let bounds = FetchBounds { bytes_max: 1 << 20, bytes_min, wait, was_refused: false };
+    let bounds = FetchBounds {
+        bytes_max: 1 << 20,
+        bytes_min,
+        wait,
+        was_refused: false,
+        isolation: Default::default(),
+    };
     let wanted = homes.iter().map(|(shard, raft_group)| (*shard, vec![part(*raft_group)]));
     node.router.fetch(bounds, wanted.collect()).await.into_iter().flatten().collect()
 }
@@ -226,7 +232,7 @@ fn a_stale_leader_epoch_is_fenced_and_a_future_one_is_unknown() {
         for (shard, raft_group) in create(&node, 2).await {
             let ours = epoch(&node, shard, raft_group).await.unwrap();
             let known = [None, Some(ours), Some(ours - 1), Some(ours + 1)];
-            let call = OffsetsByTime(known.map(|epoch| (raft_group, epoch, -1)).to_vec());
+            let call = OffsetsByTime(known.map(|epoch| (raft_group, epoch, -1)).to_vec(), Default::default());
             let responses = node.router.call(shard, call).await.unwrap();
             // FENCED_LEADER_EPOCH and UNKNOWN_LEADER_EPOCH, whatever the API.
             let numbers: Vec<_> =

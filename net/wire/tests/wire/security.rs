@@ -2,6 +2,8 @@
 
 use crate::hex;
 use bytes::{Bytes, BytesMut};
+use flumen_model::node::transaction_report::{TransactionStatus, TransactionSummary};
+use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::security::*;
 use flumen_model::{NodeId, Offset, RaftGroupId, UnixMillis};
 use flumen_wire::node::*;
@@ -55,6 +57,27 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
          0400000000000000 0500000000000000 0600000000000000 0700000000000000 01 0800000000000000 \
          0900000000000000 0a00000000000000 0b00000000000000 01000000 68 01000000 64",
     ),
+    (FrameKind::InitTransactions, "01000000 78 09000000", "0000 0700000000000000 0200"),
+    (FrameKind::AddToTransaction, "01000000 78 0700000000000000 0200 01000000 1000000000000000", "0000"),
+    (
+        FrameKind::EndTransaction,
+        "01000000 78 0700000000000000 0200 01 01000000 67 01000000 6d 03000000 00000000",
+        "0000 0700000000000000 0200",
+    ),
+    (
+        FrameKind::ListTransactions,
+        "01000000 78",
+        "0000 01000000 01000000 78 03 0700000000000000 0200 09000000 ffffffffffffffff 0500000000000000",
+    ),
+    (
+        FrameKind::DescribeTransaction,
+        "01000000 78",
+        "0000 01000000 78 03 0700000000000000 0200 09000000 ffffffffffffffff 0500000000000000 \
+         01000000 01000000 74 04000000 01000000 01000000 67 00000000",
+    ),
+    (FrameKind::AbortTransaction, "01000000 78", "0000"),
+    (FrameKind::HoldMarkers, "0900000000000000", "0000 0600000000000000"),
+    (FrameKind::ReleaseMarkers, "0600000000000000", "0000 01"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -211,4 +234,35 @@ fn debug_output_has_no_secret() {
     let reply = AuthenticateReply { token, is_complete: true, session_lifetime_ms: 0 };
     let text = format!("{:?} {reply:?} {:?}", AnyRequest::Authenticate(request), alter_user());
     assert!(text.contains("PLAIN") && !text.contains("hunter2") && !text.contains("17"), "{text}");
+}
+
+#[test]
+fn transactions_are_golden() {
+    let (id, producer) = (|| "x".to_owned(), ProducerEpoch { id: flumen_model::ProducerId(7), epoch: 2 });
+    check(InitTransactionsRequest { id: id(), timeout_ms: 9 }, ProducerEpochReply { producer });
+    check(AddToTransactionRequest { id: id(), producer, partitions: vec![RaftGroupId(16)] }, Empty);
+    let offsets = flumen_wire::CommitAsMemberRequest {
+        subscription: "g".into(),
+        member: "m".into(),
+        epoch: 3,
+        positions: Vec::new(),
+    };
+    check(
+        EndTransactionRequest { id: id(), producer, commits: true, offsets },
+        ProducerEpochReply { producer },
+    );
+    let status = TransactionStatus::PrepareAbort;
+    let summary = TransactionSummary { id: id(), status, producer, timeout_ms: 9, started: None, age_ms: 5 };
+    check(
+        ListTransactionsRequest { after: id() },
+        ListTransactionsReply { transactions: vec![summary.clone()] },
+    );
+    let partitions = vec![("t".into(), flumen_model::PartitionNumber(4))];
+    check(
+        DescribeTransactionRequest { id: id() },
+        DescribeTransactionReply { summary, partitions, groups: vec!["g".into()], unmarked: Vec::new() },
+    );
+    check(AbortTransactionRequest { id: id() }, Empty);
+    check(HoldMarkersRequest { timeout_ms: 9 }, HoldMarkersReply { token: 6 });
+    check(ReleaseMarkersRequest { token: 6 }, ReleaseMarkersReply { has_lasted: true });
 }

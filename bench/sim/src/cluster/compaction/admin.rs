@@ -1,27 +1,20 @@
-//! The admin requests for the compacted topic: its creation, changes of its settings, and deletions of records.
+//! The admin requests for the compacted topic: its settings, and deletions of records.
 
 use super::scenarios::{CompactionPlan, Policy};
-use super::{CompactedTopic, TOPIC, client};
-use crate::cluster::context::ClusterContext;
+use super::{CompactedTopic, TOPIC};
 use crate::cluster::partition_client::PartitionClient;
-use crate::cluster::{BOOTSTRAP_TIMEOUT, verify};
-use crate::oracle::Invariant;
-use flumen_io::IoBackend;
-use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use flumen_kafka::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    DeleteRecordsRequest, DeleteRecordsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
 use flumen_kafka::{Api, StrBytes, codes};
-use flumen_model::TopicId;
-use std::rc::Rc;
 
 /// Kafka's resource type for topics.
 const OF_TOPIC: i8 = 2;
 
-fn settings(plan: &CompactionPlan) -> Vec<(&'static str, String)> {
+pub(super) fn settings(plan: &CompactionPlan) -> Vec<(&'static str, String)> {
     let (policy, retention) = match plan.policy {
         Policy::Compact => ("compact", "1"),
         Policy::CompactAndDelete => ("compact,delete", "-1"),
@@ -39,35 +32,6 @@ fn settings(plan: &CompactionPlan) -> Vec<(&'static str, String)> {
     ];
     settings.extend(plan.max_lag_ms.map(|lag| ("max.compaction.lag.ms", lag.to_string())));
     settings
-}
-
-/// Creates the topic, and returns its id.
-pub(super) async fn create_topic(context: &Rc<ClusterContext>, plan: &CompactionPlan) -> Option<TopicId> {
-    let config = |(key, value): (&'static str, String)| {
-        CreatableTopicConfig::default()
-            .with_name(StrBytes::from_static_str(key))
-            .with_value(Some(value.into()))
-    };
-    let mut client = client(context, "operator");
-    let topic = CreatableTopic::default()
-        .with_name(client.topic())
-        .with_num_partitions(1)
-        .with_replication_factor(-1)
-        .with_configs(settings(plan).into_iter().map(config).collect());
-    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-    let (until, mut error) = (context.backend.now().plus(BOOTSTRAP_TIMEOUT), None);
-    while context.backend.now() < until && !context.observed.has_violation() {
-        let response: Option<CreateTopicsResponse> = client.request(Api::CreateTopics, &request).await;
-        error = response.and_then(|mut response| response.topics.pop()?.error_message).or(error);
-        if let Some(id) =
-            verify::topics(context, client.node()).await.ok().and_then(|mut all| all.remove(TOPIC))
-        {
-            return Some(id);
-        }
-        client.find_leader().await;
-    }
-    context.report(Invariant::NodeServes, format!("failed to create {TOPIC}: {error:?}"));
-    None
 }
 
 impl CompactedTopic {

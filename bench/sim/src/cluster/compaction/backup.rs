@@ -2,111 +2,12 @@
 //! each run, its disk must satisfy the same invariants as a replica's.
 
 use super::CompactedTopic;
+use crate::cluster::backup::back_up_once;
 use crate::cluster::sim_node;
 use crate::oracle::Invariant;
-use crate::rng::{self, Rng};
-use crate::transport::{NativeClient, Response};
-use bytes::{Bytes, BytesMut};
-use flumen_engine::backup::BackupSource;
-use flumen_engine::{CompactedChunk, Records};
-use flumen_io::IoBackend;
-use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend};
-use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, ShardId};
-use flumen_node::NodeConfig;
-use flumen_node::backup::back_up;
-use flumen_wire::node::CopyCompactedRequest;
-use flumen_wire::{CopyReply, CopyRequest};
-use std::cell::RefCell;
+use crate::rng;
 use std::rc::Rc;
 use std::time::Duration;
-
-/// The number of attempts of one request, on one node after another.
-const ATTEMPTS_MAX: usize = 40;
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-
-/// The cluster, as a backup reads it.
-struct ClusterSource {
-    backend: MemBackend,
-    client: NativeClient,
-    nodes: usize,
-    rng: Rng,
-}
-
-fn result<T>(response: Response<T>) -> Result<T> {
-    match response {
-        Response::Ok(reply) => Ok(reply),
-        Response::Refused(error) => Err(error),
-        Response::Lost => Err(Error::new(Code::Closed, "the connection is lost")),
-    }
-}
-
-/// Fetches the remaining pieces of a copy, and returns the whole.
-async fn complete(client: &mut NativeClient, request: &CopyRequest, first: CopyReply) -> Result<Records> {
-    let mut joined = BytesMut::from(&first.piece[..]);
-    while (joined.len() as u64) < first.bytes {
-        let request = CopyRequest { position: joined.len() as u64, ..*request };
-        joined.extend_from_slice(&result(client.request(ShardId(0), &request).await)?.piece);
-    }
-    Ok(Records { runs: vec![joined.freeze()], end: first.end })
-}
-
-impl ClusterSource {
-    /// Pauses like a rate limit, so that passes run between two requests, and retries transient errors.
-    async fn with_retry<T>(&mut self, request: impl AsyncFn(&mut NativeClient) -> Result<T>) -> Result<T> {
-        self.backend.sleep(Duration::from_millis(self.rng.skewed(1, 512))).await;
-        for _ in 1..ATTEMPTS_MAX {
-            match request(&mut self.client).await {
-                Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
-                    self.client.reconnect_to(sim_node::native(self.rng.index(self.nodes)));
-                    self.backend.sleep(RETRY_BACKOFF).await;
-                }
-                response => return response,
-            }
-        }
-        request(&mut self.client).await
-    }
-
-    async fn copy(&mut self, group: RaftGroupId, from: Option<Offset>, to: Offset) -> Result<Records> {
-        let request = CopyRequest { group, from, to, position: 0 };
-        self.with_retry(async |client| {
-            let first = result(client.request(ShardId(0), &request).await)?;
-            complete(client, &request, first).await
-        })
-        .await
-    }
-}
-
-impl BackupSource for ClusterSource {
-    async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
-        Ok(self.copy(raft_group, None, Offset(0)).await?.runs.remove(0))
-    }
-
-    async fn records(&mut self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> Result<Records> {
-        self.copy(raft_group, Some(from), to).await
-    }
-
-    async fn compacted_records(
-        &mut self,
-        raft_group: RaftGroupId,
-        (from, to): (Offset, Offset),
-    ) -> Result<CompactedChunk> {
-        self.with_retry(async |client| {
-            let request = CopyCompactedRequest { raft_group, from, to };
-            let reply = result(client.request_node(ShardId(0), &request).await)?;
-            let rest = CopyRequest { group: raft_group, from: Some(from), to, position: 0 };
-            Ok(CompactedChunk {
-                records: complete(client, &rest, reply.copy).await?,
-                cleaned: reply.cleaned,
-                horizon: reply.horizon,
-                up_to: reply.up_to,
-                stored_bytes: reply.stored_bytes,
-            })
-        })
-        .await
-    }
-
-    fn expect_records(&mut self, _: u64) {}
-}
 
 impl CompactedTopic {
     /// Backs up until the workload ends. The run after that must succeed.
@@ -119,7 +20,7 @@ impl CompactedTopic {
             let (is_last, acked) = (context.is_over(), self.acked.get());
             // The first run formats the directory, which has its own tests.
             let power_loss = (has_run && !is_last && rng.one_in(3)).then(|| rng.between(1, 40));
-            let outcome = self.back_up_once(&machine, power_loss, rng.fork()).await;
+            let outcome = back_up_once(&context.plan, &machine, power_loss, rng.fork()).await;
             context.log(|| format!("a backup ends with {outcome:?}"));
             let replicas = self.check_disk("the backup", machine.world(), false);
             match outcome {
@@ -144,36 +45,5 @@ impl CompactedTopic {
             }
         }
         self.is_backup_done.set(true);
-    }
-
-    /// Runs a backup, and cuts the power after it or at a disk change during it. `None` if it was interrupted.
-    async fn back_up_once(
-        &self,
-        machine: &ClusterMachine,
-        power_loss: Option<u64>,
-        rng: Rng,
-    ) -> Option<Result<()>> {
-        let plan = &self.context.plan;
-        let config = NodeConfig { kafka: None, cluster: None, ..sim_node::config(plan.nodes, 1, plan.cores) };
-        let outcome = Rc::new(RefCell::new(None));
-        let (nodes, shared) = (plan.nodes, outcome.clone());
-        let main = move |backend: MemBackend| async move {
-            let client = NativeClient::at(&backend, "backup", sim_node::native(0));
-            let mut source = ClusterSource { backend: backend.clone(), client, nodes, rng };
-            let done = back_up(&backend, &config, &mut source).await;
-            shared.replace(Some(
-                done.and_then(|mut done| done.missing.pop().map_or(Ok(()), |(_, error)| Err(error))),
-            ));
-        };
-        let process = machine.start(|_| vec![main]);
-        if let Some(changes) = power_loss {
-            let machine = machine.clone();
-            process.at_change(DiskTrigger { path: String::new(), changes, polls: changes % 5 }, move || {
-                machine.cut_power();
-            });
-        }
-        process.ended().await;
-        machine.cut_power();
-        outcome.take()
     }
 }

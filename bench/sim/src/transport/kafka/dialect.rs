@@ -14,7 +14,7 @@ pub enum Dialect {
 }
 
 /// The APIs in use, with the versions of librdkafka and of the Java client.
-const VERSIONS: [(Api, i16, i16); 18] = [
+const VERSIONS: [(Api, i16, i16); 22] = [
     (Api::Produce, 7, 13),
     (Api::Fetch, 11, 18),
     (Api::ListOffsets, 7, 10),
@@ -27,6 +27,10 @@ const VERSIONS: [(Api, i16, i16); 18] = [
     (Api::LeaveGroup, 1, 5),
     (Api::SyncGroup, 3, 5),
     (Api::InitProducerId, 4, 5),
+    (Api::AddPartitionsToTxn, 0, 3),
+    (Api::AddOffsetsToTxn, 0, 4),
+    (Api::EndTxn, 1, 5),
+    (Api::TxnOffsetCommit, 3, 5),
     (Api::CreateTopics, 4, 7),
     (Api::DeleteTopics, 1, 6),
     (Api::DeleteRecords, 1, 2),

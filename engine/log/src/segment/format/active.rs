@@ -4,6 +4,7 @@
 
 use crate::reference::BatchLocation;
 use crate::segment::BatchRef;
+use crate::segment::format::abort_span::AbortSpan;
 use crate::segment::format::index_entry::{BatchPosition, ChunkMeta, ENTRY_BYTES, IndexEntry};
 use crate::segment::format::index_file::{self, Footer, INDEX_BLOCK_ENTRIES};
 use crate::segment::format::sealed::SealedSegment;
@@ -35,6 +36,8 @@ pub(crate) struct ActiveSegment {
     pub(crate) first_timestamp: i64,
     /// The largest timestamp of the placed batches.
     pub(crate) max_timestamp: i64,
+    /// The span of the placed abort markers.
+    pub(crate) abort_span: AbortSpan,
     /// The first batch's Raft index.
     pub(crate) first_index: u64,
     /// The number of placed batches.
@@ -80,6 +83,7 @@ impl ActiveSegment {
             tail: Bytes::new(),
             first_timestamp: first.max_timestamp,
             max_timestamp: i64::MIN,
+            abort_span: AbortSpan::NONE,
             first_index: first.index,
             batches: 0,
             index_blocks: 0,
@@ -129,7 +133,9 @@ impl ActiveSegment {
         while self.metas.len() <= ahead {
             self.metas.push(ChunkMeta::covered_by(self.last));
         }
-        self.metas[ahead].add(place, batch.max_timestamp);
+        let abort_span = AbortSpan::of(&batch.bytes);
+        self.metas[ahead].add(place, batch.max_timestamp, abort_span);
+        self.abort_span = self.abort_span.max(abort_span);
         self.last = place;
         self.batches += 1;
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);

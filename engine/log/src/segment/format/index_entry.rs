@@ -1,6 +1,7 @@
 //! The index entry, which describes one chunk of a segment and holds its checksum. An entry is 64 bytes,
 //! little-endian, and has its own checksum. It proves only that data is intact, never that it is committed.
 
+use crate::segment::format::abort_span::AbortSpan;
 use crate::segment::format::seed::SegmentSeed;
 use flumen_model::node::limits::CHUNK_BYTES;
 use zerocopy::little_endian::{I64, U32, U64};
@@ -27,7 +28,7 @@ pub(crate) struct IndexEntry {
     chunk: U32,
     bytes: U32,
     chunk_crc: U32,
-    reserved: U32,
+    abort_span: U32,
     crc: U32,
 }
 
@@ -52,6 +53,7 @@ pub(crate) struct ChunkMeta {
     pub(crate) batches: u32,
     /// The largest timestamp of the batches that start in the chunk; `i64::MIN` if there are none.
     pub(crate) max_timestamp: i64,
+    pub(crate) abort_span: AbortSpan,
 }
 
 impl ChunkMeta {
@@ -64,17 +66,19 @@ impl ChunkMeta {
             last_index: covering.index,
             batches: 0,
             max_timestamp: i64::MIN,
+            abort_span: AbortSpan::NONE,
         }
     }
 
     /// Adds a batch that starts in this chunk.
-    pub(crate) fn add(&mut self, batch: BatchPosition, max_timestamp: i64) {
+    pub(crate) fn add(&mut self, batch: BatchPosition, max_timestamp: i64, abort_span: AbortSpan) {
         if self.batches == 0 {
             self.first = batch;
         }
         self.last_offset = batch.last_offset;
         self.last_index = batch.index;
         self.batches += 1;
+        self.abort_span = self.abort_span.max(abort_span);
         self.max_timestamp = self.max_timestamp.max(max_timestamp);
     }
 }
@@ -101,7 +105,7 @@ impl IndexEntry {
             chunk: chunk.into(),
             bytes: bytes.into(),
             chunk_crc: chunk_crc.into(),
-            reserved: U32::ZERO,
+            abort_span: meta.abort_span.0.into(),
             crc: U32::ZERO,
         };
         entry.crc = seed.of_meta(&entry.as_bytes()[..CRC_AT]).into();
@@ -146,6 +150,11 @@ impl IndexEntry {
     /// The largest timestamp of the batches that start in the chunk; `i64::MIN` if there are none.
     pub(crate) fn max_timestamp(&self) -> i64 {
         self.max_timestamp.get()
+    }
+
+    /// The span of the abort markers that start in the chunk.
+    pub(crate) fn abort_span(&self) -> AbortSpan {
+        AbortSpan(self.abort_span.get())
     }
 
     /// The checksum of the chunk's whole blocks, padding included.

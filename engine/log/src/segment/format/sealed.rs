@@ -2,6 +2,7 @@
 //! manifest: a file that is not listed is an orphan. It holds no file descriptor and no index.
 
 use crate::segment::files::SegmentId;
+use crate::segment::format::abort_span::AbortSpan;
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::index_file::INDEX_BLOCK_ENTRIES;
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
@@ -25,6 +26,8 @@ pub(crate) struct SealedSegment {
     pub(crate) cleaned: u64,
     /// It has no tombstone and no record without a key below this offset. At least the base offset.
     pub(crate) purged: u64,
+    /// The span of its abort markers.
+    pub(crate) abort_span: AbortSpan,
 }
 
 impl SealedSegment {
@@ -39,6 +42,7 @@ impl SealedSegment {
             generation: 0,
             cleaned: active.base_offset,
             purged: active.base_offset,
+            abort_span: active.abort_span,
         }
     }
 

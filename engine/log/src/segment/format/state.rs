@@ -4,6 +4,7 @@
 
 use crate::codec::{Reader, put_bytes};
 use crate::segment::BatchRef;
+use crate::segment::format::abort_span::AbortSpan;
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::index_entry::{BatchPosition, ChunkMeta, ENTRY_BYTES, IndexEntry};
 use crate::segment::format::index_file::INDEX_BLOCK_ENTRIES;
@@ -20,6 +21,7 @@ use zerocopy::{FromBytes, IntoBytes};
 const VERSION: u16 = 2;
 const HAS_ACTIVE: u16 = 1;
 const HAS_LOST: u16 = 2;
+const HAS_ABORTS: u16 = 4;
 const SEALED_BYTES: usize = 40;
 const TERM_BYTES: usize = 20;
 const LOST_BYTES: usize = 16;
@@ -60,9 +62,9 @@ impl SegmentsState {
         );
         out.put_u16_le(if self.horizon.is_some() { VERSION } else { 1 });
         let has_lost = !self.lost.ranges().is_empty();
-        out.put_u16_le(
-            if self.active.is_some() { HAS_ACTIVE } else { 0 } | if has_lost { HAS_LOST } else { 0 },
-        );
+        let has_aborts = self.abort_spans().any(|span| span != AbortSpan::NONE);
+        let flags = [(self.active.is_some(), HAS_ACTIVE), (has_lost, HAS_LOST), (has_aborts, HAS_ABORTS)];
+        out.put_u16_le(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
         out.put_u64_le(self.trimmed_below);
         out.put_u64_le(self.end_offset);
         out.put_u64_le(self.covered.0);
@@ -94,7 +96,16 @@ impl SegmentsState {
             out.put_u32_le(batch.term);
             put_bytes(&mut out, &batch.bytes);
         }
+        if has_aborts {
+            self.abort_spans().for_each(|span| out.put_u32_le(span.0));
+        }
         out.freeze()
+    }
+
+    /// The spans of the sealed segments, of the active one, and of its incomplete chunk.
+    fn abort_spans(&self) -> impl Iterator<Item = AbortSpan> {
+        let active = self.active.iter().flat_map(|active| [active.abort_span, active.metas[0].abort_span]);
+        self.sealed.iter().map(|segment| segment.abort_span).chain(active)
     }
 
     /// Decodes the output of [`SegmentsState::encode`]. Fails with `Corrupt` if it is invalid, and with
@@ -118,20 +129,25 @@ impl SegmentsState {
         let horizon = (version > 1).then(|| reader.u64()).transpose()?;
         let terms =
             (0..reader.count(TERM_BYTES)?).map(|_| term_run(&mut reader)).collect::<Result<Vec<_>>>()?;
-        let sealed = (0..reader.count(SEALED_BYTES)?)
+        let mut sealed = (0..reader.count(SEALED_BYTES)?)
             .map(|_| sealed(&mut reader, version > 1))
             .collect::<Result<Vec<_>>>()?;
         let has_lost = flags & HAS_LOST != 0;
         let lost = (0..if has_lost { reader.count(LOST_BYTES)? } else { 0 })
             .map(|_| Ok((reader.u64()?, reader.u64()?)))
             .collect::<Result<Vec<_>>>()?;
-        let active = match flags & HAS_ACTIVE != 0 {
-            true => Some(Rc::new(active(&mut reader)?)),
-            false => None,
-        };
+        let mut active = (flags & HAS_ACTIVE != 0).then(|| active(&mut reader)).transpose()?;
         let pending = (0..reader.count(PENDING_BYTES_MIN)?)
             .map(|_| pending(&mut reader))
             .collect::<Result<Vec<_>>>()?;
+        if flags & HAS_ABORTS != 0 {
+            let active = active
+                .iter_mut()
+                .flat_map(|active| [&mut active.abort_span, &mut active.metas[0].abort_span]);
+            for span in sealed.iter_mut().map(|segment| &mut segment.abort_span).chain(active) {
+                *span = AbortSpan(reader.u32()?);
+            }
+        }
         reader.end()?;
         let terms = Terms::from_runs(terms);
         let invalid = || Error::new(Code::Corrupt, "the segment state is inconsistent");
@@ -145,10 +161,10 @@ impl SegmentsState {
             sealed,
             horizon,
             lost,
-            active,
+            active: active.map(Rc::new),
             pending,
         };
-        match flags & !(HAS_ACTIVE | HAS_LOST) == 0 && state.is_valid() {
+        match flags & !(HAS_ACTIVE | HAS_LOST | HAS_ABORTS) == 0 && state.is_valid() {
             true => Ok(state),
             false => Err(invalid()),
         }
@@ -228,6 +244,7 @@ fn sealed(reader: &mut Reader, is_compacted: bool) -> Result<SealedSegment> {
         generation: if is_compacted { reader.u64()? } else { 0 },
         cleaned: if is_compacted { reader.u64()? } else { base_offset },
         purged: if is_compacted { reader.u64()? } else { base_offset },
+        abort_span: AbortSpan::NONE,
     })
 }
 
@@ -258,6 +275,7 @@ fn active(reader: &mut Reader) -> Result<ActiveSegment> {
         last_index: reader.u64()?,
         batches: reader.u32()?,
         max_timestamp: reader.u64()? as i64,
+        abort_span: AbortSpan::NONE,
     };
     let entries = (0..reader.count(ENTRY_BYTES)?).map(|_| entry(reader)).collect::<Result<Vec<_>>>()?;
     // Copied, so that the tail does not keep the whole checkpoint in memory.
@@ -275,6 +293,7 @@ fn active(reader: &mut Reader) -> Result<ActiveSegment> {
         entries_crc,
         entries,
         metas: vec![open],
+        abort_span: AbortSpan::NONE,
         chunk_crc,
         last,
     })

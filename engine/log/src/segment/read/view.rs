@@ -2,6 +2,7 @@
 //! change the bytes that it covers on disk. It does no I/O.
 
 use crate::segment::files::SegmentId;
+use crate::segment::format::abort_span::AbortSpan;
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::index_entry::IndexEntry;
 use crate::segment::format::index_file::INDEX_BLOCK_ENTRIES;
@@ -88,6 +89,13 @@ impl SegmentView {
         match self {
             SegmentView::Sealed(sealed) => sealed.max_timestamp,
             SegmentView::Active(active) => active.max_timestamp,
+        }
+    }
+
+    pub(crate) fn abort_span(&self) -> AbortSpan {
+        match self {
+            SegmentView::Sealed(sealed) => sealed.abort_span,
+            SegmentView::Active(active) => active.abort_span,
         }
     }
 

@@ -5,6 +5,7 @@
 //! intact batches gets a deliberately wrong checksum, so that it is never served.
 
 use crate::segment::files::{Checked, FileKind, ReadFault, rebuilt_index_path};
+use crate::segment::format::abort_span::AbortSpan;
 use crate::segment::format::index_entry::{BatchPosition, ChunkMeta, IndexEntry};
 use crate::segment::format::index_file::{self, Footer};
 use crate::segment::format::sealed::SealedSegment;
@@ -79,7 +80,7 @@ impl IndexRebuild {
             let missing = self.missing.entry(chunk).or_default();
             let meta = missing.meta.get_or_insert(ChunkMeta::covered_by(place));
             if chunk == first {
-                meta.add(place, batch.max_timestamp().0);
+                meta.add(place, batch.max_timestamp().0, AbortSpan::of(batch.bytes()));
                 missing.has_gap |= has_gap;
             }
             missing.covered += end.min(start + CHUNK) - position.max(start);

@@ -120,6 +120,7 @@ fn the_state_of_a_compacted_partition_has_these_bytes() {
     let mut state = segments.state();
     (state.end_offset, state.covered, state.horizon) = (1008, (13, 3), Some(950));
     state.sealed.push(SealedSegment {
+        abort_span: Default::default(),
         base_offset: 900,
         end_offset: 908,
         bytes: 70,

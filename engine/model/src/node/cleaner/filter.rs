@@ -35,10 +35,10 @@ impl BatchFilter {
         BatchFilter::default()
     }
 
-    /// Removes the records that `map` supersedes, and the tombstones and records without a key below `horizon`.
+    /// Removes the records that `map` supersedes, and the tombstones, markers and records without a key below `horizon`.
     ///
     /// # Errors
-    /// The batch is corrupt, unreadable or transactional, or would outgrow both its old size and the largest ordinary batch
+    /// The batch is corrupt or unreadable, or would outgrow both its old size and the largest ordinary batch
     /// when compressed again. The caller must keep it whole, and must not count it as cleaned.
     pub fn filter<'a>(
         &'a mut self,

@@ -20,7 +20,19 @@ impl<'a> Rule<'a> {
 
     /// The result for a batch whose records need not be read.
     pub(super) fn judge_by_header(&self, batch: &BatchView<'_>) -> Option<Filtered> {
-        if batch.is_control() || (self.map.keys() == 0 && batch.base_offset() >= self.horizon) {
+        if batch.is_control() {
+            // A marker goes like a tombstone, so an abort marker outlasts its records on every replica.
+            return Some(if batch.base_offset() < self.horizon {
+                Filtered::Removed
+            } else {
+                Filtered::Unchanged
+            });
+        }
+        // A map without keys may still have aborted records in its dirty range.
+        if self.map.keys() == 0
+            && batch.base_offset() >= self.horizon
+            && batch.next_offset() <= self.map.start()
+        {
             return Some(Filtered::Unchanged);
         }
         match self.map.superseded(batch.base_offset()..batch.next_offset())? {
@@ -39,7 +51,7 @@ impl<'a> Rule<'a> {
 }
 
 /// Whether [`super::BatchFilter::filter`] would remove a record. The job stops at the first such record, and fails if the batch
-/// is corrupt, unreadable or transactional.
+/// is corrupt or unreadable.
 pub fn loses_records<'a>(
     batch: BatchView<'a>,
     map: &'a KeyMap,

@@ -71,11 +71,23 @@ impl KeyMap {
     /// Maps the next batch. Batches must come in offset order. Records outside the dirty range are ignored.
     ///
     /// # Errors
-    /// The batch is corrupt, unreadable or transactional. None of its keys are mapped, so its records neither go nor make
+    /// The batch is corrupt or unreadable. None of its keys are mapped, so its records neither go nor make
     /// others go. The caller may continue with the next batch, but must not count this one as cleaned.
     pub fn add<'a>(&'a mut self, batch: BatchView<'a>) -> impl Job<Output = Mapped> + 'a {
         let range = batch.base_offset().max(self.end)..batch.next_offset().min(self.dirty.end);
         Addition { map: self, batch, range, reader: None, phase: Phase::Reading }
+    }
+
+    /// Maps the next batch as aborted: the round removes its records, and they supersede no others.
+    pub fn add_aborted(&mut self, batch: &BatchView<'_>) -> Mapped {
+        let range = batch.base_offset().max(self.end)..batch.next_offset().min(self.dirty.end);
+        if !self.is_full && !range.is_empty() && self.admit(batch, &range) {
+            let base = self.base.unwrap_or(range.start);
+            self.end = range.end.min(base.plus(self.span_max));
+            self.is_full = self.end < range.end;
+            (range.start.0..self.end.0).for_each(|offset| self.superseded.insert((offset - base.0) as usize));
+        }
+        if self.is_full { Mapped::Full } else { Mapped::Added }
     }
 
     /// The offset up to which the dirty range is mapped. In a full map it is above the start of the range, and is the end
@@ -94,7 +106,7 @@ impl KeyMap {
         self.table.bytes() + self.superseded.bytes()
     }
 
-    /// The newest mapped record that is a tombstone or has no key.
+    /// The newest mapped record that is a tombstone or a marker, or has no key.
     pub fn last_tombstone(&self) -> Option<Offset> {
         self.last_tombstone
     }
@@ -202,6 +214,7 @@ impl Addition<'_> {
             return Ok(JobStep::Done(if self.map.is_full { Mapped::Full } else { Mapped::Added }));
         }
         if self.batch.is_control() {
+            self.map.last_tombstone = Some(self.batch.base_offset());
             return Ok(self.complete());
         }
         self.reader = Some(RecordReader::new(self.batch)?);

@@ -65,9 +65,6 @@ pub(super) struct RecordReader<'a> {
 impl<'a> RecordReader<'a> {
     /// The first steps verify the batch's checksum, since a rewritten batch gets a new one that would hide corruption.
     pub(super) fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
-        if batch.is_transactional() {
-            return Err(Error::new(Code::Unsupported, "the batch is transactional"));
-        }
         Ok(RecordReader {
             crc: Some(SlicedCrc::default()),
             payload: Payload::new(batch)?,

@@ -200,11 +200,11 @@ fn compiled_bytes_max(pattern: &str) -> usize {
     base + per_byte * pattern.len()
 }
 
-/// Compiles a pattern that must match a whole topic name.
+/// Compiles a pattern that must match a whole name.
 ///
 /// # Errors
 /// [`Code::InvalidPattern`] if its syntax is invalid or it is too large.
-fn compile(pattern: &str) -> Result<Regex> {
+pub fn compile(pattern: &str) -> Result<Regex> {
     let invalid = |cause: &str| {
         Error::new(Code::InvalidPattern, format!("failed to compile the subscription pattern: {cause:.200}"))
     };

@@ -10,6 +10,7 @@ use std::str::FromStr;
 const START: &str = "share.auto.offset.reset";
 const DELIVERIES: &str = "share.delivery.count.limit";
 const HEARTBEAT: &str = "share.heartbeat.interval.ms";
+const ISOLATION: &str = "share.isolation.level";
 const WINDOW: &str = "share.partition.max.record.locks";
 const LOCK: &str = "share.record.lock.duration.ms";
 const RENEW: &str = "share.renew.acknowledge.enable";
@@ -69,8 +70,8 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
         values: Values::Number { min: 100, max: HOUR_MS, default_value: CONSUMER_HEARTBEAT_MS.1 as u64 },
     },
     ShareSetting {
-        key: "share.isolation.level",
-        about: "Has no effect: transactions are not supported.",
+        key: ISOLATION,
+        about: "Whether members get the records of open and aborted transactions. In a queue they never do.",
         values: Values::Words(&["read_uncommitted", "read_committed"]),
     },
     ShareSetting {
@@ -174,6 +175,9 @@ impl ShareGroup {
             lock_ms: self.number(LOCK),
             deliveries_max: self.number(DELIVERIES),
             window: self.number(WINDOW),
+            reads_committed: self
+                .setting(ISOLATION)
+                .is_some_and(|level| level.eq_ignore_ascii_case("read_committed")),
         }
     }
 

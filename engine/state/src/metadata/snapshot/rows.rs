@@ -3,7 +3,6 @@
 
 use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::flat::{Reader, put_count, put_fixed, put_list, put_string};
-use crate::metadata::node::read_flag;
 use crate::metadata::topic::{
     InitialReplicas, Partition, PartitionReassignment, Replica, Replicas, Tombstone, Topic, Unpurged,
 };
@@ -99,7 +98,7 @@ fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<
             target_len: wanted,
             ticket: reader.u64()?,
             original: reader.list(read_place)?,
-            was_single: read_flag(reader)?,
+            was_single: reader.flag()?,
         })),
     })
 }
@@ -150,7 +149,7 @@ fn read_partition(
     };
     let (is_single, reassignment, retired) = match version {
         1 | 2 => (replication.is_single(), None, Vec::new()),
-        _ => (read_flag(reader)?, read_reassignment(reader, replicas.len())?, reader.list(replica)?),
+        _ => (reader.flag()?, read_reassignment(reader, replicas.len())?, reader.list(replica)?),
     };
     Ok(Partition {
         number: PartitionNumber(number),

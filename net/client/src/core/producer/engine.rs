@@ -1,6 +1,8 @@
 //! The producer's engine. It assigns records to per-partition send queues, sends their batches to the
 //! leaders, and reports a result for every record. Within a partition, records keep the order of the calls.
 
+mod transaction;
+
 use crate::core::backoff::Backoff;
 use crate::core::calls::{CallId, OnLoss, Route, expired, is_retriable};
 use crate::core::link::Endpoint;
@@ -75,6 +77,7 @@ pub struct ProducerEngine {
     accepted: u64,
     enqueued: u64,
     done: VecDeque<Done>,
+    transaction: Option<Box<transaction::TransactionState>>,
 }
 
 impl ProducerEngine {
@@ -100,6 +103,7 @@ impl ProducerEngine {
             accepted: 0,
             enqueued: 0,
             done: VecDeque::new(),
+            transaction: None,
         })
     }
 
@@ -107,6 +111,9 @@ impl ProducerEngine {
     /// afterwards.
     pub fn send(&mut self, record: &RecordRef<'_>, tag: u64, now: Moment) {
         self.accepted += 1;
+        if let Err(error) = self.check_open() {
+            return self.refuse(tag, error);
+        }
         let enqueued = match self.waiting.is_empty() {
             true => self.enqueue(record, tag, now),
             false => Err(Obstacle::NotYet),
@@ -138,6 +145,7 @@ impl ProducerEngine {
     }
 
     fn refuse(&mut self, tag: u64, error: Error) {
+        self.fail_transaction(&error);
         self.enqueued += 1;
         self.done.push_back(Done::Record { tag, result: Err(self.session.explain(error)) });
     }
@@ -211,7 +219,7 @@ impl ProducerEngine {
     }
 
     fn request_identity(&mut self, now: Moment) {
-        if self.identity_call.is_none() {
+        if self.identity_call.is_none() && self.transaction.is_none() {
             let route = Route::Shard(ShardId(0));
             self.identity_call = Some(self.session.call(InitProducerRequest {}, route, OnLoss::Retry, now));
         }
@@ -236,12 +244,9 @@ impl ProducerEngine {
             Notice::CallCompleted { call, result } if self.identity_call == Some(call) => {
                 self.identified(result, now)
             }
-            // A producer makes no other calls and has no subscriptions.
-            Notice::CallCompleted { .. }
-            | Notice::Reply { .. }
-            | Notice::Push { .. }
-            | Notice::Gap { .. }
-            | Notice::PushEnd { .. } => {}
+            Notice::CallCompleted { call, result } => self.on_coordinator_response(call, result, now),
+            // A producer has no subscriptions.
+            Notice::Reply { .. } | Notice::Push { .. } | Notice::Gap { .. } | Notice::PushEnd { .. } => {}
         }
     }
 
@@ -300,6 +305,7 @@ impl ProducerEngine {
         let is_recreated =
             self.session.routes().known(&queue.topic).is_some_and(|topic| topic.id != queue.topic_id);
         let error = if is_recreated { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
+        self.fail_transaction(&error);
         if !is_recreated && self.session.may_hide_topics() {
             // The partition reappears if the user regains its rights. A new queue starts at sequence 0, and under
             // the same producer id the leader would take its batches for duplicates.
@@ -334,7 +340,7 @@ impl ProducerEngine {
         match result.and_then(|body| decode_reply::<InitProducerRequest>(&body)) {
             Ok(reply) => {
                 let (producer_id, producer_epoch) = (reply.producer_id, reply.producer_epoch);
-                self.identity = Some(Identity { producer_id, producer_epoch });
+                self.identity = Some(Identity { producer_id, producer_epoch, is_transactional: false });
                 self.schedule_all(now);
             }
             // The waiting records have their own deadlines.
@@ -364,6 +370,9 @@ impl ProducerEngine {
 
     /// Reports the result of each record in a batch.
     fn finish(&mut self, topic: &Arc<str>, partition: PartitionNumber, finished: Finished) {
+        if let Err(error) = &finished.result {
+            self.fail_transaction(error);
+        }
         self.buffered_bytes -= finished.weight;
         self.flushes.batch_finished(finished.batch);
         for (place, tag) in finished.tags.into_iter().enumerate() {
@@ -426,7 +435,9 @@ impl ProducerEngine {
         let timeout = self.session.settings().delivery_timeout;
         self.expire(raft_group, now);
         self.renew(raft_group, now);
-        while self.send_one(raft_group, now) {}
+        if self.transaction.as_mut().is_none_or(|transaction| transaction.admits(raft_group)) {
+            while self.send_one(raft_group, now) {}
+        }
         if let Some(next) = self.queues[&raft_group].send_queue.deadline(now, timeout) {
             self.schedule.schedule(raft_group, next);
         }
@@ -487,12 +498,16 @@ impl ProducerEngine {
 
     fn run_flushes(&mut self, now: Moment) {
         if self.flushes.must_close(self.enqueued) {
-            let batches_before = self.next_batch;
-            self.queues.values_mut().for_each(|queue| queue.send_queue.close_batch(&mut self.next_batch));
-            self.flushes.batches_closed(batches_before..self.next_batch);
+            self.close_batches(now);
             self.flushes.closed(self.enqueued, self.next_batch);
-            self.schedule_all(now);
         }
+    }
+
+    fn close_batches(&mut self, now: Moment) {
+        let batches_before = self.next_batch;
+        self.queues.values_mut().for_each(|queue| queue.send_queue.close_batch(&mut self.next_batch));
+        self.flushes.batches_closed(batches_before..self.next_batch);
+        self.schedule_all(now);
     }
 }
 
@@ -517,6 +532,9 @@ impl Engine for ProducerEngine {
             if self.waiting.is_empty() || before == (self.enqueued, self.buffered_bytes) {
                 break;
             }
+        }
+        if self.transaction.is_some() {
+            self.run_transaction(now);
         }
         self.session.routes().forget_absent();
         if self.buffered_bytes > 0 || !self.waiting.is_empty() {

@@ -35,6 +35,7 @@ use std::time::Duration;
 pub(crate) struct Identity {
     pub(crate) producer_id: ProducerId,
     pub(crate) producer_epoch: i16,
+    pub(crate) is_transactional: bool,
 }
 
 /// The location of an appended batch.
@@ -177,6 +178,7 @@ impl SendQueue {
         let base_sequence = self.next_sequence;
         if let Some(identity) = self.identity {
             self.builder.set_sequence(sequence(identity, base_sequence));
+            self.builder.set_transactional(identity.is_transactional);
             self.next_sequence = ahead(base_sequence, records);
         }
         self.batches.push_back(Batch {

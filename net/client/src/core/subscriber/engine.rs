@@ -6,6 +6,9 @@ mod committing;
 mod discovery;
 mod member;
 mod startup;
+mod transactional;
+
+pub use transactional::ConsumedOffsets;
 
 use crate::core::backoff::Backoff;
 use crate::core::calls::{CallId, is_retriable};
@@ -187,6 +190,7 @@ impl SubscriberEngine {
                 let (id, behind) = self.reading.expect("buffered records belong to a partition");
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
                 let wanted = self.parts[id].position.replace(position);
+                self.parts[id].first_uncommitted.get_or_insert(record.offset);
                 let lost_to =
                     self.parts[id].compacted_from.map_or(record.offset, |from| from.min(record.offset));
                 self.note_gap(id, wanted, lost_to);

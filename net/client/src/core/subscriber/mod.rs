@@ -7,5 +7,5 @@ pub(crate) mod open;
 mod part;
 mod settings;
 
-pub use engine::{Read, SubscriberEngine};
+pub use engine::{ConsumedOffsets, Read, SubscriberEngine};
 pub use settings::{GroupSettings, OutOfRange, Start, SubscriberSettings};

@@ -46,6 +46,8 @@ pub(crate) struct PartitionState {
     pub(crate) position: Option<Offset>,
     /// The committed offset.
     pub(crate) committed: Option<Offset>,
+    /// The first record that was returned since the last commit. An aborted transaction goes back there.
+    pub(crate) first_uncommitted: Option<Offset>,
     /// The position that was out of range, until the reset has resolved its new offset.
     pub(crate) reset_from: Option<Offset>,
     /// The gaps from this offset on are left by compaction, and are not reported.
@@ -74,6 +76,7 @@ impl PartitionState {
             high_watermark: Offset(0),
             position: None,
             committed: None,
+            first_uncommitted: None,
             reset_from: None,
             compacted_from: None,
             leader_epoch: 0,
@@ -102,6 +105,12 @@ impl PartitionState {
         (self.position, self.reset_from, self.compacted_from) = (None, None, None);
         self.phase = if self.route.is_some() { Phase::NeedsOffset } else { Phase::Unrouted };
         self.not_before = Moment::default();
+    }
+
+    pub(crate) fn set_committed(&mut self, offset: Offset) {
+        self.committed = Some(offset);
+        self.first_uncommitted =
+            self.first_uncommitted.filter(|_| self.position > Some(offset)).map(|first| first.max(offset));
     }
 
     /// Whether a seek is still resolving its offset.

@@ -24,6 +24,11 @@ pub(crate) fn acls(principal: &str, grants: &GrantArgs, groups: &[NamePattern]) 
     all.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// The ACLs of a transactional producer.
+pub(crate) fn transactional(principal: &str, ids: &[NamePattern]) -> impl Iterator<Item = Acl> {
+    allow(principal, &[Operation::Write], ResourceType::TransactionalId, ids)
+}
+
 /// One ACL for each name and operation.
 pub(super) fn allow(
     principal: &str,

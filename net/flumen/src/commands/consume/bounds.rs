@@ -7,7 +7,7 @@ use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::commands::committer::Offsets;
 use crate::commands::node_client::NodeClient;
-use crate::commands::topic::is_compacted;
+
 use bytes::Bytes;
 use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
@@ -60,15 +60,15 @@ impl Bounds {
                     &format!("ends at offset {end}, before {from}; use --from start or --from end"),
                 ));
             }
+            // The records of open transactions, and those after them, cannot be read yet.
+            let is_intact = state.log_start < end && state.state != PartitionState::Damaged;
+            let end = if is_intact { node_client.resolve(partition, OffsetSpec::End)?.min(end) } else { end };
             let end = args.until.map_or(Ok(end), |until| node_client.resolve(partition, until))?.min(end);
             // An empty partition is skipped, unless a committed offset has to pass the deleted records.
             if state.log_start < end || committed.get(&partition.group).is_some_and(|offset| *offset < end) {
                 self.ends.insert(partition.group, end);
                 if let Some(last) = args.last {
-                    let start = match is_compacted(topic) {
-                        true => start_of_last(node_client, partition, state.log_start..end, last)?,
-                        false => Offset(end.0.saturating_sub(last)).max(state.log_start),
-                    };
+                    let start = start_of_last(node_client, partition, state.log_start..end, last)?;
                     self.starts.insert(partition.group, start);
                 }
             }

@@ -1,4 +1,4 @@
-//! The start offset for `--last` in a compacted partition, where a difference of offsets is no record count.
+//! The start offset for `--last` in a partition. With compaction or transactions, a difference of offsets is no record count.
 
 use crate::commands::node_client::NodeClient;
 use flumen_model::batch::{BatchView, Batches};
@@ -32,6 +32,10 @@ pub(super) fn start_of_last(
     match search() {
         // The log start offset has passed the range, so all remaining records are among the last.
         Err(Error { code: Code::OffsetOutOfRange, .. }) => Ok(offsets.start),
+        // The subscriber prints the records before the corrupt ones, and then reports them.
+        Err(Error { code: Code::Corrupt, .. }) => {
+            Ok(Offset(offsets.end.0.saturating_sub(count)).max(offsets.start))
+        }
         start => start,
     }
 }
@@ -68,6 +72,9 @@ fn count_records(
 
 /// Passes the offsets of a batch's records to `visit` in order.
 fn visit_records(batch: &BatchView<'_>, mut visit: impl FnMut(Range<Offset>)) -> Result<()> {
+    if batch.is_control() {
+        return Ok(());
+    }
     if !batch.has_gaps() {
         visit(batch.base_offset()..batch.next_offset());
         return Ok(());

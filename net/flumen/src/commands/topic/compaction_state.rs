@@ -65,9 +65,10 @@ impl State {
     }
 }
 
-/// Whether something keeps a replica from cleaning. The minimum lag only defers the newest records.
+/// Whether something keeps a replica from cleaning. The minimum lag and open transactions only defer the newest records.
 pub(super) fn is_held(report: &CompactionReport) -> bool {
-    !report.hold.is_empty() && report.hold != CompactionHoldReason::MinLag.name()
+    !["", CompactionHoldReason::MinLag.name(), CompactionHoldReason::Transaction.name()]
+        .contains(&&*report.hold)
 }
 
 /// One replica in the output.

@@ -89,6 +89,11 @@ fn example() -> String {
         shards: vec![shard(number)],
         groups_count: 1 - usize::from(number),
         connections: 4,
+        transactions: (number == 0).then_some(flumen_node::TransactionMetrics {
+            ids: 3,
+            open: 2,
+            oldest: Duration::from_millis(2500),
+        }),
         ..CoreReport::default()
     };
     let lag = Lag {

@@ -3,8 +3,8 @@
 mod admin;
 mod cases;
 mod conformance;
-mod probe;
+pub mod probe;
 mod quotas;
-mod requests;
+pub mod requests;
 mod revocation;
 mod visibility;

@@ -99,7 +99,7 @@ fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
 }
 
 #[test]
-fn transactional_and_control_batches_are_refused_on_both_protocols() {
+fn control_batches_and_batches_of_no_transaction_are_refused_on_both_protocols() {
     attack_with(with_kafka(), 31, |backend, raft_group| async move {
         let (client, kafka_client) =
             (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
@@ -112,7 +112,12 @@ fn transactional_and_control_batches_are_refused_on_both_protocols() {
             marked[22] |= bits;
             let batch = with_checksum(marked);
             assert_eq!(native(&client, raft_group, &batch).await, Err(Code::InvalidBatch), "{bits:#x}");
-            assert_eq!(kafka(&kafka_client, &batch).await, codes::INVALID_RECORD, "{bits:#x}");
+            let code = if bits == 0x10 {
+                codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+            } else {
+                codes::INVALID_RECORD
+            };
+            assert_eq!(kafka(&kafka_client, &batch).await, code, "{bits:#x}");
             client.send(request(0, &ProduceRequest { group: raft_group, acks: Acks::None, batch })).await;
         }
         assert_eq!(client.read_all(raft_group, 0).await.unwrap(), []);

@@ -119,7 +119,6 @@ fn a_bad_batch_supersedes_nothing_and_stays_whole() {
         (corrupt, Code::BatchChecksum),
         (changed(&good, |bytes| bytes[RECORD_COUNT] = 2), Code::InvalidBatch),
         (changed(&good, |bytes| bytes[RECORD_COUNT] = 4), Code::InvalidBatch),
-        (changed(&good, |bytes| bytes[ATTRIBUTES] |= 0x10), Code::Unsupported),
         (changed(&stored(NONE, 1, (1..40_000).map(put)), truncate), Code::InvalidBatch),
     ];
     cases.extend(
@@ -150,13 +149,15 @@ fn a_bad_batch_supersedes_nothing_and_stays_whole() {
 }
 
 #[test]
-fn a_control_batch_is_not_judged_by_its_key() {
+fn a_marker_is_not_judged_by_its_key_and_goes_below_the_horizon() {
     let marker = changed(&stored(NONE, 1, [delete(1)]), |bytes| bytes[ATTRIBUTES] |= 0x30);
     let mut log = vec![stored(NONE, 0, [put(1)]), marker, stored(NONE, 2, [put(1)])];
     pass(&mut log, 0, 2, 0, 1024);
     assert_eq!(offsets(&log), [0, 1, 2]);
-    pass(&mut log, 2, 3, 2, 1024);
+    pass(&mut log, 2, 3, 1, 1024);
     assert_eq!(offsets(&log), [1, 2]);
+    pass(&mut log, 3, 3, 2, 1024);
+    assert_eq!(offsets(&log), [2]);
 }
 
 #[test]

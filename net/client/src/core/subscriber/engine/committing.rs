@@ -198,8 +198,11 @@ impl SubscriberEngine {
             tracing::warn!(subscription = self.settings.name, %error, "failed to commit offsets");
         }
         for (part, offset) in changed {
-            // After a failure, the committed offset is unknown.
-            self.parts[part].committed = result.is_ok().then_some(offset);
+            match result {
+                Ok(()) => self.parts[part].set_committed(offset),
+                // The committed offset is unknown now.
+                Err(_) => self.parts[part].committed = None,
+            }
         }
         self.commits.ended.push_back((id, result));
         self.send_commits(now);

@@ -42,7 +42,9 @@ pub(super) struct Member {
     /// After this time, the coordinator may have reassigned the member's partitions.
     session_expires_at: Moment,
     /// The time of the next auto-commit, if that is enabled.
-    commit_at: Option<Moment>,
+    pub(super) commit_at: Option<Moment>,
+    /// A partition was released with uncommitted records, which its next owner reads again.
+    pub(super) has_lost_records: bool,
     /// The caller holds a record and has not requested the next one.
     pub(super) is_processing: bool,
 }
@@ -210,6 +212,9 @@ impl SubscriberEngine {
     fn release_partition(&mut self, id: PartId, now: Moment) {
         self.stop(id, now);
         self.commits.forget(id);
+        if let (Some(_), Some(member)) = (self.parts[id].first_uncommitted.take(), &mut self.member) {
+            member.has_lost_records = true;
+        }
         (self.parts[id].route, self.parts[id].position) = (None, None);
     }
 

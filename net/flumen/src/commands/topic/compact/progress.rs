@@ -231,7 +231,7 @@ impl CompactResult {
         if too_young > 0 {
             let _ = write!(
                 text,
-                "\nmin.compaction.lag.ms keeps {} out of this pass",
+                "\nan open transaction or min.compaction.lag.ms keeps {} out of this pass",
                 units::counted(too_young, "record")
             );
         }
@@ -348,7 +348,7 @@ mod tests {
         })]));
         let result = progress.result("t");
         assert!(result.done && progress.unordered().is_empty());
-        assert!(result.text().ends_with("\nmin.compaction.lag.ms keeps 10 records out of this pass\n"));
+        assert!(result.text().ends_with(" min.compaction.lag.ms keeps 10 records out of this pass\n"));
     }
 
     #[test]

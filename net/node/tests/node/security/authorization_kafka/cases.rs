@@ -4,6 +4,7 @@
 use super::probe::{HIDDEN, Probe, probe};
 use super::requests::*;
 use crate::common::kafka::text;
+use crate::transactions::requests::Producer;
 use flumen_kafka::messages::*;
 use flumen_model::TopicId;
 use flumen_model::security::Operation::*;
@@ -68,7 +69,10 @@ fn prefixed(acl: Acl) -> Acl {
 }
 
 pub fn cases(ids: &Ids) -> Vec<Case> {
-    [of_topics(ids), of_groups(), of_share_groups(ids), of_cluster()].into_iter().flatten().collect()
+    [of_topics(ids), of_groups(), of_share_groups(ids), of_cluster(), of_transactions()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn of_topics(ids: &Ids) -> Vec<Case> {
@@ -166,6 +170,36 @@ fn of_share_groups(ids: &Ids) -> Vec<Case> {
             probe(1, share_acknowledge("workers", ids.orders)).after(open()),
             121,
         ),
+    ]
+}
+
+/// The producer id is unknown, so an authorized request gets `INVALID_PRODUCER_ID_MAPPING`.
+fn of_transactions() -> Vec<Case> {
+    let on_id = |operation, id| Acl::allow(APP, operation, ResourceType::TransactionalId, id);
+    let (write, billing) = (|| on_id(Write, "absent"), || on_group(Read, "billing"));
+    let (known, absent) =
+        (Producer::named("payments"), Producer { id: 1 << 40, epoch: 0, ..Producer::named("absent") });
+    let find = FindCoordinatorRequest::default().with_key_type(1).with_key(text("payments"));
+    vec![
+        case([on_id(Describe, "payments")], probe(3, find), OK),
+        case([on_id(Write, "payments")], probe(4, known.init()), OK),
+        case([on_id(Describe, "payments")], probe(0, known.describe()), OK),
+        case(
+            [on_id(Describe, "payments")],
+            probe(1, ListTransactionsRequest::default()).showing("payments"),
+            OK,
+        )
+        .or(HIDDEN),
+        case([write(), on_orders(Write)], probe(3, absent.add("orders")), 49),
+        case([write(), on_orders(Write)], probe(12, absent.produce("orders", "k", "v")), 49),
+        case([write(), billing()], probe(3, absent.add_group("billing")), 49),
+        case(
+            [write(), billing(), on_orders(Read)],
+            probe(5, absent.commit_offset("billing", "orders", 0)),
+            49,
+        ),
+        case([write()], probe(3, absent.end(true)), 49),
+        case([on_cluster(Alter)], probe(1, absent.abort_as_operator("absent")), 3),
     ]
 }
 

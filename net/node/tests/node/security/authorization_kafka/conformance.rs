@@ -56,6 +56,7 @@ impl<C: Exchange, S: AsyncFn()> Run<C, S> {
             denied.unwrap_or(match right.resource_type {
                 ResourceType::Topic => 29,
                 ResourceType::Group => 30,
+                ResourceType::TransactionalId => 53,
                 _ => 31,
             })
         };
@@ -66,7 +67,11 @@ impl<C: Exchange, S: AsyncFn()> Run<C, S> {
             let others: Vec<Acl> = rights.iter().filter(|other| *other != right).cloned().collect();
             self.try_with("a missing right", &others, probe, refusal(right)).await;
             let all = rights.iter().map(|right| Acl { operation: Operation::All, ..right.clone() });
-            let acls: Vec<Acl> = all.chain([denying(right.clone())]).collect();
+            let mut acls: Vec<Acl> = all.chain([denying(right.clone())]).collect();
+            // This API takes either of two rights.
+            if probe.header.api == Api::WriteTxnMarkers {
+                acls.push(denying(Acl { operation: Operation::ClusterAction, ..right.clone() }));
+            }
             self.try_with("a deny", &acls, probe, refusal(right)).await;
         }
         self.try_with("the needed rights", rights, probe, *allowed).await;
@@ -135,6 +140,7 @@ fn every_api_has_a_case_whose_rights_are_those_of_its_rule() {
             let operation = match right.resource_type {
                 ResourceType::Topic => rule.on_topic(),
                 ResourceType::Group => rule.on_group(),
+                ResourceType::TransactionalId => Some(api.on_transactional_id()),
                 _ => rule.on_cluster(),
             };
             assert_eq!(operation, Some(right.operation), "{api:?}");

@@ -53,7 +53,7 @@ pub fn probe<R: Request<Response: Debug>>(version: i16, request: R) -> Probe {
         header,
         frames: vec![client::request(header, "test", &request)],
         describe: describe::<R::Response>,
-        fields: vec!["error_code", "acknowledge_error_code"],
+        fields: vec!["error_code", "acknowledge_error_code", "partition_error_code"],
         shown: None,
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use bytes::{Bytes, BytesMut};
 use flumen_model::cluster::AdminOperation;
+use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::security::{
     Acl, CLUSTER_NAME, Operation, Permission, QuotaEntity, QuotaKind, QuotaName, ResourceType,
 };
@@ -28,6 +29,8 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
     let order = |order| R::Order(AdminOperationRequest { order });
     let readers = |is_reader| R::Readers(ReadersRequest { subscription: text("g"), is_reader });
     let list = || R::ListSubscriptions(ListSubscriptionsRequest {});
+    let (id, producer) = (text("x"), ProducerEpoch { epoch: 9, ..ProducerEpoch::default() });
+    let on_id = |operation| (operation, ResourceType::TransactionalId, "x");
     match kind {
         // Every connection of this test makes the first two without rights, and Credit has no reply to look at.
         K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip | K::Compacted => {
@@ -105,6 +108,32 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             };
             needs(R::Heartbeat(request), &[(Read, Group, "members"), (Describe, Topic, "t")])
         }
+        K::InitTransactions => needs(
+            R::InitTransactions(node::InitTransactionsRequest { id, timeout_ms: 1000 }),
+            &[on_id(Write)],
+        ),
+        K::AddToTransaction => needs(
+            R::AddToTransaction(node::AddToTransactionRequest { id, producer, partitions: vec![group] }),
+            &[on_id(Write), (Write, Topic, "t")],
+        ),
+        K::EndTransaction => {
+            let offsets = CommitAsMemberRequest { subscription, member: text(""), epoch: -1, positions };
+            needs(
+                R::EndTransaction(node::EndTransactionRequest { id, producer, commits: true, offsets }),
+                &[on_id(Write), consumer[0], consumer[1]],
+            )
+        }
+        K::ListTransactions => {
+            needs(R::ListTransactions(node::ListTransactionsRequest { after: text("") }), &[on_id(Describe)])
+        }
+        K::DescribeTransaction => {
+            needs(R::DescribeTransaction(node::DescribeTransactionRequest { id }), &[on_id(Describe)])
+        }
+        K::AbortTransaction => {
+            needs(R::AbortTransaction(node::AbortTransactionRequest { id }), &[on_id(Write)])
+        }
+        K::HoldMarkers => vec![(R::HoldMarkers(node::HoldMarkersRequest { timeout_ms: 1 }), None)],
+        K::ReleaseMarkers => vec![(R::ReleaseMarkers(node::ReleaseMarkersRequest { token: 1 }), None)],
         K::Status => on_cluster(R::Status(StatusRequest {}), Describe),
         K::Order => [
             on_cluster(order(AdminOperation::Look), Describe),
@@ -172,12 +201,15 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
         Some(
             Code::TopicAuthorizationFailed
             | Code::GroupAuthorizationFailed
-            | Code::ClusterAuthorizationFailed,
+            | Code::ClusterAuthorizationFailed
+            | Code::TransactionalIdAuthorizationFailed,
         ) => false,
         // A standalone node refuses these after it has authorized them.
         Some(Code::Unsupported | Code::InvalidRequest) if matches!(request, R::Order(_) | R::Recover(_)) => {
             true
         }
+        // The epoch is wrong, and there is no transaction.
+        Some(Code::ProducerFenced | Code::InvalidTransactionState) => true,
         // The topic is not compacted.
         Some(Code::InvalidRequest) if matches!(request, R::Compact(_) | R::DescribeCompaction(_)) => true,
         Some(code) => panic!("{request:?} failed with {code:?}"),
@@ -196,6 +228,9 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
         K::ListSubscriptions => {
             missing(decode_reply::<ListSubscriptionsRequest>(reply).unwrap().names.is_empty())
         }
+        K::ListTransactions => missing(
+            node::decode_reply::<node::ListTransactionsRequest>(reply).unwrap().transactions.is_empty(),
+        ),
         K::Describe => decode_reply::<DescribeRequest>(reply).unwrap().groups[0].error,
         K::DescribeQueues => decode_reply::<DescribeQueuesRequest>(reply).unwrap().queues[0].error,
         _ => None,

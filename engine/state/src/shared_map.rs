@@ -10,7 +10,7 @@ const BLOCK: usize = 64;
 
 /// The map. No block is empty, and all keys of a block lie before those of the next.
 #[derive(Clone)]
-pub(super) struct SharedMap<K, V> {
+pub(crate) struct SharedMap<K, V> {
     blocks: Vec<Rc<Vec<(K, V)>>>,
     len: usize,
 }
@@ -43,27 +43,27 @@ struct Place {
 
 impl<K, V> SharedMap<K, V> {
     /// How many entries there are.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Whether there is none.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// All entries in key order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.blocks.iter().flat_map(|block| block.iter().map(|(key, value)| (key, value)))
     }
 
     /// The entry with the highest key.
-    pub(super) fn last(&self) -> Option<(&K, &V)> {
+    pub(crate) fn last(&self) -> Option<(&K, &V)> {
         self.blocks.last()?.last().map(|(key, value)| (key, value))
     }
 
     /// All entries in key order, in blocks that are still shared.
-    pub(super) fn into_blocks(self) -> impl Iterator<Item = Rc<Vec<(K, V)>>> {
+    pub(crate) fn into_blocks(self) -> impl Iterator<Item = Rc<Vec<(K, V)>>> {
         self.blocks.into_iter()
     }
 }
@@ -83,7 +83,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// The value of a key.
-    pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
@@ -92,7 +92,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// Mutable access to the value of a key.
-    pub(super) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
@@ -100,14 +100,26 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(&mut Rc::make_mut(&mut self.blocks[block])[at].1)
     }
 
+    /// The entries from a key on, in key order.
+    pub(crate) fn iter_from<'a, Q: Ord + ?Sized>(
+        &'a self,
+        key: &Q,
+    ) -> impl Iterator<Item = &'a (K, V)> + use<'a, Q, K, V>
+    where
+        K: Borrow<Q>,
+    {
+        let Place { block, at: Ok(at) | Err(at) } = self.place(key);
+        self.blocks[block..].iter().flat_map(|block| block.iter()).skip(at)
+    }
+
     /// The first key at or after this one.
-    pub(super) fn first_from(&self, key: &K) -> Option<&K> {
+    pub(crate) fn first_from(&self, key: &K) -> Option<&K> {
         let Place { block, at } = self.place(key);
         self.blocks.get(block).map(|entries| &entries[at.unwrap_or_else(|at| at)].0)
     }
 
     /// Sets the value of a key and returns the previous value.
-    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Place { mut block, at } = self.place(&key);
         let mut at = match at {
             Ok(at) => {
@@ -137,7 +149,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// Removes an entry.
-    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {

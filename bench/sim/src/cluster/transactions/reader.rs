@@ -1,0 +1,150 @@
+//! A Kafka consumer of one partition. Each of its calls retries until it succeeds.
+
+use super::{TransactionalTopic, name_of, record_id};
+use crate::cluster::partition_client::PartitionClient;
+use crate::oracle::transactions::RecordId;
+use flumen_kafka::client::{Decodable, Encodable};
+use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
+use flumen_kafka::messages::fetch_response::PartitionData;
+use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use flumen_kafka::messages::*;
+use flumen_kafka::{Api, StrBytes, codes};
+use flumen_model::batch::{BatchView, Batches};
+use flumen_model::records::{Record, Records};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+pub(super) struct Reader {
+    topic: Rc<TransactionalTopic>,
+    client: PartitionClient,
+    /// The machine with the restored backup to read, instead of the cluster.
+    restored: Option<usize>,
+    partition: i32,
+    position: u64,
+}
+
+impl Reader {
+    pub(super) fn new(topic: &Rc<TransactionalTopic>, partition: u32, restored: Option<usize>) -> Reader {
+        let mut client = topic.client(partition);
+        restored.into_iter().for_each(|node| client.connect_to(node));
+        Reader { topic: topic.clone(), client, restored, partition: partition as i32, position: 0 }
+    }
+
+    async fn call<A: Decodable, T>(
+        &mut self,
+        api: Api,
+        request: &impl Encodable,
+        accept: fn(A) -> Option<T>,
+    ) -> T {
+        loop {
+            if let Some(result) = self.client.request(api, request).await.and_then(accept) {
+                return result;
+            }
+            self.topic.pause(20).await;
+            match (self.restored, api) {
+                (Some(_), _) => {}
+                (None, Api::OffsetFetch) => {
+                    self.client.connect_to((self.client.node() + 1) % self.topic.context.plan.nodes)
+                }
+                (None, _) => self.client.find_leader().await,
+            }
+        }
+    }
+
+    /// The last stable offset, or the high watermark.
+    pub(super) async fn end(&mut self, is_stable: bool) -> u64 {
+        let partition =
+            ListOffsetsPartition::default().with_partition_index(self.partition).with_timestamp(-1);
+        let topic =
+            ListOffsetsTopic::default().with_name(self.client.topic()).with_partitions(vec![partition]);
+        let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_isolation_level(is_stable.into())
+            .with_topics(vec![topic]);
+        let accept = |mut response: ListOffsetsResponse| {
+            response.topics.pop()?.partitions.pop().filter(|one| one.error_code == codes::NONE)
+        };
+        self.call(Api::ListOffsets, &request, accept).await.offset as u64
+    }
+
+    async fn fetch(&mut self, offset: u64, is_stable: bool, bytes_max: i32) -> PartitionData {
+        let partition = FetchPartition::default()
+            .with_partition(self.partition)
+            .with_fetch_offset(offset as i64)
+            .with_partition_max_bytes(bytes_max);
+        let topic = FetchTopic::default().with_topic(self.client.topic()).with_partitions(vec![partition]);
+        let request = FetchRequest::default()
+            .with_isolation_level(is_stable.into())
+            .with_max_wait_ms(200)
+            .with_min_bytes(1)
+            .with_max_bytes(1 << 20)
+            .with_topics(vec![topic]);
+        let accept = |mut response: FetchResponse| {
+            response.responses.pop()?.partitions.pop().filter(|one| one.error_code == codes::NONE)
+        };
+        self.call(Api::Fetch, &request, accept).await
+    }
+
+    /// The transaction whose batch starts at an offset, whether or not it is committed.
+    pub(super) async fn transaction_at(&mut self, offset: u64) -> Option<usize> {
+        let batches = self.fetch(offset, false, 1).await.records?;
+        let batch = Batches::new(&batches)
+            .next()
+            .filter(|batch| batch.base_offset().0 == offset && !batch.is_control())?;
+        Some(record_id(records(&batch).next()?.value).0)
+    }
+
+    /// Fetches once, and drops aborted records as Kafka's clients do.
+    pub(super) async fn poll(&mut self, bytes_max: i32) -> Vec<RecordId> {
+        let response = self.fetch(self.position, true, bytes_max).await;
+        let mut listed = response.aborted_transactions.unwrap_or_default();
+        let (mut aborted, mut committed) = (BTreeSet::new(), Vec::new());
+        for batch in Batches::new(&response.records.unwrap_or_default()) {
+            let begun = listed.extract_if(.., |one| one.first_offset as u64 <= batch.last_offset().0);
+            aborted.extend(begun.map(|one| one.producer_id.0));
+            let producer = batch.producer_id().map_or(-1, |id| id.0);
+            if batch.is_control() && records(&batch).any(|record| record.key == Some(&[0; 4])) {
+                aborted.remove(&producer);
+            } else if aborted.contains(&producer) {
+                self.topic.count("aborted batches dropped");
+            } else if !batch.is_control() {
+                committed.extend(records(&batch).map(|record| record_id(record.value)));
+            }
+            self.position = batch.next_offset().0;
+        }
+        committed
+    }
+
+    /// Reads up to the high watermark.
+    pub(super) async fn read_all(&mut self) -> Vec<RecordId> {
+        let (end, mut all) = (self.end(false).await, Vec::new());
+        while self.position < end {
+            all.extend(self.poll(20_000).await);
+        }
+        all
+    }
+
+    /// The committed offset of a writer's group.
+    pub(super) async fn group_offset(&mut self, writer: usize, is_stable: bool) -> Option<usize> {
+        let topic =
+            OffsetFetchRequestTopic::default().with_name(self.client.topic()).with_partition_indexes(vec![0]);
+        let request = OffsetFetchRequest::default()
+            .with_group_id(StrBytes::from(name_of(writer)).into())
+            .with_topics(Some(vec![topic]))
+            .with_require_stable(is_stable);
+        let accept = |mut response: OffsetFetchResponse| {
+            response
+                .topics
+                .pop()?
+                .partitions
+                .pop()
+                .filter(|one| [one.error_code, response.error_code] == [codes::NONE; 2])
+        };
+        self.call(Api::OffsetFetch, &request, accept).await.committed_offset.try_into().ok()
+    }
+}
+
+fn records<'a>(batch: &BatchView<'a>) -> impl Iterator<Item = Record<'a>> {
+    Records::new(batch, batch.payload()).map(|record| record.expect("the node serves valid records"))
+}

@@ -1,0 +1,129 @@
+//! The scenarios with transactions, and the parameters of their topic.
+
+use super::PARTITIONS;
+use crate::cluster::REPLICAS;
+use crate::cluster::fault::{FaultKind, Target};
+use crate::cluster::plan::{ClusterPlan, ClusterScenario};
+use crate::cluster::targeted::targeted;
+use crate::cluster::topology::{self, Change};
+use crate::rng::Rng;
+use std::time::Duration;
+
+/// The parameters of the topic with transactions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionPlan {
+    pub(in crate::cluster) segment_bytes: u64,
+    pub(super) value_bytes_max: u64,
+    pub(super) timeout_ms: u64,
+    pub(super) has_backups: bool,
+    /// The `delete.retention.ms` of a compacted topic, after which its markers are removed.
+    marker_retention_ms: Option<u64>,
+}
+
+impl TransactionPlan {
+    pub(super) fn topic_settings(&self) -> Vec<(&'static str, String)> {
+        let compaction = self.marker_retention_ms.map(|ms| {
+            [
+                ("cleanup.policy", "compact".to_owned()),
+                ("max.compaction.lag.ms", "700".to_owned()),
+                ("delete.retention.ms", ms.to_string()),
+            ]
+        });
+        compaction.into_iter().flatten().chain([("retention.ms", "-1".to_owned())]).collect()
+    }
+}
+
+pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
+    targeted(
+        "transactions",
+        "Transactions over three partitions and a consumer group, under all faults.",
+        &FaultKind::ALL,
+        |rng, plan| {
+            add_topic(rng, plan);
+        },
+    ),
+    targeted(
+        "transactions-coordinator",
+        "The coordinator is deposed again and again, so markers are repeated and late.",
+        &[
+            FaultKind::Pause,
+            FaultKind::CutFromPeers,
+            FaultKind::DropInbound,
+            FaultKind::DropOutbound,
+            FaultKind::Cut,
+            FaultKind::Reset,
+            FaultKind::Stop,
+            FaultKind::Power,
+            FaultKind::Blackout,
+            FaultKind::FullDisk,
+        ],
+        |rng, plan| {
+            add_topic(rng, plan);
+            plan.link_delay = Duration::from_millis(rng.below(3) * 4);
+            for fault in plan.faults.iter_mut().filter(|_| rng.ratio(3, 4)) {
+                (fault.target, fault.duration) =
+                    (Target::Coordinator, fault.duration.max(Duration::from_millis(1_500)));
+                fault.after += Duration::from_secs(1);
+            }
+        },
+    ),
+    targeted(
+        "transactions-standalone",
+        "A standalone node with transactions crashes, and its disk is slow or full.",
+        &[
+            FaultKind::KillAtChange,
+            FaultKind::Power,
+            FaultKind::PowerAtChange,
+            FaultKind::Stop,
+            FaultKind::SlowDisk,
+            FaultKind::FullDisk,
+        ],
+        |rng, plan| {
+            add_topic(rng, plan);
+            (plan.nodes, plan.committers, plan.replicas_min) = (1, 0, 1);
+            plan.faults.iter_mut().for_each(|fault| fault.target = Target::Node(0));
+        },
+    ),
+    targeted(
+        "transactions-backup",
+        "Incremental backups are taken among transactions, and restored.",
+        &[FaultKind::Kill, FaultKind::Stop, FaultKind::CutFromPeers, FaultKind::SlowLink],
+        |rng, plan| {
+            add_topic(rng, plan).has_backups = true;
+            plan.faults.truncate(4);
+            plan.faults[0].after += Duration::from_secs(3);
+        },
+    ),
+    targeted(
+        "transactions-reassignment",
+        "Partitions with open transactions are reassigned, and nodes are replaced.",
+        &topology::KINDS,
+        |rng, plan| {
+            let last = [Change::Move, Change::Die, Change::Remove][rng.index(3)];
+            topology::plan_changes(rng, plan, REPLICAS, vec![Change::Join, Change::Move, last]);
+            plan.faults.truncate(4);
+            add_topic(rng, plan);
+            // The changes draw their partition from this number.
+            plan.partitions = PARTITIONS;
+        },
+    ),
+];
+
+/// Adds the topic, and removes most of the other workload. The committer stays, since it finds the coordinator.
+fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut TransactionPlan {
+    (plan.partitions, plan.producers, plan.members, plan.workers) = (1, 0, 0, 0);
+    (plan.has_operator, plan.is_new, plan.cores) = (false, false, plan.cores.min(2));
+    for fault in &mut plan.faults {
+        fault.after += Duration::from_millis(rng.between(200, 900));
+        if fault.target == Target::Leader {
+            fault.target = Target::Node(rng.index(plan.nodes));
+        }
+    }
+    plan.transactions.insert(TransactionPlan {
+        segment_bytes: [16 << 10, 64 << 10, 1 << 20][rng.index(3)],
+        value_bytes_max: [200, 4_000, 70_000][rng.index(3)],
+        timeout_ms: [700, 2_000, 6_000][rng.index(3)],
+        has_backups: false,
+        marker_retention_ms: [None, None, Some(0), Some(1_000)][rng.index(4)],
+    })
+}

@@ -1,0 +1,63 @@
+//! The Kafka consumers that check records, offsets and last stable offsets while faults are injected.
+
+use super::reader::Reader;
+use super::{KAFKA_WRITERS, TransactionalTopic, name_of};
+use crate::oracle::Invariant;
+use crate::oracle::transactions::Fate;
+use crate::rng;
+use std::rc::Rc;
+
+impl TransactionalTopic {
+    pub(super) async fn follow(self: Rc<Self>, partition: u32) {
+        let (mut reader, mut rng) = (
+            Reader::new(&self, partition, None),
+            rng::stream(self.context.plan.seed, 0xa020 + u64::from(partition)),
+        );
+        while !self.context.is_over() {
+            for record in reader.poll(rng.skewed(100, 1 << 18) as i32).await {
+                self.note_consumed("the Kafka consumer", partition, record);
+            }
+            self.pause(rng.skewed(1, 1_000)).await;
+        }
+    }
+
+    pub(super) async fn watch_last_stable_offset(self: Rc<Self>, partition: u32) {
+        let (mut reader, mut highest) = (Reader::new(&self, partition, None), 0);
+        while !self.context.is_over() {
+            let finished = *self.finished.borrow();
+            let stable = reader.end(true).await;
+            let first_open = reader.transaction_at(stable).await;
+            let hanging =
+                first_open.filter(|index| *index < finished[self.history.borrow().0[*index].writer]);
+            if stable < highest || hanging.is_some() {
+                let what = format!(
+                    "partition {partition} is stable to {stable} after {highest}; the finished transaction there: {hanging:?}"
+                );
+                self.report(Invariant::LastStableOffsetAdvances, &what);
+            }
+            highest = stable;
+            self.pause(200).await;
+        }
+    }
+
+    pub(super) async fn watch_offsets(self: Rc<Self>) {
+        let mut reader = Reader::new(&self, 0, None);
+        for writer in (0..KAFKA_WRITERS).cycle().take_while(|_| !self.context.is_over()) {
+            let committed = self
+                .history
+                .borrow()
+                .0
+                .iter()
+                .rposition(|one| one.writer == writer && one.has_offset && one.fate == Fate::Committed);
+            let (offset, group) = (reader.group_offset(writer, false).await, name_of(writer));
+            self.check(&group, offset.map_or(Ok(()), |index| self.history.borrow_mut().observe(index)));
+            if offset < committed {
+                self.report(
+                    Invariant::AllOrNothing,
+                    &format!("{group} has the offset {offset:?} after the commit of {committed:?}"),
+                );
+            }
+            self.pause(100).await;
+        }
+    }
+}

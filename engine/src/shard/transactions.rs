@@ -1,0 +1,152 @@
+//! A shard's part in transactions: it writes markers, and applies a reader's isolation level.
+
+use super::{Shard, shutting_down};
+use crate::open_transactions::OpenTransaction;
+use crate::partition::Partition;
+use bytes::Bytes;
+use flumen_io::IoBackend;
+use flumen_model::batch::Batches;
+use flumen_model::node::transactions::{
+    AbortedSet, AbortedTransaction, Decision, Isolation, ProducerEpoch, TransactionNumber, placeholder,
+};
+use flumen_model::{Offset, RaftGroupId, Result};
+use std::rc::Rc;
+
+/// The journal's capacity is checked again after this many markers.
+const MARKERS_PER_FLUSH: usize = 256;
+
+/// The result of a read under an isolation level.
+#[derive(Debug, Default)]
+pub struct StableRead {
+    /// Runs of whole batches.
+    pub runs: Vec<Bytes>,
+    /// The transactions whose records the client must drop, ordered by first offset.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl<B: IoBackend> Shard<B> {
+    /// Ends a transaction in partitions that this shard leads, and waits until that is committed. Repeating it
+    /// has no effect. The results are in the order of the partitions.
+    pub async fn write_markers(
+        &self,
+        producer: ProducerEpoch,
+        number: TransactionNumber,
+        decision: Decision,
+        partitions: &[RaftGroupId],
+    ) -> Vec<Result<()>> {
+        let (now, mut commits) = (self.timestamp(), Vec::with_capacity(partitions.len()));
+        for some in partitions.chunks(MARKERS_PER_FLUSH) {
+            self.wait_to_acknowledge().await;
+            commits.extend(some.iter().map(|raft_group| {
+                let partition = self.partition(*raft_group)?;
+                partition
+                    .propose_marker(producer, number, decision, now)
+                    .inspect(|_| self.mark_dirty(&*partition))
+            }));
+            self.flush();
+        }
+        let mut results = Vec::with_capacity(commits.len());
+        for commit in commits {
+            results.push(async { commit?.receive().await.ok_or_else(shutting_down)? }.await);
+        }
+        results
+    }
+
+    /// The open transactions of the partitions that this shard leads, ordered by partition and number.
+    pub fn open_transactions(&self) -> Vec<(RaftGroupId, OpenTransaction)> {
+        let mut all = Vec::new();
+        for partition in self.partitions.borrow().values().filter(|partition| partition.is_serving()) {
+            all.extend(partition.open_transactions().into_iter().map(|open| (partition.raft_group(), open)));
+        }
+        all.sort_unstable_by_key(|(raft_group, open)| (*raft_group, open.number));
+        all
+    }
+
+    /// Runs `read`, which reads from `from` up to the high watermark, and applies an isolation level to its result.
+    ///
+    /// # Errors
+    /// As [`Shard::read`].
+    pub async fn read_stable(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<B>>,
+        from: Offset,
+        isolation: Isolation,
+        read: impl AsyncFn() -> Result<Vec<Bytes>>,
+    ) -> Result<StableRead> {
+        let is_isolated =
+            || partition.has_transactions() && partition.isolation(isolation) != Isolation::Uncommitted;
+        loop {
+            if is_isolated() && partition.effective_start(from) >= partition.last_stable_offset() {
+                return partition.check_readable(from).map(|()| StableRead::default());
+            }
+            let replacements = partition.segment_replacements();
+            let runs = read().await?;
+            if runs.is_empty() || !is_isolated() {
+                return Ok(StableRead { runs, aborted: Vec::new() });
+            }
+            // Boxed because the future is large, and most partitions have no transactions.
+            if let Some(stable) = Box::pin(self.isolate(partition, isolation, runs, replacements)).await? {
+                return Ok(stable);
+            }
+        }
+    }
+
+    /// `None` if an abort marker may have been removed since the batches were read.
+    async fn isolate(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<B>>,
+        isolation: Isolation,
+        mut runs: Vec<Bytes>,
+        replacements: u64,
+    ) -> Result<Option<StableRead>> {
+        truncate_at(&mut runs, partition.last_stable_offset());
+        let Some(first) = runs.first().and_then(|run| Batches::new(run).next()) else {
+            return Ok(Some(StableRead::default()));
+        };
+        let segments = partition.log.segments().expect("records are stored in segments");
+        let aborted = segments.aborted_in(&self.backend, self.log.budget(), &runs).await;
+        let is_compacted =
+            segments.replacements() != replacements && first.base_offset() < segments.tombstone_horizon();
+        if is_compacted || first.next_offset() <= segments.start_offset() {
+            return Ok(None);
+        }
+        // A replica that has started to install a snapshot may lack markers.
+        partition.readable_end()?;
+        let aborted = self.check_read(partition, aborted).await?;
+        Ok(Some(match partition.isolation(isolation) {
+            Isolation::Filtered if !aborted.is_empty() => {
+                StableRead { runs: without_aborted(&runs, &AbortedSet::new(&aborted)), aborted: Vec::new() }
+            }
+            _ => StableRead { runs, aborted },
+        }))
+    }
+}
+
+/// Drops the batches that have offsets at or after `end`.
+fn truncate_at(runs: &mut Vec<Bytes>, end: Offset) {
+    while let Some(run) = runs.last_mut() {
+        let stable = Batches::new(run).take_while(|batch| batch.next_offset() <= end);
+        match stable.map(|batch| batch.total_bytes()).sum() {
+            0 => drop(runs.pop()),
+            bytes => return run.truncate(bytes),
+        }
+    }
+}
+
+/// Replaces each aborted batch by a placeholder. The other batches are not copied.
+fn without_aborted(runs: &[Bytes], aborted: &AbortedSet) -> Vec<Bytes> {
+    let mut filtered = Vec::with_capacity(runs.len());
+    for run in runs {
+        let (mut start, mut end) = (0, 0);
+        for batch in Batches::new(run) {
+            if aborted.contains(&batch) {
+                filtered.extend([run.slice(start..end), placeholder(&batch).freeze()]);
+                start = end + batch.total_bytes();
+            }
+            end += batch.total_bytes();
+        }
+        filtered.push(run.slice(start..));
+    }
+    filtered.retain(|run| !run.is_empty());
+    filtered
+}

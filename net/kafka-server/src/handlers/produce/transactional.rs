@@ -1,0 +1,77 @@
+//! The part of Produce that concerns transactions. The connection waits for the coordinator, which keeps the
+//! producer's batches in order and delays no other connection's.
+
+use super::{ShardAppend, produced, refusal};
+use crate::connection::Connection;
+use flumen_io::IoBackend;
+use flumen_kafka::produce::{ProducePartitionResult, ProduceRequest};
+use flumen_kafka::{Api, codes};
+use flumen_model::node::transactions::ProducerEpoch;
+use flumen_model::{Code, ShardId};
+use flumen_rpc::transactions::{AddToTransaction, JoinTransaction};
+use std::collections::BTreeMap;
+
+/// The version from which clients know `TRANSACTION_ABORTABLE`.
+const ABORTABLE_FROM: i16 = 11;
+/// The version from which a batch adds its partition to the transaction (KIP-890).
+const ADDS_PARTITIONS_FROM: i16 = 12;
+
+impl<B: IoBackend> Connection<B> {
+    /// The authorized transactional id and the producer of a request's transactional batches, if it has any.
+    #[inline]
+    pub(super) fn transaction_of(
+        &self,
+        request: &mut ProduceRequest,
+    ) -> Result<Option<(String, ProducerEpoch)>, ProducePartitionResult> {
+        let parts = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut producers = parts.filter_map(|part| ProducerEpoch::of_transactional(&part.records));
+        let Some(producer) = producers.next() else { return Ok(None) };
+        let id = request
+            .transactional_id
+            .take()
+            .filter(|id| self.check_transactional_id(Api::Produce, id).is_ok());
+        let id = id.ok_or_else(|| {
+            let message = "a transactional batch needs a transactional id that the client may write to";
+            refusal(codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, message.to_owned())
+        })?;
+        match producers.all(|other| other.id == producer.id) {
+            true => Ok(Some((id, producer))),
+            false => Err(refusal(
+                Code::UnknownTransactionalId.kafka(),
+                "the batches of a request must have one producer id".to_owned(),
+            )),
+        }
+    }
+
+    /// Has the leaders confirm the transaction. After a failure the batches still go to their shards, which
+    /// recognize duplicates and note the gaps that the others leave in the sequence.
+    pub(super) async fn join_transaction(
+        &self,
+        version: i16,
+        id: &str,
+        producer: ProducerEpoch,
+        appends: &mut BTreeMap<ShardId, ShardAppend>,
+    ) {
+        let joins = appends.iter().map(|(shard, append)| {
+            let partitions = append.batches.iter().map(|(raft_group, _)| *raft_group).collect();
+            let request = AddToTransaction {
+                id: Some(id.to_owned()),
+                producer,
+                partitions,
+                verify_only: version < ADDS_PARTITIONS_FROM,
+            };
+            // A task of its own, because a call to this core's shard starts only when it is polled.
+            self.server.backend().spawn(self.router().call(*shard, JoinTransaction(request)))
+        });
+        for (join, append) in joins.collect::<Vec<_>>().into_iter().zip(appends.values_mut()) {
+            append.unconfirmed = join.await.err().map(|error| {
+                Box::new(match error.code {
+                    Code::InvalidTransactionState if version >= ABORTABLE_FROM => {
+                        refusal(codes::TRANSACTION_ABORTABLE, error.message)
+                    }
+                    _ => produced(0, Err(error)),
+                })
+            });
+        }
+    }
+}
