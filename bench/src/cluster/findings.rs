@@ -18,7 +18,7 @@ pub enum Kind {
     Reordered,
     /// An unacknowledged record is missing, although later records of its idempotent producer are present.
     Skipped,
-    /// A record that no producer sent.
+    /// A record that no producer sent, or whose transaction was not committed.
     Phantom,
     /// Two different records were seen at one offset.
     Differs,

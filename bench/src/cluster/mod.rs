@@ -17,6 +17,7 @@ mod findings;
 mod fleet;
 mod growth;
 mod layout;
+mod ledger;
 mod link;
 mod load;
 mod native;
@@ -32,6 +33,7 @@ mod routes;
 mod small_disk;
 mod spans;
 mod three_nodes;
+mod transfers;
 mod writer;
 
 pub(crate) use failover::Failover;
@@ -56,6 +58,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use transfers::Transfers;
 
 const NODES: usize = 3;
 const WORKLOAD: Workload = Workload {
@@ -142,7 +145,18 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, &mut rng)?;
     injector.disk = disk;
     let load = begin_load(&context, rng.fork())?;
-    let result = inject_faults(&mut injector, &faults, common, &progress, &mut report);
+    // Wait for the topics and their first records.
+    let result = injector.wait_until_healthy().and_then(|()| {
+        // An earlier release may lack transactions.
+        let transfers = (!matches!(origin, Origin::Earlier(_)))
+            .then(|| Transfers::begin(&context, &mut Rng::new(seed)))
+            .transpose()?;
+        inject_faults(&mut injector, &faults, common, &progress, &mut report)?;
+        progress.set_message("auditing the transfers, also in a backup".to_owned());
+        report.transfers_committed =
+            transfers.map_or(Ok(0), |transfers| transfers.finish(dir.path(), members))?;
+        Ok(())
+    });
     progress.set_message("reading everything".to_owned());
     // After a failure the clients stop at once. Otherwise they finish writing and read everything again.
     context.phase.send_replace(if result.is_ok() { Phase::Finish } else { Phase::Over });
@@ -215,8 +229,6 @@ fn inject_faults(
     progress: &Progress,
     report: &mut Report,
 ) -> Result<()> {
-    // Wait for the topics and their first records.
-    injector.wait_until_healthy()?;
     let mut pending = vec![Fault::Join; injector.context.nodes.len() - injector.fleet.running().len()];
     for round in 0..usize::from(common.rounds) {
         if pending.is_empty() {

@@ -68,6 +68,8 @@ pub struct Report {
     pub records_acked: u64,
     /// Offset commits that succeeded.
     pub positions_committed: u64,
+    /// Transactions that moved money between partitions.
+    pub transfers_committed: u64,
     /// The total number of anomalies.
     pub anomalies: u64,
     /// The first anomalies, with their evidence.
@@ -100,6 +102,7 @@ impl Report {
             stopped: BTreeMap::new(),
             records_acked: 0,
             positions_committed: 0,
+            transfers_committed: 0,
             anomalies: 0,
             evidence: Vec::new(),
             kept: None,
@@ -152,7 +155,11 @@ impl Report {
             let _ = writeln!(text, "{left_out}");
         }
         let (records, positions) = (self.records_acked, self.positions_committed);
-        let _ = writeln!(text, "\n{records} records acked, {positions} positions committed");
+        let _ = writeln!(
+            text,
+            "\n{records} records acked, {positions} positions committed, {} transfers committed",
+            self.transfers_committed
+        );
         for Evidence { anomaly, around } in &self.evidence {
             let kind = format!("{:?}", anomaly.kind).to_uppercase();
             let at = f64::from(anomaly.at_ms) / 1000.0;
