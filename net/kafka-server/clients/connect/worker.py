@@ -17,9 +17,12 @@ STARTING, REBALANCING = 404, 409
 
 
 class Worker(Application):
-    def __init__(self, cluster: Cluster, directory: Path, plugins: Path | None = None) -> None:
+    def __init__(
+        self, cluster: Cluster, directory: Path, plugins: Path | None = None, settings: dict[str, str] | None = None
+    ) -> None:
         [self.address] = free_addresses(1)
         overrides: dict[str, object] = {"bootstrap.servers": cluster.kafka, "listeners": f"http://{self.address}"}
+        overrides.update(settings or {})
         if plugins:
             overrides["plugin.path"] = plugins
         super().__init__("connect", MAIN, Path(__file__).with_name("worker.properties"), overrides, directory)

@@ -7,8 +7,7 @@ from pathlib import Path
 from node import Node
 
 FRANZ_GO_WITHOUT = [
-    # Transactions, a topic __consumer_offsets, and batches over 16 MiB.
-    "TestTxnEtl",
+    # A topic __consumer_offsets, and batches over 16 MiB.
     "TestConsumeRegex",
     "TestIssueFetchLargerThanBrokerMaxReadBytes",
 ]

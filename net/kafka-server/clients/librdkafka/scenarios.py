@@ -1,4 +1,4 @@
-"""The tests of librdkafka's own suite that need compacted topics."""
+"""The tests of librdkafka's own suite that need compacted topics or transactions."""
 
 import os
 import re
@@ -43,4 +43,13 @@ def test_0077_finds_the_last_record_of_each_key(client: Confluent, cluster: Clus
     passes(cluster, "0077")
 
 
-SCENARIOS = [test_0011_gets_an_error_for_each_record_without_a_key, test_0077_finds_the_last_record_of_each_key]
+def tests_0098_0103_and_0129_produce_and_consume_transactions(client: Confluent, cluster: Cluster) -> None:
+    for test in "0098", "0103", "0129":
+        passes(cluster, test)
+
+
+SCENARIOS = [
+    test_0011_gets_an_error_for_each_record_without_a_key,
+    test_0077_finds_the_last_record_of_each_key,
+    tests_0098_0103_and_0129_produce_and_consume_transactions,
+]
