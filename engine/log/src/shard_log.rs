@@ -141,6 +141,8 @@ pub struct LogStats {
     pub segment_flush_bytes: u64,
     /// The part of those bytes that bypassed the journal.
     pub bypass_bytes: u64,
+    /// Writes that had record batches.
+    pub record_writes: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
     /// Journal files freed.

@@ -47,7 +47,7 @@ pub(super) struct Compaction<B: IoBackend> {
     metrics: RefCell<CompactionMetrics>,
     /// The bytes per second by which the compacted partitions grow.
     growth: Cell<u64>,
-    /// The journal's appends at the last report of the load, and whether the shard was busy.
+    /// The writes of records at the last report of the load, and whether the shard was busy.
     load: Cell<(u64, bool)>,
 }
 

@@ -7,7 +7,7 @@ use crate::journal::{Durable, Frame};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
 use flumen_model::{RaftGroupId, Result};
-use flumen_replication::{SnapshotPoint, Write};
+use flumen_replication::{EntryKind, SnapshotPoint, Write};
 use std::rc::Rc;
 
 /// The purpose of one journal append.
@@ -81,6 +81,9 @@ impl<B: IoBackend> ShardLog<B> {
         let raft_group = log.raft_group();
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
+        }
+        if write.entries.iter().any(|entry| entry.kind == EntryKind::Batch) {
+            self.bump(|stats| stats.record_writes += 1);
         }
         let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write) };
         let append =

@@ -16,15 +16,15 @@ use std::time::Duration;
 const RETRY_CHECKS_MAX: u32 = 8;
 /// It is also at least this many times as long as the round, so that failures take a small share of the disk.
 const RETRY_FACTOR: u32 = 4;
-/// A shard is busy with this many journal appends per second.
-const BUSY_APPENDS_MIN: u64 = 10;
+/// A shard is busy with this many writes of records per second.
+const BUSY_APPENDS_MIN: u64 = 5;
 
 impl<B: IoBackend> Shard<B> {
     /// Tells the node's cleaners whether this shard takes appends. Call it every second.
     pub(in crate::shard) fn report_load_to_cleaners(&self) {
         let Some((_, slots)) = self.compaction.node.get() else { return };
-        // A pass writes checkpoints itself.
-        let appends = self.log.journal().stats().appends.saturating_sub(self.log.stats().checkpoints);
+        // Only records count, or a pass would be throttled by its own orders and checkpoints.
+        let appends = self.log.stats().record_writes;
         let (before, was_busy) = self.compaction.load.get();
         let is_busy = appends.saturating_sub(before) >= BUSY_APPENDS_MIN;
         self.compaction.load.set((appends, is_busy));

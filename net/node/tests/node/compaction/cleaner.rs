@@ -307,8 +307,15 @@ fn a_pass_is_throttled_only_beside_producers_and_stops_when_the_policy_changes()
         client.alter_settings("table", &[("cleanup.policy", "delete")]).await;
         backend.sleep(PASSES).await;
         assert_eq!(client.stored(table, 0).await.len(), 50);
+        let alter_for = async |time: Duration| {
+            for step in 0..time.as_millis() / 20 {
+                client.alter_settings("other", &[("retention.ms", &format!("9000000{step}"))]).await;
+                backend.sleep(Duration::from_millis(20)).await;
+            }
+        };
+        alter_for(Duration::from_secs(2)).await;
         client.alter_settings("table", &settings).await;
-        backend.sleep(PASSES).await;
-        assert_eq!(client.stored(table, 0).await, newest);
+        alter_for(PASSES).await;
+        assert_eq!(client.stored(table, 0).await, newest, "writes of metadata do not throttle a pass");
     });
 }
