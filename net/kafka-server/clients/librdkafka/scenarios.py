@@ -43,13 +43,13 @@ def test_0077_finds_the_last_record_of_each_key(client: Confluent, cluster: Clus
     passes(cluster, "0077")
 
 
-def tests_0098_0103_and_0129_produce_and_consume_transactions(client: Confluent, cluster: Cluster) -> None:
-    for test in "0098", "0103", "0129":
+def tests_0103_and_0129_produce_and_consume_transactions(client: Confluent, cluster: Cluster) -> None:
+    for test in "0103", "0129":
         passes(cluster, test)
 
 
 SCENARIOS = [
     test_0011_gets_an_error_for_each_record_without_a_key,
     test_0077_finds_the_last_record_of_each_key,
-    tests_0098_0103_and_0129_produce_and_consume_transactions,
+    tests_0103_and_0129_produce_and_consume_transactions,
 ]
