@@ -82,7 +82,7 @@ impl<B: IoBackend> Router<B> {
     /// are any, since the leader does not decompress it.
     ///
     /// # Errors
-    /// [`Code::InvalidBatch`], or the error that the leader would have found first, such as a wrong checksum.
+    /// `InvalidBatch`, or the error that the leader would have found first, such as a wrong checksum.
     pub async fn validate_batch(
         &self,
         shard: &Shard<B>,
