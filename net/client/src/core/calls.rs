@@ -231,13 +231,18 @@ impl Calls {
         std::mem::take(&mut self.calls).into_keys().collect()
     }
 
-    /// Fails the calls to partitions that are missing from the refreshed metadata.
-    pub(crate) fn fail_deleted(&mut self, is_gone: impl Fn(RaftGroupId) -> bool) -> Vec<(CallId, Error)> {
+    /// Fails the calls to partitions that are missing from the response to `refresh`. Later calls stay: their topic
+    /// may not have been requested, or may be newer than the response.
+    pub(crate) fn fail_deleted(
+        &mut self,
+        refresh: CallId,
+        is_gone: impl Fn(RaftGroupId) -> bool,
+    ) -> Vec<(CallId, Error)> {
         let is_gone =
             |call: &Call| matches!(call.route, Route::Leader { raft_group, .. } if is_gone(raft_group));
         let gone: Vec<CallId> = self
             .calls
-            .iter()
+            .range(..refresh)
             .filter(|(_, call)| !call.in_flight && is_gone(call))
             .map(|(id, _)| *id)
             .collect();
@@ -283,5 +288,22 @@ fn refusal(body: &Bytes) -> Option<Error> {
         true => None,
         // Errors have the same encoding for all request kinds.
         false => decode_reply::<PingRequest>(body).err(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_metadata_response_says_nothing_about_calls_that_began_after_its_request() {
+        let mut calls = Calls::default();
+        let leader = || Route::Leader { topic: "t".to_owned(), raft_group: RaftGroupId(17) };
+        let [earlier, refresh, _later] = [leader(), Route::Shard(ShardId(0)), leader()]
+            .map(|route| calls.add(|_| Ok(0), route, OnLoss::Retry, Moment::default(), &Settings::default()));
+        assert_eq!(
+            Vec::from_iter(calls.fail_deleted(refresh, |_| true).iter().map(|(id, _)| *id)),
+            [earlier]
+        );
     }
 }

@@ -476,7 +476,7 @@ impl Session {
                 self.reached.extend(metadata.source());
                 self.routes.learn(&requested, metadata);
                 self.check_unreachable_leaders(now);
-                let gone = self.calls.fail_deleted(|raft_group| !self.routes.has(raft_group));
+                let gone = self.calls.fail_deleted(call, |raft_group| !self.routes.has(raft_group));
                 let gone =
                     gone.into_iter().map(|(call, error)| Notice::CallCompleted { call, result: Err(error) });
                 self.notices.extend(gone);
