@@ -17,8 +17,9 @@ const CROWDED_RETENTION_MS: u64 = 3_600_000;
 /// The core is yielded after this many ids, and at most this many changes are in flight.
 const SLICE: usize = 256;
 
-/// When each transaction that has been seen times out.
-type Deadlines = BTreeMap<TransactionNumber, Mono>;
+/// When each transaction that has been seen times out, and whether its age is accounted for. The cluster's time is
+/// unknown for a moment after a start.
+type Deadlines = BTreeMap<TransactionNumber, (Mono, bool)>;
 
 impl<B: IoBackend> TransactionCoordinator<B> {
     pub(super) async fn run_timers(self: Rc<Self>) {
@@ -69,14 +70,18 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         let now = self.shard.backend().now();
         for transaction in state.transactions() {
             // The wall clock is read once, so that a later jump neither aborts a transaction nor keeps it open.
-            let deadline = earlier.get(&transaction.number).copied().unwrap_or_else(|| {
-                let age_ms = self.shard.expiry_time().map_or(0, |time| transaction.age_ms(time));
-                now.plus(Duration::from_millis(u64::from(state.timeout_ms).saturating_sub(age_ms)))
-            });
+            let after =
+                |age_ms| now.plus(Duration::from_millis(u64::from(state.timeout_ms).saturating_sub(age_ms)));
+            let mut deadline = earlier.get(&transaction.number).copied().unwrap_or((after(0), false));
+            if let (latest, false) = deadline
+                && let Some(time) = self.shard.expiry_time()
+            {
+                deadline = (latest.min(after(transaction.age_ms(time))), true);
+            }
             deadlines.insert(transaction.number, deadline);
         }
         match &state.ongoing {
-            Some(ongoing) if deadlines[&ongoing.number] <= now => Some(Action::Abort(ongoing.number)),
+            Some(ongoing) if deadlines[&ongoing.number].0 <= now => Some(Action::Abort(ongoing.number)),
             // A busy producer's next request records them sooner.
             _ => self
                 .writes
