@@ -8,9 +8,10 @@ const RETAINED_BYTES: libc::c_int = 256 << 20;
 /// Only larger allocations use mmap. This is glibc's maximum threshold.
 #[cfg(target_env = "gnu")]
 const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;
-/// The extra size by which an arena grows.
+/// The extra size by which an arena grows: a whole heap. With less, glibc unmaps an empty heap of a thread's arena whatever
+/// the trim threshold, which stalls the core, and then faults it in again.
 #[cfg(target_env = "gnu")]
-const GROWTH_BYTES: libc::c_int = 16 << 20;
+const GROWTH_BYTES: libc::c_int = 64 << 20;
 
 /// Makes glibc retain freed memory. Has no effect with other C libraries.
 pub(crate) fn retain_freed_memory() {
