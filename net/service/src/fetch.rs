@@ -4,8 +4,8 @@
 use crate::ShardService;
 use bytes::Bytes;
 use flumen_engine::{Partition, StableRead, TailRead, Watcher};
-use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Offset, Result};
@@ -18,6 +18,9 @@ use std::time::Duration;
 
 /// The core is yielded after reading this many partitions, which takes about 100 µs.
 const YIELD_EVERY_PARTS: usize = 1000;
+/// A wait may be longer by 1/n, up to the maximum.
+const SLACK_DIVISOR: u32 = 64;
+const SLACK_MAX: Duration = Duration::from_millis(100);
 
 /// The results of a fetch so far, with running totals.
 struct FetchState {
@@ -152,7 +155,7 @@ impl<B: IoBackend> ShardService<B> {
             let parts = Vec::from_iter(waiter.advanced.take());
             self.read_parts(state, &parts).await;
             let is_enough = self.is_enough(state);
-            let left = began.plus(state.wait()).since(backend.now());
+            let left = deadline(began, state.wait()).since(backend.now());
             if is_enough
                 || waiter.must_complete.get()
                 || left.is_zero()
@@ -287,6 +290,12 @@ impl<B: IoBackend> ShardService<B> {
     }
 }
 
+/// The end of a wait, rounded up so that the fetches of idle consumers time out together and share a wake-up.
+fn deadline(began: Mono, wait: Duration) -> Mono {
+    let slack = (wait / SLACK_DIVISOR).min(SLACK_MAX).as_nanos() as u64;
+    Mono(began.plus(wait).0.next_multiple_of(slack.max(1)))
+}
+
 fn bytes_of(runs: &[Bytes]) -> usize {
     runs.iter().map(Bytes::len).sum()
 }
@@ -294,4 +303,18 @@ fn bytes_of(runs: &[Bytes]) -> usize {
 /// The offset after the last batch.
 fn end_of(runs: &[Bytes]) -> Option<Offset> {
     Batches::new(runs.last()?).last().map(|batch| batch.next_offset())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_fetches_share_deadlines_and_never_end_early() {
+        let (wait, starts) = (Duration::from_millis(500), (1..=2_000).map(|number| Mono(number * 250_000)));
+        assert!(
+            starts.clone().all(|began| (500..508).contains(&deadline(began, wait).since(began).as_millis()))
+        );
+        assert_eq!(BTreeSet::from_iter(starts.map(|began| deadline(began, wait))).len(), 64);
+    }
 }
