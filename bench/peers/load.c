@@ -257,8 +257,10 @@ static void open_loop(const char *address, const char *name, int partitions, siz
     rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
     long count = (long)rate * seconds;
     times = calloc(count, sizeof *times);
-    for (int at = 0; at < partitions; at++) produce(topic, producer, at, bytes, NULL);
-    await(producer, partitions);
+    /* These open the connections. The first writes to the other partitions are measured. */
+    int warm = partitions < 6 ? partitions : 6;
+    for (int at = 0; at < warm; at++) produce(topic, producer, at, bytes, NULL);
+    await(producer, warm);
     pthread_t reports;
     pthread_create(&reports, NULL, take_reports, producer);
     prctl(PR_SET_TIMERSLACK, 1);
@@ -271,8 +273,8 @@ static void open_loop(const char *address, const char *name, int partitions, siz
         times[at] = due;
         produce(topic, producer, at % partitions, bytes, &times[at]);
     }
-    await(producer, partitions + count);
-    if (delivered != partitions + count) die("%ld of %ld records were acked", delivered - partitions, count);
+    await(producer, warm + count);
+    if (delivered != warm + count) die("%ld of %ld records were acked", delivered - warm, count);
     print_latency(count, (now() - began) / 1e9);
 }
 
@@ -383,7 +385,7 @@ static void count_records(const char *address, const char *name) {
 
 /* Like open_loop, but until standard input closes. Prints each record's due time on CLOCK_MONOTONIC and its latency, in ns. */
 static void probe(const char *address, const char *name, int partitions, size_t bytes, int rate) {
-    enum { SECONDS_MAX = 600 };
+    enum { SECONDS_MAX = 7200 };
     rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "linger.ms", "0", "socket.nagle.disable", "true", NULL);
     rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
     times = calloc((size_t)rate * SECONDS_MAX, sizeof *times);
@@ -411,6 +413,39 @@ static void probe(const char *address, const char *name, int partitions, size_t 
     puts("]");
 }
 
+/* Overwrites random keys at a steady rate, until it is killed. */
+static void update(const char *address, const char *name, long keys, size_t bytes, int rate) {
+    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "linger.ms", "20", NULL);
+    rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
+    begin();
+    for (int64_t began = now(), count = 0; !failed; count++) {
+        long key = random() % keys;
+        if (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, 0, record, bytes, &key, sizeof key, NULL))
+            die("failed to produce: %s", rd_kafka_err2str(rd_kafka_last_error()));
+        while (now() < began + count * SECOND / rate) rd_kafka_poll(producer, 10);
+    }
+    die("%s: a record failed", name);
+}
+
+/* Consumes from the start, until it is killed. It starts again after each `lap` records, unless that is 0. */
+static void follow(const char *address, const char *name, int partitions, long lap) {
+    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "group.id", name, "auto.offset.reset", "error", NULL);
+    rd_kafka_topic_partition_list_t *starts = rd_kafka_topic_partition_list_new(partitions);
+    for (int at = 0; at < partitions; at++)
+        rd_kafka_topic_partition_list_add(starts, name, at)->offset = RD_KAFKA_OFFSET_BEGINNING;
+    rd_kafka_poll_set_consumer(consumer);
+    begin();
+    for (;;) {
+        rd_kafka_assign(consumer, starts);
+        for (long count = 0; !lap || count < lap; count++) {
+            rd_kafka_message_t *message = rd_kafka_consumer_poll(consumer, PATIENCE_SECONDS * 1000);
+            if (!message) die("%s: no record for %d s", name, PATIENCE_SECONDS);
+            if (message->err) die("%s: %s", name, rd_kafka_message_errstr(message));
+            rd_kafka_message_destroy(message);
+        }
+    }
+}
+
 int main(int count, char **words) {
     if (count < 4) {
         printf("librdkafka %s\n", rd_kafka_version_str());
@@ -433,7 +468,9 @@ int main(int count, char **words) {
     else if (!strcmp(verb, "keyed") && count == 8) keyed(address, topic, number[0], number[1], number[2], words[7]);
     else if (!strcmp(verb, "count")) count_records(address, topic);
     else if (!strcmp(verb, "probe")) probe(address, topic, number[0], number[1], number[2]);
-    else die("use: load ADDRESS create|delete|single|bulk|read|open|idle|configure|keyed|count|probe TOPIC [ARGUMENT...]");
+    else if (!strcmp(verb, "update")) update(address, topic, number[0], number[1], number[2]);
+    else if (!strcmp(verb, "follow")) follow(address, topic, number[0], number[1]);
+    else die("use: load ADDRESS create|delete|single|bulk|read|open|idle|configure|keyed|count|probe|update|follow TOPIC [ARGUMENT...]");
     /* What the client still holds goes with the process. */
     fflush(stdout);
     _Exit(0);

@@ -9,8 +9,10 @@ import time
 from argparse import Namespace
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
+from background import running
 from brokers import TARGET, Bare, Brokers, Flumen, Kafka
 from disk import Limit
 from table import Figure
@@ -112,7 +114,7 @@ def bulk(load: Load, options: Namespace, partitions: int, record_bytes: int) -> 
         figure = Figure(f"{name}: records/s", cached, flushed, more_is_better=True, plaintext=0.7, secured_kafka=1.0)
         yield figure, sent["records"] / sent["seconds"]
         yield Figure(f"{name}: broker's CPU a record, µs"), sent["cpu_seconds"] / sent["records"] * 1e6
-    yield Figure(f"{name}: read back, records/s", 1.5, more_is_better=True), read["records"] / read["seconds"]
+    yield Figure(f"{name}: read back, records/s", 1.5, more_is_better=True, bare=0.9), read["records"] / read["seconds"]
     yield Figure(f"{name}: read back, broker's CPU a record, µs"), read["cpu_seconds"] / read["records"] * 1e6
     yield Figure(f"{name}: read back, client's CPU a record, µs"), read["client_cpu_seconds"] / read["records"] * 1e6
 
@@ -139,8 +141,40 @@ def many(load: Load, options: Namespace) -> Figures:
             found = load("open", topic, partitions, RECORD_BYTES, rate, options.seconds)
             name = f"{partitions:,} partitions, {rate:,}/s"
             yield Figure(f"{name}: p50, ms"), found["p50_us"] / 1e3
-            yield Figure(f"{name}: p99, ms", itself=5 if rate == 5000 else None), found["p99_us"] / 1e3
+            yield Figure(f"{name}: p99, ms", itself=5 if rate == 5000 else None, bare=1.5), found["p99_us"] / 1e3
             yield Figure(f"{name}: p99.9, ms"), found["p999_us"] / 1e3
+
+
+def paced(load: Load, options: Namespace) -> Figures:
+    """A rate at which the broker is idle before each record."""
+    with load.topic(100) as topic:
+        found = load("open", topic, 100, RECORD_BYTES, 1000, options.seconds)
+    yield Figure("paced, 100 partitions, 1,000/s: p50, µs", bare=1.2), found["p50_us"]
+    yield Figure("paced, 100 partitions, 1,000/s: p99, µs"), found["p99_us"]
+
+
+def disk_read_bytes(brokers: Brokers) -> int:
+    return sum(int(Path(f"/proc/{one.pid}/io").read_text().split("read_bytes:")[1].split()[0]) for one in brokers.processes)
+
+
+def catch_up(load: Load, options: Namespace) -> Figures:
+    """1,000 records a second, with and without a consumer that reads 800 MB of another topic again and again."""
+    if isinstance(load.broker, Bare):
+        return
+    with load.topic(6) as quiet, load.topic(6) as stored:
+        records = load("bulk", stored, 1000, 16, 50_000)["records"]
+        os.sync()
+        # A virtual disk stays slow for some seconds after a burst.
+        time.sleep(8)
+        alone = load("open", quiet, 6, RECORD_BYTES, 1000, options.seconds)["p99_us"]
+        with running(*load.program, load.broker.address, "follow", stored, 6, records):
+            began, before = time.monotonic(), disk_read_bytes(load.broker)
+            disturbed = load("open", quiet, 6, RECORD_BYTES, 1000, options.seconds)["p99_us"]
+            rate = (disk_read_bytes(load.broker) - before) / (time.monotonic() - began)
+    yield Figure("a consumer from the start beside 1,000/s: MB/s from disk"), rate / 1e6
+    yield Figure("1,000/s alone: p99, µs"), alone
+    yield Figure("1,000/s beside a consumer from the start: p99, µs"), disturbed
+    yield Figure("1,000/s beside a consumer from the start ÷ alone, p99", itself=3), disturbed / alone
 
 
 def idle(load: Load, options: Namespace) -> Figures:
@@ -148,7 +182,7 @@ def idle(load: Load, options: Namespace) -> Figures:
     with load.topic(10) as topic:
         found = load("idle", topic, 200, 10, IDLE_SECONDS)
     percent = found["cpu_seconds"] / IDLE_SECONDS * 100
-    yield Figure("2,000 idle consumers in 200 groups: % of a core", itself=3), percent
+    yield Figure("2,000 idle consumers in 200 groups: % of a core", itself=3, bare=1.5), percent
 
 
 def killed(load: Load, options: Namespace) -> Figures:
@@ -174,6 +208,8 @@ PARTS = {
         for partitions in (1, 8)
     ],
     "beside": [Part(beside)],
+    "paced": [Part(paced)],
+    "catch-up": [Part(catch_up)],
     "many": [Part(many)],
     "idle": [Part(idle, once=True)],
     "killed": [Part(killed)],

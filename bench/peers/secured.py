@@ -31,6 +31,13 @@ sasl.enabled.mechanisms=PLAIN
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:node
 """
+JAVA = """
+security.protocol=SASL_SSL
+ssl.truststore.type=PEM
+ssl.truststore.location={files}/ca.pem
+sasl.mechanism=PLAIN
+sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="{user}" password="{password}";
+"""
 KAFKA_USERS = "listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required"
 
 
@@ -49,7 +56,7 @@ def write_private(file: Path, text: str) -> Path:
 
 
 def add_user(address: str, admin_settings: Path, files: Path, password: str) -> dict[str, str]:
-    """Creates the load's user and ACLs through Kafka's admin API, and returns the environment for `load.c`."""
+    """Creates the load's user and ACLs through Kafka's admin API, and returns the environment for the loads."""
     java = ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{kafka_jars()}/*"]
     subprocess.run([*java, f"{HERE}/AddUser.java", address, admin_settings, USER], input=password, text=True, check=True)
     settings = {"security.protocol": "SASL_SSL", "ssl.ca.location": files / "ca.pem", "sasl.mechanism": "PLAIN"}
@@ -57,7 +64,10 @@ def add_user(address: str, admin_settings: Path, files: Path, password: str) -> 
     # Over TLS librdkafka writes a request in several pieces, and with Nagle's algorithm each request then takes 40 ms.
     settings |= {"socket.nagle.disable": "true"}
     text = "".join(f"{name}={value}\n" for name, value in settings.items())
-    return {"LOAD_SETTINGS": str(write_private(files / "load.properties", text))}
+    return {
+        "LOAD_SETTINGS": str(write_private(files / "load.properties", text)),
+        "JAVA_SETTINGS": str(write_private(files / "java.properties", JAVA.format(files=files, user=USER, password=password))),
+    }
 
 
 class SecuredKafka(Kafka):

@@ -19,6 +19,8 @@ class Figure(NamedTuple):
     # Targets for the secured Flumen: its ratio to the plaintext one, and to the secured Kafka.
     plaintext: float | None = None
     secured_kafka: float | None = None
+    # The target for its ratio to the baseline.
+    bare: float | None = None
 
     def verdict(self, value: float, wanted: float | None) -> str:
         if wanted is None:
@@ -62,7 +64,7 @@ def rows(results: Results, columns: list[str], ratios: Ratios) -> Iterator[list[
         for name in (FLUMEN, BARE):
             if brokers.get(name):
                 cells[name] += figure.verdict(median(brokers[name].values()), figure.itself)
-        wanted = {CACHED: figure.cached, FLUSHED: figure.flushed}
+        wanted = {CACHED: figure.cached, FLUSHED: figure.flushed, BARE: figure.bare}
         wanted |= {FLUMEN: figure.plaintext, SECURED_KAFKA: figure.secured_kafka}
         found = [ratio(figure, wanted.get(by), brokers.get(of, {}), brokers.get(by, {})) for of, by in ratios.values()]
         yield [figure.name, *cells.values(), *found]
