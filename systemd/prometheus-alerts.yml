@@ -123,6 +123,11 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} serves clients without a login: flumen security status"}
+      - alert: FlumenStalls
+        expr: sum by (instance, stage) (rate(flumen_stalls_total[5m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "Acknowledgements on {{ $labels.instance }} keep stalling in the stage {{ $labels.stage }}: its log names the remedy"}
       - alert: FlumenLoginFailures
         expr: rate(flumen_login_failures_total[5m]) + rate(flumen_tls_handshake_failures_total[5m]) > 1
         for: 15m

@@ -1,6 +1,7 @@
 //! Callbacks through which the engine reports append results and partition progress. They are called on the
 //! same core, and the engine never waits for them.
 
+use crate::stalls::AckTimer;
 use flumen_model::{Offset, Result, UnixMillis};
 use std::rc::Rc;
 
@@ -40,11 +41,20 @@ pub struct Ack {
     pub sink: Rc<dyn AckSink>,
     /// The request's slot in the sink.
     pub slot: u64,
+    pub(crate) timer: Option<AckTimer>,
 }
 
 impl Ack {
+    /// An ack that the stall recorder does not time.
+    pub fn new(sink: Rc<dyn AckSink>, slot: u64) -> Ack {
+        Ack { sink, slot, timer: None }
+    }
+
     /// Delivers the result.
     pub fn complete(self, result: Result<Appended>) {
+        if let Some(timer) = self.timer {
+            timer.finish();
+        }
         self.sink.appended(self.slot, result);
     }
 }

@@ -18,6 +18,7 @@ mod raft_replica;
 mod recent;
 pub mod retention;
 pub mod shard;
+pub mod stalls;
 pub mod state_machine;
 pub mod table;
 

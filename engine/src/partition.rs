@@ -133,6 +133,7 @@ impl<B: IoBackend> Partition<B> {
         let next_offset = Cell::new(log.high_watermark());
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = RecentEntries::new(start, log.take_replayed());
+        log.segments().inspect(|segments| segments.set_recycling(!settings.is_compacted()));
         Partition {
             log,
             topic,
@@ -187,6 +188,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     pub(crate) fn set_settings(&self, settings: Rc<TopicSettings>) {
+        self.log.segments().inspect(|segments| segments.set_recycling(!settings.is_compacted()));
         *self.settings.borrow_mut() = settings;
     }
 
@@ -415,6 +417,8 @@ impl<B: IoBackend> Partition<B> {
         pending: Option<(Index, Term)>,
         (acks, ack): (Acks, Ack),
     ) {
+        // The ack of the original records the stall.
+        let ack = Ack { timer: None, ..ack };
         match pending {
             Some(entry) => self.waiters.duplicate(entry, appended, (acks, ack)),
             None if acks == Acks::Quorum && self.wants_more_than_majority() => {

@@ -3,7 +3,7 @@
 
 use crate::{CompactedChunk, PartitionName};
 use bytes::Bytes;
-use flumen_io::IoBackend;
+use flumen_io::{IoBackend, Mono};
 use flumen_log::{Pieces, RaftGroupLog};
 use flumen_model::node::limits::Limits;
 use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -32,6 +32,8 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     }
     /// Called before these entries are written to the journal.
     fn appending(&self, _: &[Entry]) {}
+    /// Called when the log of a leader with followers has become durable up to an index.
+    fn persisted(&self, _: Index, _: Mono) {}
     /// Called after a committed entry was applied to the log.
     fn committed(&self, entry: &Entry);
     /// Called when the role may have changed or entries may have been committed.

@@ -34,10 +34,12 @@ mod roles;
 mod scrub;
 mod share_maintenance;
 mod snapshot;
+mod stalls;
 mod status;
 mod stored_offsets;
 mod transactions;
 
+use crate::stalls::StallRecorder;
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
@@ -147,6 +149,7 @@ pub struct Shard<B: IoBackend> {
     pub(crate) closing: Cell<bool>,
     ended: Cell<bool>,
     metrics: ConnectionMetrics,
+    stalls: Rc<StallRecorder>,
     /// Log events that wait for their summary.
     events: Rc<EventSummaries>,
     /// Partitions whose share groups need background work.
@@ -425,6 +428,8 @@ impl<B: IoBackend> Shard<B> {
     pub fn close(&self) {
         self.closing.set(true);
         self.events.flush();
+        self.log_stalls(&mut self.backend.now());
+        self.stalls.appended.notify_one();
         if let Some(roles) = &self.roles {
             roles.close();
         }

@@ -193,6 +193,11 @@ impl Driver {
         Index(self.raw.raft.raft_log.committed)
     }
 
+    /// The last entry that is durable on this replica.
+    pub fn persisted_index(&self) -> Index {
+        Index(self.raw.raft.raft_log.persisted)
+    }
+
     /// The last entry, durable or not.
     pub fn last_index(&self) -> Index {
         Index(self.raw.raft.raft_log.last_index())

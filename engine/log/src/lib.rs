@@ -5,7 +5,9 @@
 //! protocols. FORMAT.md specifies the disk format.
 #![forbid(unsafe_code)]
 
+mod busy_periods;
 pub mod codec;
+mod device;
 mod frames;
 pub mod journal;
 mod partition_label;
@@ -22,6 +24,8 @@ pub mod shard_log;
 mod shortage;
 pub mod superblock;
 
+pub use busy_periods::BusyPeriods;
+pub use device::DeviceLoad;
 pub use partition_label::PartitionLabel;
 pub use raft_group_log::RaftGroupLog;
 pub use raft_group_state::{CorruptRange, RaftGroupState};

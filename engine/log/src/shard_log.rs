@@ -19,12 +19,12 @@ mod replacement;
 mod segment_flusher;
 mod space;
 
-use crate::PartitionLabel;
 use crate::journal::{Journal, Ticket};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::recovery::LostState;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
+use crate::{BusyPeriods, DeviceLoad, PartitionLabel};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
@@ -35,6 +35,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use uuid::Uuid;
 
 use appends::AppendPurpose;
@@ -143,6 +144,8 @@ pub struct LogStats {
     pub bypass_bytes: u64,
     /// Writes that had record batches.
     pub record_writes: u64,
+    /// The size of those batches.
+    pub record_bytes: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
     /// Journal files freed.
@@ -172,6 +175,7 @@ pub struct ShardLog<B: IoBackend> {
     flush_wake: Notify,
     checkpoint_wake: Notify,
     capacity_freed: Notify,
+    journal_full: Rc<BusyPeriods>,
     pub(crate) budget: Rc<ReadBudget>,
     pub(crate) open_files: Rc<OpenFiles<B>>,
     space: DiskSpace<B>,
@@ -219,6 +223,7 @@ impl<B: IoBackend> ShardLog<B> {
             flush_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
             capacity_freed: Notify::new(),
+            journal_full: Rc::default(),
             budget,
             open_files,
             space: DiskSpace::default(),
@@ -249,6 +254,12 @@ impl<B: IoBackend> ShardLog<B> {
         &self.budget
     }
 
+    /// Paces deletions and reads together with the other shards of the device.
+    pub fn share_device(&self, device: &Arc<DeviceLoad>) {
+        self.open_files.deletions.share(device.clone());
+        self.budget.backoff.enable(device.clone(), self.spec.limits.read_bytes_per_second_min);
+    }
+
     /// The journal, for its metrics.
     pub fn journal(&self) -> &Journal<B> {
         &self.journal
@@ -256,7 +267,11 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// The current counters.
     pub fn stats(&self) -> LogStats {
-        LogStats { cached_bytes: self.cached_bytes.get(), ..self.stats.get() }
+        LogStats {
+            cached_bytes: self.cached_bytes.get(),
+            segments_deleted: self.open_files.segments_deleted.get(),
+            ..self.stats.get()
+        }
     }
 
     /// The configured size of the journal in bytes.
@@ -266,7 +281,22 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Whether the journal has capacity for another append of this size.
     pub fn admits(&self, bytes: usize) -> bool {
-        self.journal.admits(bytes + self.bypass.held_bytes.get())
+        let admits = self.journal.admits(bytes + self.bypass.held_bytes.get());
+        match admits {
+            true => self.journal_full.end(|| self.backend.now()),
+            false => self.journal_full.begin(self.backend.now()),
+        }
+        admits
+    }
+
+    /// When appends waited for checkpoints to free a journal file.
+    pub fn journal_full(&self) -> &Rc<BusyPeriods> {
+        &self.journal_full
+    }
+
+    /// When segment files were being created, allocated, fsynced or deleted.
+    pub fn filesystem_work(&self) -> &Rc<BusyPeriods> {
+        &self.open_files.filesystem_work
     }
 
     /// Waits until the journal frees capacity. It may wake spuriously.

@@ -5,7 +5,7 @@ use crate::PartitionName;
 use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
 use crate::recent::RecentEntries;
 use bytes::Bytes;
-use flumen_io::IoBackend;
+use flumen_io::{IoBackend, Mono};
 use flumen_log::RaftGroupLog;
 use flumen_model::node::limits::{Limits, REASSIGNMENT_REPLICAS_MAX};
 use flumen_model::{Code, NodeId, Result, ShardId};
@@ -108,6 +108,10 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
 
     fn appending(&self, entries: &[Entry]) {
         self.track_producers(entries);
+    }
+
+    fn persisted(&self, index: Index, now: Mono) {
+        self.waiters.persisted(index, now);
     }
 
     fn committed(&self, entry: &Entry) {

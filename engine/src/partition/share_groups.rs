@@ -253,7 +253,7 @@ impl<B: IoBackend> Partition<B> {
     /// The receiver resolves when the entry that was just proposed is committed.
     pub(super) fn await_entry(&self, place: (Index, Term)) -> Receiver<Result<()>> {
         let (sender, receiver) = oneshot();
-        let ack = Ack { sink: Rc::new(CommitNotifier(RefCell::new(Some(sender)))), slot: 0 };
+        let ack = Ack::new(Rc::new(CommitNotifier(RefCell::new(Some(sender)))), 0);
         let nothing = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
         self.waiters.append(place, nothing, (Acks::Leader, ack));
         receiver

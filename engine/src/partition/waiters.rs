@@ -2,6 +2,7 @@
 //! new leader may have replaced it, and the replacement must never acknowledge the original append.
 
 use crate::ack::{Ack, Acks, Appended};
+use flumen_io::Mono;
 use flumen_model::{Error, Result};
 use flumen_replication::{Entry, Index, Term};
 use std::cell::RefCell;
@@ -52,6 +53,14 @@ impl Waiters {
     ) {
         let is_quorum_ack = acks == Acks::Quorum;
         self.duplicates.borrow_mut().push(Waiter { index, term, appended, ack, is_quorum_ack });
+    }
+
+    /// Notes when the appends up to an index became durable on this node.
+    pub(super) fn persisted(&self, index: Index, now: Mono) {
+        let mut appends = self.appends.borrow_mut();
+        let durable = appends.partition_point(|waiter| waiter.index <= index);
+        let timers = appends.range_mut(..durable).rev().filter_map(|waiter| waiter.ack.timer.as_mut());
+        timers.take_while(|timer| timer.persisted.is_none()).for_each(|timer| timer.persisted = Some(now));
     }
 
     /// Whether any append waits for a commit.

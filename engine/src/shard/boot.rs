@@ -174,6 +174,7 @@ impl<B: IoBackend> Shard<B> {
             recovered.log.journal().allow_large_appends();
         }
         let shard = Shard {
+            stalls: super::stalls::recorder(backend.clone(), &recovered.log, &limits),
             backend,
             node: config.node,
             id,

@@ -37,6 +37,8 @@ impl<B: IoBackend> Shard<B> {
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.watch_space().await }));
         let shard = self.clone();
+        drop(self.backend.spawn(async move { shard.watch_core().await }));
+        let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_retention().await }));
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_clock().await }));
@@ -58,11 +60,12 @@ impl<B: IoBackend> Shard<B> {
 
     /// A failed check is harmless; the next one may succeed.
     async fn watch_space(&self) {
-        let mut is_failing = false;
+        let (mut is_failing, mut next_stall_log) = (false, self.backend.now());
         while !self.closing.get() {
             let seen = self.log.check_disk_space().await;
             self.update_free_space();
             self.report_load_to_cleaners();
+            self.log_stalls(&mut next_stall_log);
             let was_failing = std::mem::replace(&mut is_failing, seen.is_err());
             match seen {
                 Err(error) if !was_failing => {

@@ -207,6 +207,9 @@ impl<B: IoBackend> Shard<B> {
         if let Some(driver) = driver.as_mut() {
             if let Some(number) = number {
                 driver.persisted(number);
+                if driver.is_leader() && !is_sole_replica(log) {
+                    replica.persisted(driver.persisted_index(), self.backend.now());
+                }
             }
             self.take_readys(replica, driver);
             driver.take_committed(&mut entries);

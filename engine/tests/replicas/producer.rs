@@ -79,7 +79,7 @@ impl Producer {
         let began = self.rng.0.now();
         *responses.results.borrow_mut() = vec![None; records.len()];
         for (slot, number) in records.enumerate() {
-            let ack = Ack { sink: responses.clone(), slot: slot as u64 };
+            let ack = Ack::new(responses.clone(), slot as u64);
             if let Err(error) = shard.produce(self.raft_group, self.batch(number), Acks::Quorum, Some(ack)) {
                 let passing =
                     [Code::NotLeader, Code::NotReady, Code::Busy, Code::UnknownTopic, Code::DiskFull];
@@ -119,7 +119,7 @@ impl Producer {
     pub async fn put(&self, node: usize, batch: BytesMut) -> std::result::Result<(), Code> {
         let responses = Rc::new(Responses::default());
         *responses.results.borrow_mut() = vec![None];
-        let ack = Ack { sink: responses.clone(), slot: 0 };
+        let ack = Ack::new(responses.clone(), 0);
         let shard = self.network.shard(node).unwrap();
         shard.produce(self.raft_group, batch, Acks::Quorum, Some(ack)).map_err(|error| error.code)?;
         shard.flush();

@@ -46,6 +46,15 @@ pub(crate) enum LogFormat {
     Json,
 }
 
+/// What an idle core does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CpuProfile {
+    /// It spins briefly, and then sleeps.
+    Balanced,
+    /// It keeps polling.
+    Latency,
+}
+
 /// The configured I/O backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackendChoice {
@@ -136,6 +145,8 @@ pub(crate) struct Config {
     pub(crate) shards: Option<u16>,
     /// How long an idle core spins, in microseconds.
     pub(crate) spin_us: u64,
+    /// Whether an idle core sleeps.
+    pub(crate) cpu_profile: CpuProfile,
     /// The I/O backend.
     pub(crate) io_backend: BackendChoice,
     /// How a write is made durable.
@@ -184,6 +195,7 @@ impl Default for Config {
             cores: Cores::Auto,
             shards: None,
             spin_us: 50,
+            cpu_profile: CpuProfile::Balanced,
             io_backend: BackendChoice::Auto,
             durable_write: DurableChoice::Auto,
             profile: None,

@@ -1,9 +1,9 @@
 //! Construction of the executor that a node or tool runs on. No other module picks an I/O backend.
 
-use crate::config::{BackendChoice, Config, Cores};
+use crate::config::{BackendChoice, Config, Cores, CpuProfile};
 use flumen_bench::{BackendEntry, Placement};
 use flumen_io::any_backend::AnyMachine;
-use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
+use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_ALWAYS, cpus_allowed};
 use flumen_io::glommio_backend::{self, GlommioConfig, GlommioMachine};
 use flumen_io::plain_backend::PlainMachine;
 use flumen_io::ring_backend::{self, RingMachine};
@@ -111,7 +111,10 @@ pub(crate) fn for_node(
         DurableWrite::Dsync => DsyncMethod::ODsync,
         DurableWrite::Flush => DsyncMethod::WriteFlush,
     };
-    let spin = Duration::from_micros(config.spin_us);
+    let spin = match (config.cpu_profile, backend) {
+        (CpuProfile::Latency, Backend::Ring | Backend::Plain) => SPIN_ALWAYS,
+        _ => Duration::from_micros(config.spin_us),
+    };
     backend.machine(CoreConfig { cpus: cpus.to_vec(), spin, dsync, read_only: false }, &config.data)
 }
 

@@ -85,7 +85,11 @@ impl<B: IoBackend> Connection<B> {
     ) {
         let bytes = batch.len();
         self.forwarded_bytes.set(self.forwarded_bytes.get() + bytes);
-        let done = self.router.call_node(node, shard, Append { batches: vec![(raft_group, batch)], acks });
+        let done = self.router.call_node(
+            node,
+            shard,
+            Append { batches: vec![(raft_group, batch)], acks, received: None },
+        );
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             let appended = done.await.and_then(|done| single_result(done.results));

@@ -4,7 +4,7 @@
 use crate::authorization::is_denial;
 use crate::connection::Connection;
 use bytes::BytesMut;
-use flumen_engine::{Ack, Acks};
+use flumen_engine::Acks;
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::security::QuotaKind;
@@ -114,7 +114,10 @@ impl<B: IoBackend> Connection<B> {
         };
         let slot = self.reserve_response(FrameKind::Produce, correlation, Some(raft_group));
         let submitted = match self.remote_leader_or_redirect(raft_group) {
-            None => self.shard.produce(raft_group, batch, acks, Some(Ack { sink: self.clone(), slot })),
+            None => {
+                let ack = self.shard.timed_ack(self.clone(), slot, raft_group, self.transport.last_active());
+                self.shard.produce(raft_group, batch, acks, Some(ack))
+            }
             Some(leader) => {
                 leader.map(|leader| self.forward_produce(leader, raft_group, batch, (acks, Some(slot))))
             }

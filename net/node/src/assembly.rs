@@ -19,6 +19,7 @@ use flumen_engine::compaction::CleanerSlots;
 use flumen_engine::controller::MetadataUpdate;
 use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{IoBackend, Listener, Machine};
+use flumen_log::DeviceLoad;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_native_server::Acceptor;
@@ -52,6 +53,7 @@ pub(crate) struct NodeContext {
     /// Plaintext peers are refused.
     pub(crate) is_peer_tls_required: Arc<AtomicBool>,
     pub(crate) cleaner_slots: CleanerSlots,
+    pub(crate) device: Arc<DeviceLoad>,
 }
 
 /// The main function of one core.
@@ -89,6 +91,7 @@ pub fn mains<M: Machine>(
         recovered: Arc::default(),
         is_peer_tls_required: Arc::default(),
         cleaner_slots: CleanerSlots::default(),
+        device: Arc::default(),
     };
     let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {
         let context = context.clone();

@@ -194,6 +194,7 @@ async fn open_shard<B: IoBackend>(
     let observer = context.observer.clone();
     let recovered = context.recovered.fetch_add(1, Ordering::Relaxed) + 1;
     observer.recovering(recovered, superblock.shards.into());
+    shard.log().share_device(&context.device);
     shard.enable_cleaner(context.cleaner_slots.clone());
     shard.start(move |error| observer.failed(error));
     let status = ServerStatus {

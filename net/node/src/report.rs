@@ -9,6 +9,7 @@ pub use transactions::TransactionMetrics;
 use crate::Handle;
 use flumen_engine::compaction::CompactionMetrics;
 use flumen_engine::metrics::Counts;
+use flumen_engine::stalls::StallCounts;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
 use flumen_log::LogStats;
@@ -61,6 +62,8 @@ pub struct ShardReport {
     pub retention: RetentionStatus,
     /// The state and the counters of compaction.
     pub compaction: CompactionMetrics,
+    /// Its slow acks.
+    pub stalls: StallCounts,
     /// The counters of segment flushes, checkpoints and deletions.
     pub log: LogStats,
     /// The shard rejects produced records for lack of disk space.
@@ -143,6 +146,7 @@ async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
         journal_files_free: journal.free_files(),
         retention: shard.retention_status(),
         compaction: shard.compaction_metrics(),
+        stalls: shard.stall_counts(),
         log: log.stats(),
         is_full: log.is_full(),
         native: metrics.native.counts(),

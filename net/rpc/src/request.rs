@@ -36,6 +36,8 @@ pub struct Append {
     pub batches: Vec<(RaftGroupId, BytesMut)>,
     /// The durability to wait for.
     pub acks: Acks,
+    /// When this node read the client's request. It is not sent to other nodes.
+    pub received: Option<Mono>,
 }
 
 /// The response to [`Append`]. Times are on the clock of the caller's node.

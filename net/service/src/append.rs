@@ -5,7 +5,7 @@ use crate::sequence_gaps::SequenceGaps;
 use bytes::BytesMut;
 use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_engine::producers::BatchSequence;
-use flumen_engine::{Ack, AckSink, Acks, Appended, Shard};
+use flumen_engine::{AckSink, Acks, Appended, Shard};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::BatchView;
 use flumen_model::{Offset, RaftGroupId, Result};
@@ -48,7 +48,8 @@ impl Proposal {
                 .map_err(|error| shard.partition_name(self.raft_group).error(error.code, &error.message))
         });
         let proposed = in_order.and_then(|()| {
-            let ack = Ack { sink: self.collector.clone(), slot: self.slot };
+            let ack =
+                shard.timed_ack(self.collector.clone(), self.slot, self.raft_group, self.collector.received);
             let proposed = shard.produce(self.raft_group, self.batch, self.acks, Some(ack));
             if let Some(sequence) = sequence {
                 gaps.record(
@@ -71,6 +72,7 @@ impl Proposal {
 
 /// Collects the results of one request's appends and returns them together.
 struct AppendResults {
+    received: Mono,
     accepted: Cell<Mono>,
     results: RefCell<Vec<Option<Result<Appended>>>>,
     missing: Cell<usize>,
@@ -94,10 +96,11 @@ impl AckSink for AppendResults {
 impl<B: IoBackend> ShardService<B> {
     /// The batches are queued, in order, when this returns.
     pub(crate) fn append(&self, request: Append) -> PendingResponse<B> {
-        let Append { batches, acks } = request;
+        let Append { batches, acks, received } = request;
         let (count, backend) = (batches.len(), self.shard.backend().clone());
         let (sender, receiver) = oneshot();
         let collector = Rc::new(AppendResults {
+            received: received.unwrap_or_else(|| backend.now()),
             accepted: Cell::default(),
             results: RefCell::new(vec![None; count]),
             missing: Cell::new(count),

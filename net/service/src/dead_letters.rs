@@ -153,7 +153,8 @@ impl<B: IoBackend> ShardService<B> {
         };
         let (node, shard) = router.leader_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
         let batches = vec![(topic.partition, BytesMut::from(dead_letter))];
-        let done = router.call_node(node, shard, Append { batches, acks: Acks::Quorum }).await?;
+        let done =
+            router.call_node(node, shard, Append { batches, acks: Acks::Quorum, received: None }).await?;
         done.results.into_iter().collect::<Result<Vec<_>>>().map(|_| ())
     }
 

@@ -8,7 +8,7 @@
 //!
 //! **Idling.** An idle core spins for a while if it has a dedicated CPU and spinning has recently paid off.
 //! It never spins while an urgent durable write is in flight, because the kernel worker or helper thread that
-//! completes the write needs this CPU.
+//! completes the write needs this CPU. A core that spins without a limit yields the CPU between polls.
 
 use super::helper::Helper;
 use super::reactor::Reactor;
@@ -17,6 +17,7 @@ use super::timers::{self, Timers};
 use super::wake::{self, WakeQueue};
 use crate::check::OnDrop;
 use crate::real::clock::mono;
+use crate::real::cores::SPIN_ALWAYS;
 use crate::traits::Mono;
 use async_task::Task;
 use pin_project_lite::pin_project;
@@ -167,10 +168,14 @@ impl Core {
     /// Spins or sleeps until there may be work.
     fn idle(&self) {
         let may_spin = !self.reactor.has_urgent_write();
+        if may_spin && self.spin.limit() == SPIN_ALWAYS {
+            self.spin(std::thread::yield_now);
+            return;
+        }
         let spins = may_spin && self.spin.is_worthwhile();
         if spins {
             self.reactor.submit();
-            let found = self.spin();
+            let found = self.spin(spin_loop);
             self.spin.record_spin(found);
             if found {
                 return;
@@ -187,7 +192,7 @@ impl Core {
     }
 
     /// Spins until there is work. Returns false on timeout.
-    fn spin(&self) -> bool {
+    fn spin(&self, pause: fn()) -> bool {
         let start = mono();
         loop {
             if wake::ready_len() > 0 || self.wake_queue.has_woken() {
@@ -203,7 +208,7 @@ impl Core {
             if now.since(start) >= self.spin.limit() {
                 return false;
             }
-            spin_loop();
+            pause();
         }
     }
 

@@ -15,7 +15,7 @@ pub struct CoreConfig {
     /// The CPU of each core, in order; a subset of [`super::cpus_allowed`].
     pub cpus: Vec<usize>,
     /// How long an idle core spins before it sleeps: [`super::SPIN_DEDICATED`] on a dedicated CPU, otherwise
-    /// zero. At most 100 µs.
+    /// zero. At most 100 µs, or [`super::SPIN_ALWAYS`].
     pub spin: Duration,
     /// How a write is made durable.
     pub dsync: DsyncMethod,

@@ -22,7 +22,7 @@ mod timers;
 mod transfer;
 mod wake;
 
-pub use crate::real::cores::{DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+pub use crate::real::cores::{DsyncMethod, SPIN_ALWAYS, SPIN_DEDICATED, cpus_allowed};
 pub use backend::CoreBackend;
 pub use buf::CoreBuf;
 pub use channel::{CoreReceiver, CoreRxHalf, CoreSender, CoreTxHalf};

@@ -1,7 +1,7 @@
 //! Executor tests beyond the contract, on both reactors: configuration errors, shutdown with writes in
 //! flight, signals, and descriptor flags and leaks.
 
-use super::{CoreBackend, CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+use super::{CoreBackend, CoreConfig, DsyncMethod, SPIN_ALWAYS, SPIN_DEDICATED, cpus_allowed};
 use crate::contract::eventually;
 use crate::local::join2;
 use crate::plain_backend::PlainMachine;
@@ -44,6 +44,31 @@ fn run_between<F: Future<Output = ()> + 'static>(
 /// Runs a main on each reactor.
 fn run<F: Future<Output = ()> + 'static>(main: fn(CoreBackend, PathBuf) -> F) {
     run_between(&config(), |_| {}, main, |_| {});
+}
+
+#[test]
+fn a_polling_core_completes_durable_writes_and_does_not_sleep_when_idle() {
+    fn sleeps() -> u64 {
+        let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))
+            .unwrap()
+            .trim()
+            .parse()
+            .unwrap()
+    }
+    let main = |backend: CoreBackend, dir: PathBuf| async move {
+        let file = backend.open(&dir.join("file"), Access::DURABLE).await.unwrap();
+        file.write_at(backend.buf(BLOCK_BYTES), 0, Durability::Durable).await.0.unwrap();
+        let before = sleeps();
+        for _ in 0..50 {
+            backend.sleep(Duration::from_millis(1)).await;
+        }
+        // A page fault may sleep too.
+        assert!(sleeps() - before < 25);
+    };
+    run_between(&CoreConfig { spin: SPIN_ALWAYS, ..config() }, |_| {}, main, |_| {});
 }
 
 async fn never_runs(_: CoreBackend) {

@@ -15,6 +15,9 @@ const SPIN_MAX: Duration = Duration::from_micros(100);
 /// wake-up.
 pub const SPIN_DEDICATED: Duration = Duration::from_micros(50);
 
+/// The spin time of a core that sleeps only during durable writes. It yields its CPU to the kernel's workers between polls.
+pub const SPIN_ALWAYS: Duration = Duration::MAX;
+
 /// How a write is made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DsyncMethod {
@@ -55,7 +58,7 @@ pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<
     if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
         return invalid(format!("CPU {cpu} is not in this process's affinity mask {allowed:?}"));
     }
-    if spin > SPIN_MAX {
+    if spin > SPIN_MAX && spin != SPIN_ALWAYS {
         return invalid(format!("a core may spin for {SPIN_MAX:?} at most, not {spin:?}"));
     }
     Ok(())

@@ -40,6 +40,8 @@ pub struct Durable {
     pub lsn_start: Lsn,
     /// The end of the write.
     pub lsn_end: Lsn,
+    /// The latency of the write.
+    pub took: Duration,
 }
 
 /// The journal of one shard. Its methods take `&self` and are cheap; share it with an `Rc`.
@@ -340,7 +342,7 @@ impl<B: IoBackend> Journal<B> {
         }
         result.map_err(|error| scan::failed(&self.spec, target.slot, "write", &error))?;
         self.count(bytes, measured, frames, taken, mark);
-        self.report(target, bytes, taken, on_durable);
+        self.report(target, bytes, taken, took, on_durable);
         Ok(next)
     }
 
@@ -383,6 +385,7 @@ impl<B: IoBackend> Journal<B> {
         target: WriteTarget,
         bytes: usize,
         taken: Dequeued,
+        took: Duration,
         on_durable: &mut impl FnMut(Durable),
     ) {
         if taken.appends > 0 {
@@ -391,6 +394,7 @@ impl<B: IoBackend> Journal<B> {
                 file_seq: target.seq,
                 lsn_start: target.lsn,
                 lsn_end: target.lsn.plus(bytes as u64),
+                took,
             });
         }
     }

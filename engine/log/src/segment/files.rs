@@ -7,10 +7,12 @@ pub(super) mod shortage;
 
 pub(crate) use error::{Checked, ReadFault, write_failed};
 
+use crate::BusyPeriods;
 use crate::segment::files::dir_syncs::DirSyncs;
 use crate::segment::files::lru::Lru;
 use crate::segment::files::shortage::ShortageTracker;
 use crate::segment::format::index_file::IndexBlock;
+use crate::segment::retention::pace::DeletionPacer;
 use crate::segment::retention::recycle::RecycledFiles;
 use flumen_io::{Access, IoBackend};
 use std::cell::{Cell, RefCell};
@@ -94,8 +96,11 @@ pub struct OpenFiles<B: IoBackend> {
     pub(super) dir_syncs: DirSyncs,
     /// A directory fsync failed, so it is unknown which directory entries are durable.
     pub(super) dir_sync_failed: Cell<bool>,
-    /// Replaced segments are deleted in small steps.
-    pub(crate) is_deletion_throttled: Cell<bool>,
+    pub(crate) deletions: DeletionPacer,
+    /// The segments that trims have deleted or recycled.
+    pub(crate) segments_deleted: Cell<u64>,
+    /// When files were being created, allocated, fsynced or deleted.
+    pub(crate) filesystem_work: Rc<BusyPeriods>,
 }
 
 impl<B: IoBackend> OpenFiles<B> {
@@ -110,7 +115,9 @@ impl<B: IoBackend> OpenFiles<B> {
             recycled: RecycledFiles::default(),
             dir_syncs: DirSyncs::default(),
             dir_sync_failed: Cell::new(false),
-            is_deletion_throttled: Cell::new(false),
+            deletions: DeletionPacer::default(),
+            segments_deleted: Cell::new(0),
+            filesystem_work: Rc::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 //! within one disk read is never copied.
 
 mod abort_lookup;
+mod backoff;
 pub(super) mod budget;
 mod index_lookup;
 pub(super) mod reader;

@@ -4,6 +4,7 @@
 pub(super) mod delete;
 mod expiry;
 mod orphans;
+pub(super) mod pace;
 pub(super) mod recycle;
 pub(super) mod retained;
 pub(super) mod trim;

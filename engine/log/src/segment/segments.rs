@@ -105,6 +105,8 @@ pub(super) struct Inner {
     pub(super) bypass: BypassState,
     /// Allocated on first use.
     pub(super) compaction: Option<Box<CompactionState>>,
+    /// See [`Segments::set_recycling`].
+    pub(super) recycles: bool,
     /// The roll limits of the last flush.
     pub(super) roll: Option<RollLimits>,
     /// The allocated size of the active segment's file; `None` until it is opened.
@@ -176,6 +178,7 @@ impl<B: IoBackend> Segments<B> {
             cache,
             bypass: BypassState::default(),
             compaction: state.horizon.map(|horizon| Box::new(CompactionState::restored(horizon))),
+            recycles: false,
             roll: None,
             allocated: None,
             dirty: Vec::new(),

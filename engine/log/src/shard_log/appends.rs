@@ -82,8 +82,12 @@ impl<B: IoBackend> ShardLog<B> {
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
         }
-        if write.entries.iter().any(|entry| entry.kind == EntryKind::Batch) {
-            self.bump(|stats| stats.record_writes += 1);
+        let batches = write.entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
+        if let bytes @ 1.. = batches.map(|entry| entry.data.len() as u64).sum::<u64>() {
+            self.bump(|stats| {
+                stats.record_writes += 1;
+                stats.record_bytes += bytes;
+            });
         }
         let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write) };
         let append =
@@ -131,6 +135,9 @@ impl<B: IoBackend> ShardLog<B> {
                 self.on_durable(&durable, &*events, &mut readys);
                 events.durable(&readys);
                 readys.clear();
+                self.budget
+                    .backoff
+                    .on_write(durable.lsn_end.0 - durable.lsn_start.0, durable.took, || self.backend.now());
                 self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
                 self.capacity_freed.notify_all();
             })

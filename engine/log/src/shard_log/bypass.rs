@@ -236,9 +236,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// An I/O error.
     pub async fn trim(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<()> {
         let Some(segments) = log.segments() else { return Ok(()) };
-        let before = segments.segments();
         segments.trim(&self.backend, to).await?;
-        self.bump(|stats| stats.segments_deleted += before.saturating_sub(segments.segments()) as u64);
         while let Some(index) = segments.deferred_delete_index()
             && self.checkpointed_up_to(log, index).await
         {

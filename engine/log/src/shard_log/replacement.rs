@@ -201,11 +201,6 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Sets whether [`ShardLog::delete_replaced`] frees space in small steps, which appends do not notice.
-    pub fn throttle_deletion_of_replaced(&self, is_throttled: bool) {
-        self.open_files.is_deletion_throttled.set(is_throttled);
-    }
-
     /// The first segment that is marked for a rewrite, sealed if it was active. Replacing it clears the mark.
     ///
     /// # Errors

@@ -142,7 +142,11 @@ impl<B: IoBackend> ShardLog<B> {
         if !self.space.is_low.replace(is_low) && is_low && !self.is_full() {
             tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is low");
         }
-        let recycled_bytes = if is_low || self.is_full() { 0 } else { limits.recycled_segments_bytes_max };
+        let (recycled_bytes, deletion_limit) = match is_low || self.is_full() {
+            true => (0, 0),
+            false => (limits.recycled_segments_bytes_max, limits.deletion_bytes_per_second),
+        };
+        self.open_files.deletions.update(deletion_limit, self.stats.get().record_bytes);
         if self.bypass.is_enabled.get() {
             self.open_files
                 .expire_recycled_files(&self.backend, self.spec.dir.join("spare"), recycled_bytes)

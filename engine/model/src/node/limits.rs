@@ -156,6 +156,12 @@ pub struct Limits {
     /// The rate limit for a compaction pass's reads and writes while the node takes appends. It rises with the
     /// rate at which compacted partitions grow. 0 is unlimited.
     pub compaction_bytes_per_second: u64,
+    /// The rate at which a node frees disk space while it takes appends, in addition to twice their rate. 0 is unlimited.
+    pub deletion_bytes_per_second: u64,
+    /// The rate to which a shard's disk reads back off while they slow the journal down. 0 disables the backoff.
+    pub read_bytes_per_second_min: u64,
+    /// An ack that takes this long is recorded as a stall. 0 disables the stall recorder.
+    pub stall_threshold_ms: u64,
     /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
     /// between replicas are multiples of it.
     pub compaction_check_ms: u64,
@@ -224,6 +230,9 @@ impl Limits {
             catch_up_bytes_per_second: 64 << 20,
             compaction_map_bytes: 64 << 20,
             compaction_bytes_per_second: 32 << 20,
+            deletion_bytes_per_second: 64 << 20,
+            read_bytes_per_second_min: 32 << 20,
+            stall_threshold_ms: 100,
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,

@@ -31,7 +31,6 @@ impl<B: IoBackend> Shard<B> {
         if is_busy != was_busy {
             slots.report_busy(is_busy);
         }
-        self.log.throttle_deletion_of_replaced(self.is_cleaner_throttled());
     }
 
     /// Whether the rate limit applies now.

@@ -250,6 +250,10 @@ fn machine() -> Vec<Key> {
             "How long an idle core spins before it sleeps. Spinning avoids 10 to 40 us of wake-up \
              latency and costs power. At most 100, because a core that keeps spinning starves the \
              kernel work that completes its writes."),
+        key!("" "cpu_profile", OneOf, cpu_profile,
+            "With balanced, an idle core sleeps after spin_us. With latency it keeps polling, except \
+             during a durable write, and takes all of its CPU: set cores to CPUs that nothing else \
+             uses. The glommio backend always uses balanced."),
         key!("" "io_backend", OneOf, io_backend,
             "The I/O backend for disk and network. ring is Flumen's own io_uring backend, for Linux \
              5.19 and newer; glommio supports older kernels; plain works where io_uring is not allowed, \
@@ -349,8 +353,19 @@ fn limits() -> Vec<Key> {
              one flush before the acknowledgement. 0 disables the bypass; a new data directory then \
              uses the original on-disk format."),
         key!("limits" "recycled_segments_bytes_max", Size, limits.recycled_segments_bytes_max,
-            "Maximum size of the expired segment files that a shard keeps for 20 seconds, to reuse for \
-             batches that bypass the journal. None are kept while disk space is low."),
+            "Maximum size of the expired segment files that a shard keeps for two minutes, to reuse for \
+             new segments. None are kept while the shard is idle or disk space is low."),
+        key!("limits" "deletion_bytes_per_second", Size, limits.deletion_bytes_per_second,
+            "Rate limit for the deletion of segment files by all shards together, while producers write \
+             to the node. It rises by twice their rate, and does not apply while disk space is low. A \
+             higher limit frees space sooner and raises produce latency. 0 is unlimited."),
+        key!("limits" "read_bytes_per_second_min", Size, limits.read_bytes_per_second_min,
+            "While small durable writes take over 2 ms and four times their best latency, each shard \
+             slows its reads from disk, down to this rate plus four times that of the node's producers. \
+             A higher rate lets consumers catch up sooner and raises produce latency. 0 never slows them."),
+        key!("limits" "stall_threshold_ms", Duration, limits.stall_threshold_ms,
+            "An acknowledgement that takes this long is logged and counted as a stall, with the time \
+             that it spent in each stage. 0 disables this."),
         key!("limits" "catch_up_bytes_per_second", Size, limits.catch_up_bytes_per_second,
             "Per-shard rate limit for replica catch-up after a reassignment or an outage. A higher \
              limit shortens recovery and raises produce latency."),

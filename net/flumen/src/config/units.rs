@@ -1,7 +1,7 @@
 //! Value types of configuration keys, such as `64MiB`, `7d`, `50us`, `true` and `0-3,6`. Each type parses
 //! from text and prints as a TOML literal that parses back to the same value.
 
-use crate::config::{BackendChoice, Cores, DurableChoice, LogFormat};
+use crate::config::{BackendChoice, Cores, CpuProfile, DurableChoice, LogFormat};
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
 use flumen_node::Advertised;
 use std::net::SocketAddr;
@@ -397,6 +397,12 @@ pub(super) trait Enumerated: Copy + PartialEq + Sized + 'static {
     const NAME: &'static str;
     /// Each keyword with its value.
     const ALL: &'static [(&'static str, Self)];
+}
+
+impl Enumerated for CpuProfile {
+    const NAME: &'static str = "balanced or latency";
+    const ALL: &'static [(&'static str, Self)] =
+        &[("balanced", CpuProfile::Balanced), ("latency", CpuProfile::Latency)];
 }
 
 impl Enumerated for LogFormat {

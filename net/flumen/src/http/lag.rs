@@ -134,6 +134,7 @@ mod tests {
         let (topic, number) = (TopicId::INTERNAL, PartitionNumber(0));
         let (log_start, high_watermark) = (Offset(log_start), Offset(high_watermark));
         let shard = flumen_node::ShardReport {
+            stalls: Default::default(),
             compaction: Default::default(),
             shard: flumen_model::ShardId(0),
             partitions: vec![PartitionEnd { topic, number, log_start, high_watermark }],

@@ -5,6 +5,7 @@ mod cluster;
 mod compaction;
 mod process;
 mod security;
+mod stalls;
 mod transactions;
 
 use super::lag::Lag;
@@ -119,6 +120,7 @@ pub(super) fn text(
     families.extend(of_shards(cores));
     families.extend(of_retention(cores));
     families.extend(compaction::families(cores));
+    families.extend(stalls::families(cores));
     families.extend(transactions::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));

@@ -79,7 +79,7 @@ impl<B: IoBackend> Connection<B> {
             _ => self.record_owners(appends.keys().copied(), bytes),
         }
         let submit = |(shard, ShardAppend { batches, indexes, unconfirmed })| {
-            (indexes, unconfirmed, self.router().call(shard, Append { batches, acks }))
+            (indexes, unconfirmed, self.router().call(shard, Append { batches, acks, received: Some(since) }))
         };
         let pending: Vec<_> = appends.into_iter().map(submit).collect();
         let slot = (acks != Acks::None).then(|| self.reserve_response());

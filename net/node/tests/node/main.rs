@@ -36,6 +36,8 @@ mod segment_corruption;
 mod settings;
 mod share_groups;
 mod single_node;
+mod stalls;
+mod steady_state;
 mod topics;
 mod torture;
 mod transactions;

@@ -50,7 +50,11 @@ fn requests_and_responses_match_their_golden_bytes() {
     // The Raft group ids, then their relative offset and their count.
     let epochs = [&header(7, 16)[..], &[17, 0, 0, 0, 0, 0, 0, 0], &[0xf8, 0xff, 0xff, 0xff, 1, 0, 0, 0]];
     assert_eq!(encoded(LeaderEpochs(vec![RaftGroupId(17)]))[..], epochs.concat());
-    let append = Append { batches: vec![(RaftGroupId(17), BytesMut::from("batch"))], acks: Acks::Quorum };
+    let append = Append {
+        batches: vec![(RaftGroupId(17), BytesMut::from("batch"))],
+        acks: Acks::Quorum,
+        received: None,
+    };
     let front = [17, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0xf4, 0xff, 0xff, 0xff, 1, 0, 0, 0, 2];
     assert_eq!(encoded(append)[..], [&header(1, 21)[..], &front, b"batch"].concat());
     let refused = AnyResponse::encode(Err(Error::new(Code::Busy, "later")), ID);
@@ -108,6 +112,10 @@ fn a_response_of_the_wrong_kind_is_rejected() {
 #[test]
 fn an_oversized_request_is_rejected_before_it_is_sent() {
     let batch = BytesMut::zeroed(PEER_RPC_BYTES_MAX);
-    let append = AnyRequest::from(Append { batches: vec![(RaftGroupId(17), batch)], acks: Acks::Quorum });
+    let append = AnyRequest::from(Append {
+        batches: vec![(RaftGroupId(17), batch)],
+        acks: Acks::Quorum,
+        received: None,
+    });
     assert_eq!(append.encode(ID).unwrap_err().code, Code::LimitReached);
 }

@@ -145,7 +145,7 @@ impl Codec for Append {
             2 => Acks::Quorum,
             _ => return Err(malformed()),
         };
-        Ok(Append { batches, acks })
+        Ok(Append { batches, acks, received: None })
     }
 }
 

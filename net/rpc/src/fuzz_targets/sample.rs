@@ -148,7 +148,6 @@ structs! {
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }
     Acquired { first end deliveries }
-    Append { batches acks }
     Appended { base_offset append_time log_start }
     Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused isolation }
     FetchPart { raft_group leader_epoch offset bytes_max }
@@ -346,6 +345,12 @@ impl Sample for usize {
 impl Sample for Duration {
     fn draw(rng: &mut Rng) -> Duration {
         Duration::from_nanos(rng.next_u64())
+    }
+}
+
+impl Sample for Append {
+    fn draw(rng: &mut Rng) -> Append {
+        Append { batches: Sample::draw(rng), acks: Sample::draw(rng), received: None }
     }
 }
 

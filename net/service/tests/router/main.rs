@@ -75,7 +75,9 @@ fn append(
     node: &Node,
     (shard, raft_group): (ShardId, RaftGroupId),
 ) -> impl Future<Output = Result<Offset>> + use<> {
-    let call = node.router.call(shard, Append { batches: vec![(raft_group, batch())], acks: Acks::Quorum });
+    let call = node
+        .router
+        .call(shard, Append { batches: vec![(raft_group, batch())], acks: Acks::Quorum, received: None });
     async move { call.await?.results.remove(0).map(|appended| appended.base_offset) }
 }
 

@@ -87,6 +87,7 @@ impl Fixture {
             Some(start) => shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
             None => raft_groups[0].log.clone(),
         };
+        log.segments().expect("it is a partition").set_recycling(true);
         let open = raft_groups
             .first()
             .and_then(|raft_group| raft_group.restored.clone())

@@ -1,19 +1,10 @@
 //! Deletion of the files that segment replacements leave behind. They are never recycled, since they hold the
 //! records that compaction has removed.
 
-use crate::segment::files::{FileKind, SegmentId, write_failed};
-use crate::segment::retention::delete::{remove_file, shrink_open};
+use crate::segment::files::SegmentId;
 use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
 use flumen_model::Result;
-use std::io::ErrorKind;
-use std::path::Path;
-use std::time::Duration;
-
-/// The size of a truncation and the pause after it, while producers write to the node and while they do not. On a
-/// file system that discards freed blocks, an append waits for the whole truncation.
-const THROTTLED_STEP: (u64, Duration) = (512 << 10, Duration::from_millis(5));
-const UNTHROTTLED_STEP: (u64, Duration) = (16 << 20, Duration::from_millis(1));
 
 /// The replaced segments that can be deleted after two more checkpoints.
 pub(crate) struct Deletable {
@@ -55,40 +46,12 @@ impl<B: IoBackend> Segments<B> {
 
     async fn delete_unlisted(&self, backend: &B, segments: Vec<SegmentId>) -> Result<()> {
         for segment in segments {
-            self.spec.open_files.forget(self.owner, segment);
-            for kind in [FileKind::Log, FileKind::Index] {
-                self.delete_file(backend, &self.path_of(segment, kind)).await?;
-            }
+            self.delete_files(backend, segment).await?;
             let inner = &mut *self.inner_mut();
             let state = inner.compaction_mut();
             state.replaced.retain(|one| *one != segment);
             state.aborted.retain(|one| *one != segment);
         }
         Ok(())
-    }
-
-    /// Deletes a file. The path is used only under the write lock, because it may belong to a new replica
-    /// once this one is retired. The lock is not held during the pauses, which would stall flushes.
-    async fn delete_file(&self, backend: &B, path: &Path) -> Result<()> {
-        let files = &self.spec.open_files;
-        let opened = {
-            let _write_lock = self.write_lock.acquire(1).await;
-            if self.inner().retired {
-                return Ok(());
-            }
-            files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await
-        };
-        let step = || if files.is_deletion_throttled.get() { THROTTLED_STEP } else { UNTHROTTLED_STEP };
-        let shrunk = match opened {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) => Err(error),
-            Ok(file) => shrink_open(backend, files, &file, step).await,
-        };
-        shrunk.map_err(|error| write_failed(path, "delete", &error))?;
-        let _write_lock = self.write_lock.acquire(1).await;
-        if self.inner().retired {
-            return Ok(());
-        }
-        remove_file(backend, files, path).await
     }
 }

@@ -53,7 +53,9 @@ impl<B: IoBackend> OpenFiles<B> {
         attempt: impl Fn() -> F,
     ) -> Result<T, E> {
         loop {
+            let busy = self.filesystem_work.enter(backend);
             let result = attempt().await;
+            drop(busy);
             let Some(shortage) = result.as_ref().err().and_then(ShortageError::shortage) else {
                 return result;
             };

@@ -2,12 +2,15 @@
 //! lagging consumers on produce latency depends on bytes in flight and not on their rate. Reads from memory
 //! are not counted.
 
+use super::backoff::ReadBackoff;
 use crate::semaphore::{Permit, Semaphore};
+use std::rc::Rc;
 
 /// A FIFO limiter of read bytes in flight.
 #[derive(Clone)]
 pub struct ReadBudget {
     semaphore: Semaphore,
+    pub(crate) backoff: Rc<ReadBackoff>,
     bytes_in_flight_max: usize,
     request_bytes: usize,
     pub(in crate::segment) is_idle: bool,
@@ -21,6 +24,7 @@ impl ReadBudget {
             bytes_in_flight_max,
             request_bytes,
             is_idle: false,
+            backoff: Rc::default(),
         }
     }
 

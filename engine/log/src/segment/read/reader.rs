@@ -151,6 +151,10 @@ struct VerifiedRead<B: IoBackend> {
 impl<B: IoBackend> VerifiedRead<B> {
     async fn run(self) -> Verified {
         let permit = self.budget.take(self.len).await;
+        let wait = self.budget.backoff.reserve(self.backend.now(), self.len);
+        if !wait.is_zero() {
+            self.backend.sleep(wait).await;
+        }
         let read = match self.budget.is_idle {
             true => self.file.read_at_idle_priority(self.start, self.len).await,
             false => self.file.read_at(self.start, self.len).await,

@@ -2,66 +2,108 @@
 //! unlinked, and a directory is first renamed into the trash. Every step is safe to interrupt by a crash and
 //! to repeat at startup. A step waits if no file descriptor is available.
 
-use crate::segment::files::{FileKind, OpenFiles, write_failed};
+use super::pace::{STEP_BYTES_MAX, STEP_BYTES_MIN};
+use crate::segment::files::{FileKind, OpenFiles, SegmentId, write_failed};
+use crate::segment::segments::Segments;
 use flumen_io::{File, IoBackend, PathKind};
 use flumen_model::Result;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// The size of one truncation step. Unlinking 2 GiB at once stalled the device for 300 ms; a step of this
-/// size takes 6 to 20 ms.
-const SHRINK_BYTES: u64 = 16 << 20;
-/// The pause between two steps, which lets appends reach the device.
-const SHRINK_PAUSE: Duration = Duration::from_millis(20);
+/// Whether a deletion keeps to the device's rate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    Limited,
+    /// For a caller that holds a partition's write lock, for which flushes and other deletions wait.
+    Unlimited,
+}
+
+impl<B: IoBackend> Segments<B> {
+    /// Deletes the files of a segment that is no longer listed.
+    pub(in crate::segment) async fn delete_files(&self, backend: &B, segment: SegmentId) -> Result<()> {
+        self.spec.open_files.forget(self.owner, segment);
+        // A path is used only under the write lock, because it may belong to a new replica once this one is retired.
+        let lock = async || Some(self.write_lock.acquire(1).await).filter(|_| !self.inner().retired);
+        // The index is deleted last: an index without its data file is harmless, whereas a data file
+        // without its index needs a repair.
+        for kind in [FileKind::Log, FileKind::Index] {
+            remove_guarded(
+                backend,
+                &self.spec.open_files,
+                &self.path_of(segment, kind),
+                Pace::Limited,
+                &lock,
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}
 
 /// Deletes a file, in steps if it is large. A missing file is not an error.
-pub(in crate::segment) async fn remove_file<B: IoBackend>(
+pub(super) async fn remove_file<B: IoBackend>(
     backend: &B,
     files: &OpenFiles<B>,
     path: &Path,
+    pace: Pace,
 ) -> Result<()> {
-    let result = match files.with_descriptor(backend, || backend.path_kind(path)).await {
-        Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(backend, files, path).await,
-        Ok(_) => Ok(()),
-        Err(error) => Err(error),
-    };
-    let result = match result {
-        Ok(()) => files.with_descriptor(backend, || backend.remove_file(path)).await,
-        Err(error) => Err(error),
-    };
-    match result {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(write_failed(path, "delete", &error)),
-        _ => Ok(()),
-    }
+    remove_guarded(backend, files, path, pace, &async || Some(())).await
 }
 
-async fn shrink<B: IoBackend>(backend: &B, files: &OpenFiles<B>, path: &Path) -> io::Result<()> {
-    let file = files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
-    shrink_open(backend, files, &file, || (SHRINK_BYTES, SHRINK_PAUSE)).await
-}
-
-/// Truncates an open file in steps, until it is small enough to unlink. `step` returns the size of the next step,
-/// and the pause after it.
-pub(in crate::segment) async fn shrink_open<B: IoBackend>(
+/// Holds the result of `guard` while it uses the path, but not during the pauses. `None` cancels the deletion.
+async fn remove_guarded<B: IoBackend, G>(
     backend: &B,
     files: &OpenFiles<B>,
-    file: &B::File,
-    step: impl Fn() -> (u64, Duration),
+    path: &Path,
+    pace: Pace,
+    guard: &impl AsyncFn() -> Option<G>,
+) -> Result<()> {
+    let _only_file = if pace == Pace::Limited { Some(files.deletions.begin_file().await) } else { None };
+    let remove = async {
+        let Some(held) = guard().await else { return Ok(()) };
+        let kind = files.with_descriptor(backend, || backend.path_kind(path)).await?;
+        let _held = if matches!(kind, PathKind::File(size) if size > STEP_BYTES_MIN) {
+            let file =
+                files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
+            drop(held);
+            shrink(backend, files, file, pace).await?;
+            let Some(held) = guard().await else { return Ok(()) };
+            held
+        } else {
+            held
+        };
+        files.with_descriptor(backend, || backend.remove_file(path)).await
+    };
+    remove.await.or_else(missing_is_fine).map_err(|error| write_failed(path, "delete", &error))
+}
+
+/// Truncates a file in steps, and leaves the last step to its unlink.
+async fn shrink<B: IoBackend>(
+    backend: &B,
+    files: &OpenFiles<B>,
+    file: B::File,
+    pace: Pace,
 ) -> io::Result<()> {
     let mut size = file.size()?;
-    while let (bytes, pause) = step()
-        && size > bytes
-    {
-        size -= bytes;
+    loop {
+        size -= match pace {
+            Pace::Limited => files.deletions.next_step(backend, size).await,
+            Pace::Unlimited => size.min(STEP_BYTES_MAX),
+        };
+        if size == 0 {
+            return Ok(());
+        }
         files.with_descriptor(backend, || file.truncate(size)).await?;
-        backend.sleep(pause).await;
     }
-    Ok(())
 }
 
 /// Deletes a directory recursively. A missing directory is not an error.
-pub(super) async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>, root: &Path) -> Result<()> {
+pub(super) async fn remove_tree<B: IoBackend>(
+    backend: &B,
+    files: &OpenFiles<B>,
+    root: &Path,
+    pace: Pace,
+) -> Result<()> {
     let mut todo = vec![(root.to_owned(), false)];
     while let Some((path, emptied)) = todo.pop() {
         if emptied {
@@ -76,7 +118,7 @@ pub(super) async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>,
                 todo.push((path.clone(), true));
                 todo.extend(list(backend, files, &path).await?.into_iter().map(|entry| (entry, false)));
             }
-            _ => remove_file(backend, files, &path).await?,
+            _ => remove_file(backend, files, &path, pace).await?,
         }
     }
     Ok(())
@@ -109,7 +151,7 @@ pub async fn delete_all<B: IoBackend>(
     trash: &Path,
 ) -> Result<()> {
     match move_to_trash(backend, files, dir, trash).await? {
-        Some(to_delete) => remove_tree(backend, files, &to_delete).await,
+        Some(to_delete) => remove_tree(backend, files, &to_delete, Pace::Limited).await,
         None => Ok(()),
     }
 }
@@ -150,7 +192,7 @@ pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash:
             "failed to create the trash directory; the next deletion will retry");
     }
     for entry in list(backend, files, trash).await? {
-        remove_tree(backend, files, &entry).await?;
+        remove_tree(backend, files, &entry, Pace::Limited).await?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, generation_of};
-use crate::segment::retention::delete::{list, remove_tree};
+use crate::segment::retention::delete::{Pace, list, remove_tree};
 use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
 use flumen_model::Result;
@@ -38,7 +38,7 @@ impl<B: IoBackend> Segments<B> {
             return Ok(());
         }
         for orphan in orphans {
-            remove_tree(backend, files, orphan).await?;
+            remove_tree(backend, files, orphan, Pace::Unlimited).await?;
         }
         Ok(())
     }

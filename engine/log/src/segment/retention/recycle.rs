@@ -1,10 +1,10 @@
-//! Recycling of expired segment files for partitions that use the journal bypass. A durable write to blocks
-//! that were written before needs no filesystem metadata update. Files are kept only if such a partition
-//! rolled a segment recently, and are never reused after a restart.
+//! Recycling of expired segment files. It saves the discard of their blocks, and a write to blocks that were written
+//! before needs no filesystem metadata update. Files are kept only while the shard writes and rolls segments, and are
+//! never reused after a restart.
 
 use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, OpenFiles};
-use crate::segment::retention::delete::{list, remove_file};
+use crate::segment::retention::delete::{Pace, list, remove_file};
 use crate::segment::segments::Segments;
 use flumen_io::{IoBackend, Mono, PathKind};
 use std::cell::{Cell, RefCell};
@@ -13,7 +13,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a recycled file is kept, and how long after a segment roll files are recycled.
-const KEPT_FOR: Duration = Duration::from_secs(20);
+const KEPT_FOR: Duration = Duration::from_secs(120);
+/// A shard that has written no segment for this long keeps no file.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+/// A file may be this much larger than the previous segment. The rest is freed at once when the segment is sealed.
+const EXCESS_BYTES_MAX: u64 = 2 << 20;
 /// The most recycled files per shard. Each costs three directory fsyncs during a trim.
 const RECYCLED_FILES_MAX: usize = 16;
 
@@ -31,14 +35,19 @@ pub(in crate::segment) struct RecycledFiles {
     dir: RefCell<Option<PathBuf>>,
     bytes_max: Cell<u64>,
     wanted_at: Cell<Option<Mono>>,
+    pub(in crate::segment) written_at: Cell<Mono>,
     files: RefCell<Vec<RecycledFile>>,
 }
 
 impl RecycledFiles {
+    fn is_idle(&self, now: Mono) -> bool {
+        now.since(self.written_at.get()) >= IDLE_AFTER
+    }
+
     /// The directory to move a file of this size to, if it should be recycled.
     fn dir_for(&self, bytes: u64, now: Mono) -> Option<PathBuf> {
         let kept: u64 = self.files.borrow().iter().map(|recycled_file| recycled_file.bytes).sum();
-        let is_wanted = self.wanted_at.get().is_some_and(|at| now.since(at) < KEPT_FOR);
+        let is_wanted = self.wanted_at.get().is_some_and(|at| now.since(at) < KEPT_FOR) && !self.is_idle(now);
         let has_capacity =
             self.files.borrow().len() < RECYCLED_FILES_MAX && kept + bytes <= self.bytes_max.get();
         self.dir.borrow().clone().filter(|_| is_wanted && has_capacity)
@@ -57,7 +66,9 @@ impl<B: IoBackend> OpenFiles<B> {
         }
         recycled.bytes_max.set(bytes_max);
         let is_over = |recycled_file: &mut RecycledFile| {
-            bytes_max == 0 || backend.now().since(recycled_file.since) >= KEPT_FOR
+            bytes_max == 0
+                || recycled.is_idle(backend.now())
+                || backend.now().since(recycled_file.since) >= KEPT_FOR
         };
         to_delete.extend(
             recycled.files.borrow_mut().extract_if(.., is_over).map(|recycled_file| recycled_file.path),
@@ -66,25 +77,33 @@ impl<B: IoBackend> OpenFiles<B> {
             let (backend, files) = (backend.clone(), self.clone());
             drop(backend.clone().spawn(async move {
                 for path in to_delete {
-                    files.discard_recycled_file(&backend, &path).await;
+                    files.discard_recycled_file(&backend, &path, Pace::Limited).await;
                 }
             }));
         }
     }
 
-    async fn discard_recycled_file(&self, backend: &B, path: &Path) {
-        if let Err(error) = remove_file(backend, self, path).await {
+    async fn discard_recycled_file(&self, backend: &B, path: &Path, pace: Pace) {
+        if let Err(error) = remove_file(backend, self, path, pace).await {
             tracing::warn!(%error, "failed to delete a recycled segment file; it stays until the next restart");
         }
     }
 }
 
 impl<B: IoBackend> Segments<B> {
+    /// Sets whether the partition gives and takes recycled files. A compacted one must not, or deleted values would
+    /// stay on disk.
+    pub fn set_recycling(&self, recycles: bool) {
+        self.inner_mut().recycles = recycles;
+    }
+
     /// Recycles a trimmed segment's file if one is needed. The caller holds the write lock, so no other task
     /// is deleting it.
     pub(in crate::segment) async fn recycle_file(&self, backend: &B, base_offset: u64, bytes: u64) {
         let files = &self.spec.open_files;
-        let Some(dir) = files.recycled.dir_for(bytes, backend.now()) else { return };
+        let Some(dir) = files.recycled.dir_for(bytes, backend.now()).filter(|_| self.inner().recycles) else {
+            return;
+        };
         let (from, path) =
             (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", backend.entropy())));
         let is_complete = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
@@ -98,21 +117,21 @@ impl<B: IoBackend> Segments<B> {
         // the file along with its new contents.
         for changed in [&self.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
             if files.sync_dir(backend, changed).await.is_err() {
-                return files.discard_recycled_file(backend, &path).await;
+                return files.discard_recycled_file(backend, &path, Pace::Unlimited).await;
             }
         }
         files.recycled.files.borrow_mut().push(RecycledFile { path, bytes, since: backend.now() });
     }
 
-    /// Renames a recycled file to a new segment's name, if the partition uses the journal bypass and the file
-    /// is about as large as the previous segment. The caller holds the write lock.
+    /// Renames a recycled file to a new segment's name, if it is about as large as the previous segment.
+    /// The caller holds the write lock.
     pub(in crate::segment) async fn reuse_recycled_file(&self, backend: &B, base_offset: u64) {
         let (before, files) = (self.inner().sealed.last().map(|last| last.bytes), &self.spec.open_files);
         let is_free = self.inner().bypass.kept_bytes(base_offset).is_none();
-        let Some(before) = before.filter(|_| is_free && self.inner().bypass.is_wanted) else { return };
+        let Some(before) = before.filter(|_| is_free && self.inner().recycles) else { return };
         files.recycled.wanted_at.set(Some(backend.now()));
         let fits = |recycled_file: &mut RecycledFile| {
-            (before / 2..=before + before / 4).contains(&recycled_file.bytes)
+            (before / 2..=before + EXCESS_BYTES_MAX.min(before / 4)).contains(&recycled_file.bytes)
         };
         let Some(recycled_file) = files.recycled.files.borrow_mut().extract_if(.., fits).next() else {
             return;

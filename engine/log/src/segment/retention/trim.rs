@@ -2,8 +2,7 @@
 //! are then deleted in throttled steps. A segment with any record at or above the log start offset is left
 //! untouched.
 
-use crate::segment::files::{FileKind, SegmentId};
-use crate::segment::retention::delete::remove_file;
+use crate::segment::files::SegmentId;
 use crate::segment::segments::{Inner, Segments};
 use flumen_io::IoBackend;
 use flumen_model::{Offset, Result};
@@ -39,13 +38,8 @@ impl<B: IoBackend> Segments<B> {
             to_delete
         };
         for Trimmed { base_offset, generation, .. } in to_delete {
-            let segment = SegmentId { base_offset, generation };
-            self.spec.open_files.forget(self.owner, segment);
-            // The index is deleted last: an index without its data file is harmless, whereas a data file
-            // without its index needs a repair.
-            for kind in [FileKind::Log, FileKind::Index] {
-                remove_file(backend, &self.spec.open_files, &self.path_of(segment, kind)).await?;
-            }
+            self.delete_files(backend, SegmentId { base_offset, generation }).await?;
+            self.spec.open_files.segments_deleted.update(|count| count + 1);
         }
         Ok(())
     }

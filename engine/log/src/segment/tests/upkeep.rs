@@ -181,9 +181,17 @@ fn a_large_file_is_truncated_in_steps_before_it_is_deleted() {
         }
         segments.flush(&backend, true, roll(45 << 20)).await.expect("space");
         segments.evict(usize::MAX);
-        let before = backend.now();
-        segments.trim(&backend, Offset(25)).await.expect("deletes");
-        assert!(backend.now().since(before).as_millis() >= 40, "two steps and their pauses");
+        segments.spec.open_files.deletions.update(10 << 20, 1);
+        let halfway = async {
+            backend.sleep(std::time::Duration::from_secs(2)).await;
+            let sizes = backend.world().files().into_iter().map(|(_, bytes)| bytes >> 20);
+            assert!((23..=26).contains(&sizes.max().expect("a file is left")));
+            // The pauses do not block the partition's flushes and checkpoints.
+            let before = backend.now();
+            segments.sync(&backend).await.expect("flushed");
+            assert!(backend.now().since(before).as_millis() < 100);
+        };
+        flumen_io::local::join2(segments.trim(&backend, Offset(25)), halfway).await.0.expect("deletes");
     });
     assert!(world.files().is_empty());
 }

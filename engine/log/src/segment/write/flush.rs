@@ -73,6 +73,7 @@ impl<B: IoBackend> Segments<B> {
             return Ok(done);
         }
         self.inner_mut().roll = Some(roll);
+        self.spec.open_files.recycled.written_at.set(backend.now());
         let mut left = self.inner().cache.pending_bytes() + WRITE_GROUP_BYTES_MAX as u64;
         let mut ahead = None;
         while left > 0 {

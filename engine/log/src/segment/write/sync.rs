@@ -78,6 +78,7 @@ impl<B: IoBackend> Segments<B> {
                         .map_err(|error| failed(&path, &error))?
                 }
             };
+            let _busy = self.spec.open_files.filesystem_work.enter(backend);
             file.sync_data().await.map_err(|error| failed(&path, &error))?;
         }
         let files = &self.spec.open_files;

@@ -3,6 +3,7 @@
 
 use super::*;
 use flumen_engine::compaction::{CompactionHoldReason, CompactionMetrics};
+use flumen_engine::stalls::StallCounts;
 use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
@@ -56,6 +57,10 @@ fn shard(number: u16) -> ShardReport {
         retention: RetentionStatus {
             held_bytes: BTreeMap::from([(HoldReason::Clock, 15)]),
             future_timestamp_partitions: 16,
+        },
+        stalls: StallCounts {
+            stalls: [0, 0, 2, 0, 1, 0],
+            times: [5, 0, 250, 10, 120, 0].map(Duration::from_millis),
         },
         compaction: CompactionMetrics {
             partitions: 17,

@@ -159,7 +159,7 @@ fn a_recycled_file_never_exposes_its_old_records() {
 
 #[test]
 fn recycled_files_expire_and_are_deleted_at_once_when_space_is_low() {
-    for (seconds, free) in [(21, None), (1, Some(2_500_000))] {
+    for (seconds, free) in [(6, None), (1, Some(2_500_000))] {
         run(&MemWorld::new(), 1, move |backend| async move {
             let fixture = with_spares(&backend).await;
             backend.world().set_free_space(free);

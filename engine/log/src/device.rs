@@ -1,0 +1,15 @@
+//! The counters through which the shards of one device share the pace of their background I/O.
+
+use std::sync::atomic::AtomicU64;
+
+/// The state that the shards of one device share. Times are in nanoseconds.
+#[derive(Debug, Default)]
+pub struct DeviceLoad {
+    /// The bytes of records that the shards appended in the last second.
+    pub(crate) append_rate: AtomicU64,
+    /// The time from which the next step of a deletion may run.
+    pub(crate) next_deletion: AtomicU64,
+    /// How far reads back off, and when a journal write was last slow.
+    pub(crate) read_backoff: AtomicU64,
+    pub(crate) slow_write_at: AtomicU64,
+}

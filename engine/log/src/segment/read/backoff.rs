@@ -1,0 +1,121 @@
+//! The backoff of disk reads. Consumers of old records read at full speed until small journal writes become slow. The
+//! backoff doubles with each slow write and decays with each fast one, so about three writes in a thousand stay slow.
+
+use crate::DeviceLoad;
+use flumen_io::Mono;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// Larger writes are slow by themselves.
+const SMALL_WRITE_BYTES: u64 = 32 << 10;
+/// A write is slow if it takes this long, and this many times as long as the device's fast writes.
+const SLOW_WRITE: Duration = Duration::from_millis(2);
+const SLOW_FACTOR: u32 = 4;
+/// The backoff at which reads are at their lowest rate, and the one after a single slow write.
+const FULL: u64 = 1 << 16;
+const FIRST: u64 = FULL / 8;
+const DECAY_DIVISOR: u64 = 512;
+/// The backoff ends this long after the last slow write. No read waits for longer.
+const EXPIRY: Duration = Duration::from_secs(3);
+/// The lowest rate rises by this multiple of the node's rate of appends, so that consumers still catch up.
+const BYTES_PER_APPENDED_BYTE: u64 = 4;
+
+/// One shard's part in the backoff of its device.
+#[derive(Default)]
+pub(crate) struct ReadBackoff {
+    device: RefCell<Arc<DeviceLoad>>,
+    /// Bytes per second; 0 disables the backoff.
+    rate_min: Cell<u64>,
+    /// It follows a faster write quickly, and slower ones over thousands of writes.
+    fast_write: Cell<Option<Duration>>,
+    next_read: Cell<Mono>,
+}
+
+impl ReadBackoff {
+    pub(crate) fn enable(&self, device: Arc<DeviceLoad>, rate_min: u64) {
+        self.device.replace(device);
+        self.rate_min.set(rate_min);
+    }
+
+    /// Takes the latency of a journal write. An update that a race between shards loses is harmless.
+    pub(crate) fn on_write(&self, bytes: u64, took: Duration, now: impl FnOnce() -> Mono) {
+        if bytes > SMALL_WRITE_BYTES {
+            return;
+        }
+        let (device, fast) = (self.device.borrow(), self.fast_write.get().unwrap_or(took));
+        self.fast_write.set(Some(if took < fast { fast - (fast - took) / 8 } else { fast + fast / 4096 }));
+        if took > SLOW_WRITE.max(fast * SLOW_FACTOR) {
+            let now = now();
+            device.read_backoff.store((2 * self.backoff(now)).clamp(FIRST, FULL), Relaxed);
+            device.slow_write_at.store(now.0, Relaxed);
+        } else if let backoff @ 1.. = device.read_backoff.load(Relaxed) {
+            device.read_backoff.store(backoff - backoff.div_ceil(DECAY_DIVISOR), Relaxed);
+        }
+    }
+
+    fn backoff(&self, now: Mono) -> u64 {
+        let device = self.device.borrow();
+        if now.since(Mono(device.slow_write_at.load(Relaxed))) < EXPIRY {
+            device.read_backoff.load(Relaxed)
+        } else {
+            0
+        }
+    }
+
+    /// Reserves the time for a read, and returns how long it must wait.
+    pub(super) fn reserve(&self, now: Mono, bytes: usize) -> Duration {
+        let (backoff, appends) = (self.backoff(now), self.device.borrow().append_rate.load(Relaxed));
+        if [backoff, appends, self.rate_min.get()].contains(&0) {
+            return Duration::ZERO;
+        }
+        let rate_min = self.rate_min.get().saturating_add(BYTES_PER_APPENDED_BYTE * appends);
+        let wait = self.next_read.get().since(now).min(EXPIRY);
+        self.next_read.set(
+            now.plus(wait + Duration::from_nanos(bytes as u64 * backoff / FULL * 1_000_000_000 / rate_min)),
+        );
+        wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const UNLIMITED: usize = 10_000;
+
+    /// The MiB that a shard may read in a second, some milliseconds after another shard has made these writes.
+    fn rate_after(writes_us: &[(usize, u64)], write_bytes: u64, append_rate: u64, later_ms: u64) -> usize {
+        let (device, [writer, reader]) = (
+            Arc::new(DeviceLoad { append_rate: append_rate.into(), ..DeviceLoad::default() }),
+            <[ReadBackoff; 2]>::default(),
+        );
+        [&writer, &reader].iter().for_each(|shard| shard.enable(device.clone(), 32 << 20));
+        for &(count, us) in writes_us {
+            (0..count).for_each(|_| writer.on_write(write_bytes, Duration::from_micros(us), || Mono(0)));
+        }
+        (0..UNLIMITED)
+            .take_while(|_| reader.reserve(Mono(later_ms * 1_000_000), MIB).as_millis() < 999)
+            .count()
+    }
+
+    #[test]
+    fn slow_writes_slow_down_the_reads_of_all_shards_but_never_below_the_producers() {
+        let slow = [(100, 200), (10, 5_000)];
+        assert_eq!([rate_after(&slow, 4096, 1, 0), rate_after(&slow, 4096, 100 << 20, 0)], [32, 432]);
+    }
+
+    #[test]
+    fn reads_recover_when_writes_are_fast_or_stop() {
+        assert_eq!(rate_after(&[(100, 200), (10, 5_000), (4_000, 200)], 4096, 1, 0), UNLIMITED);
+        assert_eq!(rate_after(&[(100, 200), (10, 5_000)], 4096, 1, 3_000), UNLIMITED);
+    }
+
+    #[test]
+    fn neither_a_slow_device_nor_large_writes_limit_reads() {
+        assert_eq!(rate_after(&[(100, 5_000), (100, 12_000)], 4096, 1, 0), UNLIMITED);
+        assert_eq!(rate_after(&[(100, 200), (10, 5_000)], 1 << 20, 1, 0), UNLIMITED);
+    }
+}
