@@ -144,6 +144,7 @@ pub(crate) fn keys() -> Vec<Key> {
     keys.extend(security());
     keys.extend(machine());
     keys.extend(topic());
+    keys.extend(client_limits());
     keys.extend(limits());
     keys.extend(disk_limits());
     keys
@@ -312,7 +313,7 @@ pub(super) fn topic_kind(setting: &Setting) -> &'static str {
     }
 }
 
-fn limits() -> Vec<Key> {
+fn client_limits() -> Vec<Key> {
     vec![
         key!("limits" "partitions_per_shard_max", Count, limits.partitions_per_shard_max,
             "Maximum number of partitions per shard. Each can use 16 KiB of memory."),
@@ -343,6 +344,11 @@ fn limits() -> Vec<Key> {
         key!("limits" "transactional_id_retention_ms", Duration, limits.transactional_id_retention_ms,
             "How long an unused transactional id is kept (Kafka's transactional.id.expiration.ms). At most \
              an hour while the ids are above 90% of their limit."),
+    ]
+}
+
+fn limits() -> Vec<Key> {
+    vec![
         key!("limits" "retention_grace_ms", Duration, limits.retention_grace_ms,
             "Time-based retention keeps a record for this long after it was appended, or for \
              retention.ms if that is shorter, so that consumers can read records with old timestamps. A \
