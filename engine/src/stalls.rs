@@ -40,7 +40,7 @@ impl StallStage {
     pub(crate) fn remedy(self) -> &'static str {
         match self {
             Self::Queueing => {
-                "producers send more than the shard commits; check its other stalls, or add nodes"
+                "the shard is overloaded or a transaction coordinator is slow; check each node's stalls"
             }
             Self::Checkpoint => "the journal was full; use a faster disk, or fewer partitions per shard",
             Self::Disk => "check the load and the health of this node's disk",
