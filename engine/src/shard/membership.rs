@@ -157,8 +157,11 @@ impl<B: IoBackend> Shard<B> {
         let is_fenced = progress.fence.is_some_and(|(ticket, _)| Some(ticket) == target.ticket)
             && driver.conf().is_of(&target.voters, &target.learners);
         if is_informed && may_act && !is_fenced {
+            let here =
+                view.partition(replica.log().raft_group()).and_then(|(_, placed)| placed.on(self.node));
+            let colocated = here.map(|replica| replica.id).filter(|id| *id != driver.id());
             let reached = driver
-                .reconfigure_toward(&target.voters, &target.learners)
+                .reconfigure_toward(&target.voters, &target.learners, colocated)
                 .then_some(target.ticket)
                 .flatten();
             progress.fence =

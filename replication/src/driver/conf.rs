@@ -39,9 +39,17 @@ impl Driver {
     /// replicates. All promotions and removals then happen in one change, except that a departing leader
     /// transfers its leadership first, so no election timeout is needed.
     ///
+    /// `colocated` is another replica on this leader's node. It does not vote beside the leader, since that node's
+    /// failure would then cost two votes: the next leader exchanges the two.
+    ///
     /// The caller guarantees that each id still has its original disk, because a removed id may be added
     /// again.
-    pub fn reconfigure_toward(&mut self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
+    pub fn reconfigure_toward(
+        &mut self,
+        voters: &[ReplicaId],
+        learners: &[ReplicaId],
+        colocated: Option<ReplicaId>,
+    ) -> bool {
         let (conf, own) = (self.conf().clone(), self.config.id);
         if conf.is_of(voters, learners) {
             return true;
@@ -60,7 +68,10 @@ impl Driver {
             self.transfer_leader_for(*next, LeaderChangeCause::Reassignment);
             return false;
         } else {
-            self.new_roles(voters, learners)
+            let mut roles = self.new_roles(voters, learners);
+            // A sole voter is the only replica that can take over.
+            roles.retain(|(id, role)| (Some(*id), *role) != (colocated, Role::Voter) || voters.len() == 1);
+            roles
         };
         let change = ConfChange { roles, leave: Leave::Auto };
         // The caller retries whatever is rejected now.

@@ -67,12 +67,37 @@ fn one_voter_becomes_three_in_one_change_however_late_the_third_is() {
     sim.elect_this(1);
     let mut seen = Vec::new();
     for turn in 0..200 {
-        sim.driver(1).reconfigure_toward(&ids([1, 2, 3]), &[]);
+        sim.driver(1).reconfigure_toward(&ids([1, 2, 3]), &[], None);
         sim.run_without(1, if turn < 100 { &[3] } else { &[] });
         seen.push(sim.driver(1).conf().voters.len());
     }
     seen.dedup();
     assert_eq!(seen, [1, 3]);
+}
+
+#[test]
+fn a_reassignment_between_the_shards_of_a_node_never_gives_that_node_two_votes() {
+    // Replicas 1 and 4 share a node.
+    for target in [ids([4, 5, 6]), ids([2, 4, 5]), ids([2, 3, 4]), ids([4])] {
+        let mut sim = Simulator::new(3);
+        (4..=6).for_each(|n| sim.create(id(n), Restored::joining()));
+        sim.elect_this(1);
+        let mut is_reached = false;
+        for n in (1..=6).cycle().take(600) {
+            let driver = sim.driver(n);
+            if driver.is_leader() {
+                is_reached = driver.reconfigure_toward(&target, &[], (n == 1).then_some(id(4)));
+                let voters = &driver.conf().voters;
+                let has_both = voters.contains(&id(1)) && voters.contains(&id(4));
+                assert!(
+                    target.len() == 1 || (voters.len() >= 3 && !has_both),
+                    "{voters:?} toward {target:?}"
+                );
+            }
+            sim.run(1);
+        }
+        assert!(is_reached, "{target:?}");
+    }
 }
 
 #[test]
