@@ -37,6 +37,7 @@ impl<B: IoBackend> Journal<B> {
             state.ring.started(start, header);
             state.stats.files += 1;
         }
+        self.file_started.notify_all();
         if let Some(slot) = start.surplus {
             self.delete_surplus_file(slot).await;
         }

@@ -4,6 +4,7 @@
 //! There is one write in flight at a time, and no timer on the append path. A failed write is never retried,
 //! and nothing is acknowledged after it.
 
+use flumen_io::local::Notify;
 use flumen_io::{Access, Buf, Durability, File, IoBackend, Mono};
 use flumen_model::node::limits::{BLOCK_BYTES, ORDINARY_BATCH_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Code, Error, Lsn, Result};
@@ -50,6 +51,8 @@ pub struct Journal<B: IoBackend> {
     pub(super) spec: JournalSpec,
     pub(super) files: RefCell<Vec<Option<B::File>>>,
     pub(super) state: RefCell<State>,
+    /// Notified when a free file is taken, which a mark can cause without any append.
+    pub(crate) file_started: Notify,
 }
 
 pub(super) struct State {
@@ -140,6 +143,7 @@ impl<B: IoBackend> Journal<B> {
             spec,
             files: RefCell::new(files),
             state: RefCell::new(state),
+            file_started: Notify::new(),
         };
         journal.begin_file().await?;
         Ok(journal)

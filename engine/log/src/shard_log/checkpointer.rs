@@ -7,7 +7,7 @@ use crate::journal::{Frame, FrameKind, frame_bytes};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::RaftGroupState;
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_io::local::timeout;
+use flumen_io::local::{select2, timeout};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{RaftGroupId, Result};
@@ -57,7 +57,7 @@ impl<B: IoBackend> ShardLog<B> {
             let is_done =
                 self.journal.free_files() >= self.free_files_wanted() || !self.free_oldest(&events).await?;
             if is_done && self.due.borrow().is_empty() && !self.closing.get() {
-                self.checkpoint_wake.notified().await;
+                select2(self.checkpoint_wake.notified(), self.journal.file_started.notified()).await;
             }
         }
         Ok(())

@@ -231,3 +231,28 @@ fn checkpoint_concurrency_rises_when_the_journal_fills_and_descriptors_allow() {
         });
     }
 }
+
+#[test]
+fn a_file_is_freed_when_the_mark_of_an_idle_journal_starts_the_next_one() {
+    run(&MemWorld::new(), 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
+        let (shard, mut started_by_marks) = (&recovered.log, 0);
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
+        drop(backend.spawn(shard.clone().run_checkpointer(Rc::new(NoopEngine))));
+        while shard.journal().current_seq() < 12 {
+            for _ in 0..=backend.entropy() % 2 {
+                shard.checkpoint(&log, &NoopEngine).await.expect("space");
+                shard.written().await;
+            }
+            let before = shard.journal().current_seq();
+            if freed(&backend, shard).await > 0 {
+                started_by_marks += shard.journal().current_seq() - before;
+            }
+            assert!(shard.journal().free_files() >= JOURNAL_FILES / 2);
+        }
+        assert!(started_by_marks > 0);
+        shard.close();
+        writer.await.expect("the disk is healthy");
+    });
+}
