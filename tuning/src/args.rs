@@ -1,8 +1,9 @@
 //! The command-line arguments of `flumen tune`.
 
 use crate::probe::Effort;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use flumen_model::units;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -29,6 +30,75 @@ pub enum TuneCommand {
     Check(CheckArgs),
     /// Benchmark the disk under a directory and loopback TCP, and save the results there as a device profile.
     Probe(ProbeArgs),
+    /// Show the kernel settings that `apply` would change, and why.
+    Plan(PlanArgs),
+    /// Change kernel settings until the next reboot, and record their old values. Needs root.
+    Apply(PlanArgs),
+    /// Restore the settings that `apply` changed, except those that another program has changed since.
+    Undo(RootArgs),
+}
+
+/// What the tuner optimizes.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TuneProfile {
+    /// Fast wake-ups, at the cost of power.
+    Latency,
+    /// Large buffers, with interrupts on all CPUs.
+    Throughput,
+}
+
+/// A group of kernel settings.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TuneArea {
+    /// The frequency governor, idle states and NUMA balancing.
+    Cpu,
+    /// The affinity of network interrupts.
+    Irq,
+    /// The block layer of the data directory's disks.
+    Disk,
+    /// Backlogs and TCP.
+    Network,
+    /// The kernel's limits on open files and memory mappings.
+    Limits,
+}
+
+fn cpu_list(text: &str) -> Result<BTreeSet<u16>, &'static str> {
+    crate::check::cpu::parse_list(text).ok_or("must be a list of CPUs, such as 2-7,10")
+}
+
+/// `flumen tune plan` and `flumen tune apply`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+The settings affect all programs on the machine. Exit codes: 0 done, 1 the kernel refused a change, 74 the
+undo log in /var/lib/flumen-tune is unusable.
+
+Examples:
+  flumen tune plan --profile latency --cores 2-7
+  flumen tune apply --profile throughput --data /mnt/nvme/flumen --skip irq")]
+pub struct PlanArgs {
+    /// What to optimize.
+    #[arg(long, value_enum, default_value = "latency")]
+    pub profile: TuneProfile,
+    /// The data directory, whose disks are tuned. It need not exist yet.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/flumen")]
+    pub data: PathBuf,
+    /// The node's `cores` setting. The latency profile moves network interrupts to the other CPUs.
+    #[arg(long, value_name = "LIST", value_parser = cpu_list)]
+    pub cores: Option<BTreeSet<u16>>,
+    /// Leave these groups of settings untuned.
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "AREA")]
+    pub skip: Vec<TuneArea>,
+    /// The machine.
+    #[command(flatten)]
+    pub machine: RootArgs,
+}
+
+/// `flumen tune undo`
+#[derive(Args, Clone, Debug)]
+pub struct RootArgs {
+    /// Use /proc, /sys and the undo log below this directory instead of /.
+    #[arg(long, value_name = "DIR", default_value = "/")]
+    pub root: PathBuf,
 }
 
 /// `flumen tune check`

@@ -1,13 +1,13 @@
 //! `tune check`: all findings for one machine and data directory. It only reads. Each submodule reads and
 //! evaluates one part of the machine.
 
-mod cpu;
+pub(crate) mod cpu;
 mod disk;
 mod filesystem;
 mod kernel;
 mod limits;
 mod memory;
-mod net;
+pub(crate) mod net;
 pub(crate) mod pressure;
 
 use crate::device::{self, Disk, Mount};

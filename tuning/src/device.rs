@@ -93,6 +93,11 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
+    /// Hypervisors and loop devices report a default, which says nothing about the underlying disk.
+    pub(crate) fn is_rotating(&self, root: &Root) -> bool {
+        self.kind() == DiskKind::Real && self.text(root, "queue/rotational").as_deref() == Some("1")
+    }
+
     /// A file below the disk's directory: `queue/scheduler`.
     pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.sys.join(file)

@@ -1,6 +1,6 @@
 //! `flumen tune`: machine checks and benchmarks. `tune check` evaluates the machine's configuration and
 //! suggests manual fixes. `tune probe` benchmarks the disk and loopback TCP and saves a device profile.
-//! Neither changes any setting.
+//! Only `tune apply` and `tune undo` change settings.
 #![forbid(unsafe_code)]
 
 mod args;
@@ -12,8 +12,9 @@ mod profile;
 mod root;
 mod run;
 mod table;
+mod tuner;
 
-pub use args::{CheckArgs, ProbeArgs, TuneArgs, TuneCommand};
+pub use args::{CheckArgs, PlanArgs, ProbeArgs, RootArgs, TuneArea, TuneArgs, TuneCommand, TuneProfile};
 pub use check::{LiveFacts, Space, check};
 pub use item::{Item, Report, SCHEMA, Verdict};
 pub use probe::stats::{Bandwidth, Percentiles, Samples, Series};

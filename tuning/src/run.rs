@@ -5,13 +5,13 @@ use crate::check::{LiveFacts, check};
 use crate::probe::probe;
 use crate::profile::{Profile, save_profile};
 use crate::root::Root;
-use crate::table;
+use crate::{table, tuner};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
-/// sysexits' EX_IOERR: the disk could not be measured.
+/// sysexits' EX_IOERR: the disk could not be measured, or the undo log is unusable.
 const EXIT_IO: u8 = 74;
 
 /// Runs `flumen tune` and returns the exit code. With `json`, standard output is one JSON document.
@@ -19,6 +19,9 @@ pub fn run(args: &TuneArgs, json: bool) -> u8 {
     match &args.command {
         TuneCommand::Check(args) => run_check(args, json),
         TuneCommand::Probe(args) => run_probe(args, json),
+        TuneCommand::Plan(args) => tuner::run_plan(args, json),
+        TuneCommand::Apply(args) => tuner::run_apply(args, json),
+        TuneCommand::Undo(args) => tuner::run_undo(args, json),
     }
 }
 
@@ -110,18 +113,18 @@ fn render_results(profile: &Profile) -> String {
     out
 }
 
-fn pretty(value: &impl Serialize) -> String {
+pub(crate) fn pretty(value: &impl Serialize) -> String {
     let mut text = serde_json::to_string_pretty(value).expect("plain values become JSON");
     text.push('\n');
     text
 }
 
 /// Ignores a closed pipe, as with `| head`.
-fn print(text: &str) {
+pub(crate) fn print(text: &str) {
     let _ = io::stdout().lock().write_all(text.as_bytes());
 }
 
-fn report_error(error: &io::Error) -> u8 {
+pub(crate) fn report_error(error: &io::Error) -> u8 {
     let _ = writeln!(io::stderr().lock(), "error: {error}");
     EXIT_IO
 }

@@ -3,10 +3,11 @@
 use crate::device::Disk;
 use crate::item::{Item, Verdict};
 use crate::root::Root;
+use std::collections::BTreeSet;
 
 /// A longer exit latency is significant compared with a durable write of about 100 µs.
-const EXIT_LATENCY_US_MAX: i64 = 20;
-const CPUS: &str = "/sys/devices/system/cpu";
+pub(crate) const EXIT_LATENCY_US_MAX: i64 = 20;
+pub(crate) const CPUS: &str = "/sys/devices/system/cpu";
 
 /// The number of CPUs in this process's affinity mask, which a cgroup or `taskset` may have restricted.
 pub(crate) fn count(root: &Root) -> usize {
@@ -22,15 +23,19 @@ fn allowed(root: &Root) -> Option<usize> {
     list_len(status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?.trim())
 }
 
-/// The number of CPUs in a list such as `0-3,8`.
 fn list_len(list: &str) -> Option<usize> {
-    let mut count = 0;
+    parse_list(list).map(|cpus| cpus.len())
+}
+
+/// Parses a list of CPUs such as `0-3,8`.
+pub(crate) fn parse_list(list: &str) -> Option<BTreeSet<u16>> {
+    let mut cpus = BTreeSet::new();
     for part in list.split(',').filter(|part| !part.is_empty()) {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
-        let (from, to): (usize, usize) = (from.trim().parse().ok()?, to.trim().parse().ok()?);
-        count += (to + 1).checked_sub(from)?;
+        let (from, to): (u16, u16) = (from.trim().parse().ok()?, to.trim().parse().ok()?);
+        cpus.extend((from <= to).then_some(from..=to)?);
     }
-    Some(count)
+    Some(cpus)
 }
 
 /// The CPU findings.

@@ -27,9 +27,7 @@ fn identity(root: &Root, disk: &Disk) -> Item {
         "solid state",
         "A node constantly issues small durable writes, each of which takes milliseconds on a rotating disk.",
     );
-    // Hypervisors and loop devices report a default here, which says nothing about the underlying disk.
-    let rotating =
-        disk.kind() == DiskKind::Real && disk.text(root, "queue/rotational").as_deref() == Some("1");
+    let rotating = disk.is_rotating(root);
     let blocks = format!(
         "blocks {}/{}",
         disk.text(root, "queue/logical_block_size").unwrap_or_else(|| "?".into()),

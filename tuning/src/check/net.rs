@@ -4,7 +4,7 @@ use crate::item::{Item, Verdict};
 use crate::root::Root;
 
 /// The node's listen backlog. The kernel silently caps it at somaxconn.
-const BACKLOG: i64 = 4096;
+pub(crate) const BACKLOG: i64 = 4096;
 
 /// The network findings.
 pub(super) fn items(root: &Root) -> Vec<Item> {
