@@ -1,4 +1,4 @@
-# Alerting rules, for the rule_files of a Prometheus that scrapes the nodes as the job "flumen". See docs/metrics.md and docs/trouble.md.
+# Alerting rules, for the rule_files of a Prometheus that scrapes the nodes as the job "flumen". See docs/metrics.md and docs/runbook.md.
 groups:
   - name: flumen
     rules:
@@ -86,7 +86,7 @@ groups:
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_append_duration_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has a p99 produce latency above 100 ms: check its disk"}
+        annotations: {summary: "{{ $labels.instance }} has a p99 produce latency above 100 ms: flumen top"}
       - alert: FlumenGroupLags
         expr: flumen_group_lag_seconds > 900
         for: 5m
@@ -133,3 +133,50 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} keeps refusing logins or TLS handshakes: its log names the clients"}
+      - alert: FlumenDiskLow
+        expr: min by (instance) (flumen_disk_free_bytes / flumen_disk_size_bytes) < 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The disk of {{ $labels.instance }} is over 90% full: flumen top"}
+      - alert: FlumenDiskFilling
+        expr: min by (instance) (flumen_disk_time_until_full_seconds) < 4 * 3600
+        for: 15m
+        labels: {severity: critical}
+        annotations: {summary: "The disk of {{ $labels.instance }} will be full within 4 hours: flumen top"}
+      - alert: FlumenSlowDisk
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_journal_write_duration_seconds_bucket[5m]))) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Durable writes on {{ $labels.instance }} have a p99 above 50 ms: check its disk"}
+      - alert: FlumenSlowFollowers
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_ack_stage_duration_seconds_bucket{stage="followers"}[5m]))) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} waits over 50 ms for its followers at p99: flumen top"}
+      - alert: FlumenElections
+        # Silence it during a rolling restart or a rebalancing that takes longer.
+        expr: sum by (job) (rate(flumen_elections_total[5m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "Leaders keep changing: the nodes' logs name the cause"}
+      - alert: FlumenReassignmentSlow
+        expr: max by (job) (flumen_partitions_reassigning) > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations: {summary: "Reassignments have been running for 6 hours: flumen cluster status"}
+      - alert: FlumenTopicErrors
+        expr: sum by (job, topic) (rate(flumen_topic_errors_total[5m])) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Requests for {{ $labels.topic }} keep failing: flumen client list --topic={{ $labels.topic }}"}
+      - alert: FlumenQueueBacklog
+        # Raise it for a queue with queue.delay.ms.
+        expr: max by (job, queue) (flumen_queue_oldest_age_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The queue {{ $labels.queue }} has a record that is over 15 minutes old: flumen queue stats"}
+      - alert: FlumenDeadLetters
+        expr: sum by (job, queue) (flumen_queue_dead_letter_records) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The queue {{ $labels.queue }} has dead-letter records: flumen queue dead-letters"}

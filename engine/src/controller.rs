@@ -8,6 +8,7 @@
 mod features;
 mod liveness;
 mod security;
+mod settings;
 mod topics;
 
 pub(crate) use features::check_known;

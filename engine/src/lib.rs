@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ack;
+pub mod activity;
 pub mod backup;
 mod compacted_chunk;
 pub mod compaction;

@@ -1,17 +1,13 @@
 //! Connection metrics of one shard, in counters that are local to its core. Only the metrics endpoint reads
 //! them. They use no clock, and memory for client names is bounded.
 
+use flumen_model::node::latency::LatencyHistogram;
 use flumen_model::node::limits::CLOSED_NAMES_MAX;
 use flumen_model::{Code, Error, Offset};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of latency buckets; the last one has no upper bound.
-pub const BUCKETS: usize = 40;
-/// The upper bound of the first bucket, in microseconds. The bounds go 32, 48, 64, 96, 128 and so on, to 16.8
-/// s.
-const FIRST_US: u64 = 32;
 /// The label for client software names beyond the limit.
 const OTHERS: &str = "other";
 
@@ -20,52 +16,6 @@ const OTHERS: &str = "other";
 pub fn unread(committed_offset: Offset, log_start: Offset, high_watermark: Offset) -> (Offset, u64) {
     let next = committed_offset.max(log_start);
     (next, high_watermark.0.saturating_sub(next.0))
-}
-
-/// A latency histogram.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LatencyHistogram {
-    /// The number of samples in each bucket.
-    pub buckets: [u64; BUCKETS],
-    /// The sum of all samples, in nanoseconds.
-    pub sum_ns: u64,
-}
-
-impl Default for LatencyHistogram {
-    fn default() -> LatencyHistogram {
-        LatencyHistogram { buckets: [0; BUCKETS], sum_ns: 0 }
-    }
-}
-
-impl LatencyHistogram {
-    /// A bucket's upper bound in microseconds; `None` for the last bucket.
-    pub fn bound_us(bucket: usize) -> Option<u64> {
-        let octave = FIRST_US << (bucket / 2);
-        (bucket + 1 < BUCKETS).then_some(octave + (bucket as u64 % 2) * octave / 2)
-    }
-
-    /// Adds another histogram.
-    fn add(&mut self, other: &LatencyHistogram) {
-        self.sum_ns = self.sum_ns.wrapping_add(other.sum_ns);
-        self.buckets.iter_mut().zip(other.buckets).for_each(|(own, more)| *own += more);
-    }
-
-    /// Records a sample.
-    pub fn count(&mut self, time: Duration) {
-        let ns = time.as_nanos() as u64;
-        // Upper bounds are inclusive.
-        let us = ns.saturating_sub(1) / 1000;
-        let bucket = match us < FIRST_US {
-            true => 0,
-            false => {
-                let octave = us.ilog2();
-                let upper_half = (us >> (octave - 1)) & 1;
-                1 + 2 * (octave - FIRST_US.ilog2()) as usize + upper_half as usize
-            }
-        };
-        self.buckets[bucket.min(BUCKETS - 1)] += 1;
-        self.sum_ns = self.sum_ns.wrapping_add(ns);
-    }
 }
 
 /// The stages of an append, from request to response.
@@ -183,17 +133,6 @@ pub struct ConnectionMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_sample_falls_into_the_first_bucket_whose_bound_is_not_below_it() {
-        for ns in [0, 1, 31_999, 32_000, 32_001, 48_000, 48_001, 64_000, 300_000, 1_000_001, 16_777_216_001] {
-            let mut times = LatencyHistogram::default();
-            times.count(Duration::from_nanos(ns));
-            let found = times.buckets.iter().position(|count| *count == 1);
-            let fits = |bucket| LatencyHistogram::bound_us(bucket).is_none_or(|bound| ns <= bound * 1000);
-            assert_eq!(found, (0..BUCKETS).find(|bucket| fits(*bucket)), "{ns} ns");
-        }
-    }
 
     #[test]
     fn lag_counts_only_records_that_still_exist() {

@@ -4,6 +4,7 @@
 //! arrival and its acknowledgement.
 
 mod acquire;
+mod activity;
 mod apply_metadata;
 mod backfill;
 mod boot;
@@ -24,6 +25,7 @@ mod membership;
 mod metadata_follower;
 mod min_insync;
 mod preferred_leader;
+mod queue_depth;
 mod read;
 mod replace;
 mod replica_report;
@@ -32,6 +34,7 @@ mod retention;
 mod retire;
 mod roles;
 mod scrub;
+mod settings;
 mod share_maintenance;
 mod snapshot;
 mod stalls;
@@ -39,6 +42,7 @@ mod status;
 mod stored_offsets;
 mod transactions;
 
+use crate::activity::Traffic;
 use crate::stalls::StallRecorder;
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
@@ -99,6 +103,9 @@ pub struct Shard<B: IoBackend> {
     node: NodeId,
     id: ShardId,
     pub(crate) limits: Limits,
+    settings: settings::LiveSettings,
+    activity: activity::ActivityState,
+    queue_depths: queue_depth::QueueDepths,
     pub(crate) topic_defaults: TopicSettings,
     pub(crate) log: Rc<ShardLog<B>>,
     /// What recovery found of Raft groups that it could not restore.
@@ -172,7 +179,7 @@ impl<B: IoBackend> Shard<B> {
         self.node
     }
 
-    /// The node's limits.
+    /// The limits with which the node started. Read a [live setting](flumen_model::node::live) from [`Shard::live`].
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
@@ -333,7 +340,9 @@ impl<B: IoBackend> Shard<B> {
         let bytes = batch.len();
         let now = self.timestamp();
         let full = self.prepare_append(&partition);
+        let traffic = Traffic::produced(&batch);
         if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
+            self.count_traffic(raft_group, traffic);
             self.mark_dirty(&*partition);
             self.unflushed_bytes.set(self.unflushed_bytes.get() + frame_bytes(bytes));
             if self.unflushed_bytes.get() > UNFLUSHED_BYTES_MAX {

@@ -1,6 +1,7 @@
 //! The stall recorder: it splits the time of each slow ack into stages, and keeps their totals and the slowest
-//! ack. A fast ack costs three clock readings.
+//! ack. A fast ack costs three clock readings, and is only counted in histograms.
 
+use crate::activity::Latencies;
 use flumen_io::Mono;
 use flumen_io::local::Notify;
 use flumen_log::BusyPeriods;
@@ -84,7 +85,10 @@ pub struct StallCounts {
 /// The stall recorder of one shard.
 pub(crate) struct StallRecorder {
     clock: Box<dyn Fn() -> Mono>,
-    pub(crate) threshold: Duration,
+    /// Zero records no stalls.
+    pub(crate) threshold: Cell<Duration>,
+    /// The stages of all acks.
+    pub(crate) latencies: RefCell<Latencies>,
     journal_full: Rc<BusyPeriods>,
     filesystem_work: Rc<BusyPeriods>,
     /// When a timer was overdue.
@@ -106,7 +110,8 @@ impl StallRecorder {
     ) -> StallRecorder {
         StallRecorder {
             clock,
-            threshold,
+            threshold: Cell::new(threshold),
+            latencies: RefCell::default(),
             journal_full,
             filesystem_work,
             pauses: BusyPeriods::default(),
@@ -131,6 +136,10 @@ impl StallRecorder {
         }
     }
 
+    pub(crate) fn is_stall(&self, time: Duration) -> bool {
+        time >= self.threshold.get() && !self.threshold.get().is_zero()
+    }
+
     pub(crate) fn record(&self, stall: Stall) {
         let mut counts = self.counts.borrow_mut();
         counts.stalls[stall.longest_stage() as usize] += 1;
@@ -152,10 +161,16 @@ pub(crate) struct AckTimer {
 }
 
 impl AckTimer {
-    /// Records the append if it was slow, whether it has succeeded or not.
+    /// Records the append, whether it has succeeded or not.
     pub(crate) fn finish(self) {
         let now = (self.recorder.clock)();
-        if now.since(self.received) >= self.recorder.threshold {
+        let (mut latencies, persisted) =
+            (self.recorder.latencies.borrow_mut(), self.persisted.unwrap_or(now));
+        latencies.ack.count_ns(now.0.saturating_sub(self.received.0));
+        latencies.queueing.count_ns(self.proposed.0.saturating_sub(self.received.0));
+        latencies.disk.count_ns(persisted.0.saturating_sub(self.proposed.0));
+        latencies.followers.count_ns(now.0.saturating_sub(persisted.0));
+        if self.recorder.is_stall(now.since(self.received)) {
             self.recorder.record(Stall { partition: Some(self.partition), times: self.stages(now) });
         }
     }

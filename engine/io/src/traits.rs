@@ -153,6 +153,11 @@ pub trait IoBackend: Clone + 'static {
     /// Whether this core may spin; false on shared cores and in simulation.
     fn dedicated(&self) -> bool;
 
+    /// The CPU time of this core's thread; `None` in simulation.
+    fn cpu_time(&self) -> Option<Duration> {
+        None
+    }
+
     /// The number of `io_uring_enter` calls on this core; `None` if the backend does not count them.
     fn io_uring_enters(&self) -> Option<u64> {
         None

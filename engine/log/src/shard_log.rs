@@ -260,6 +260,12 @@ impl<B: IoBackend> ShardLog<B> {
         self.budget.backoff.enable(device.clone(), self.spec.limits.read_bytes_per_second_min);
     }
 
+    /// Changes the rate limits of deletions and reads.
+    pub fn set_rate_limits(&self, limits: &Limits) {
+        self.space.deletion_rate.set(Some(limits.deletion_bytes_per_second));
+        self.budget.backoff.rate_min.set(limits.read_bytes_per_second_min);
+    }
+
     /// The journal, for its metrics.
     pub fn journal(&self) -> &Journal<B> {
         &self.journal

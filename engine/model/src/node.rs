@@ -5,7 +5,9 @@
 pub mod cleaner;
 pub mod compaction_report;
 pub mod keyless;
+pub mod latency;
 pub mod limits;
+pub mod live;
 pub mod topic;
 pub mod transaction_report;
 pub mod transactions;

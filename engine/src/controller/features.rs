@@ -108,15 +108,19 @@ impl<B: IoBackend> Controller<B> {
     /// # Errors
     /// As [`Controller::finalize`].
     pub async fn enable_reassignments(&self, replaces: bool) -> Result<()> {
-        let features = Feature::Reassignments as u64;
-        let view = self.metadata.read(Metadata::view)?;
-        if !view.is_cluster() {
+        if !self.metadata.read(Metadata::view)?.is_cluster() {
             return Err(Error::new(
                 Code::InvalidRequest,
                 "this node is standalone; start it with --peer, and other nodes with --join",
             ));
         }
-        if !view.has_reassignments() {
+        self.finalize_despite_outage(Feature::Reassignments, replaces).await
+    }
+
+    /// Finalizes a feature by the rules of [`Controller::enable_reassignments`].
+    pub(super) async fn finalize_despite_outage(&self, feature: Feature, replaces: bool) -> Result<()> {
+        let (features, view) = (feature as u64, self.metadata.read(Metadata::view)?);
+        if view.features() & features == 0 {
             let is_exempt = |node: &Node| {
                 replaces || self.features_of(node.id).is_some_and(|known| known & features != 0)
             };

@@ -94,7 +94,14 @@ impl<B: IoBackend> Shard<B> {
         gone.retain(|one| !retired.iter().any(|retired| retired.is(one)));
         let unknown: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.raft_group())).collect();
         self.keep_unknown_partitions(&unknown, view.is_cluster())?;
+        self.forget_traffic(
+            before.topics_changed_from(&view).filter(|topic| view.topic_by_id(topic.id).is_none()),
+        );
+        let has_new_settings = view.settings() != before.settings();
         *self.view.borrow_mut() = view;
+        if has_new_settings {
+            self.apply_settings();
+        }
         for partition in gone {
             self.remove_partition(&partition, &partition.topic_deleted());
             self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());

@@ -246,8 +246,12 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         let time_at = |rate: u64| Duration::from_micros(bytes as u64 * 1_000_000 / rate.max(1));
-        let paced =
-            self.catch_up.paced_until.get().max(began).plus(time_at(self.limits.catch_up_bytes_per_second));
+        let paced = self
+            .catch_up
+            .paced_until
+            .get()
+            .max(began)
+            .plus(time_at(self.live().limits.catch_up_bytes_per_second));
         self.catch_up.paced_until.set(paced);
         while !self.is_stopping(partition) && !blocks_partition(partition) {
             let until = self

@@ -174,6 +174,9 @@ impl<B: IoBackend> Shard<B> {
             recovered.log.journal().allow_large_appends();
         }
         let shard = Shard {
+            settings: super::settings::LiveSettings::new(&limits),
+            activity: super::activity::ActivityState::new(backend.now(), backend.wall_ms()),
+            queue_depths: Default::default(),
             stalls: super::stalls::recorder(backend.clone(), &recovered.log, &limits),
             backend,
             node: config.node,

@@ -63,6 +63,7 @@ impl<B: IoBackend> Shard<B> {
         let (mut is_failing, mut next_stall_log) = (false, self.backend.now());
         while !self.closing.get() {
             let seen = self.log.check_disk_space().await;
+            seen.iter().for_each(|free| self.record_free_space(*free));
             self.update_free_space();
             self.report_load_to_cleaners();
             self.log_stalls(&mut next_stall_log);

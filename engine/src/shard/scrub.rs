@@ -24,14 +24,14 @@ const TRIES_MAX: u32 = 10;
 impl<B: IoBackend> Shard<B> {
     /// Runs the scrubber until the shard shuts down. For cluster members only.
     pub async fn run_scrubber(self: Rc<Self>) {
-        let every = Duration::from_millis(self.limits.scrub_interval_ms);
-        let (mut pause, mut since) = (every / FIRST_PASS_DIVISOR, self.backend.now());
-        while !every.is_zero() && !self.closing.get() {
+        let (mut divisor, mut since) = (FIRST_PASS_DIVISOR, self.backend.now());
+        while !self.closing.get() {
             self.backend.sleep(RETRY_INTERVAL).await;
-            if self.backend.now().since(since) < pause {
+            let every = Duration::from_millis(self.live().limits.scrub_interval_ms);
+            if every.is_zero() || self.backend.now().since(since) < every / divisor {
                 continue;
             }
-            (pause, since) = (every, self.backend.now());
+            (divisor, since) = (1, self.backend.now());
             // Skip sole replicas: corruption would make them read-only, and could not be repaired.
             let replicated = self.partitions().into_iter().filter(|one| !is_sole_replica(&one.log));
             let mut ends: Vec<_> = replicated.map(|one| (one.raft_group(), one.high_watermark())).collect();
@@ -53,6 +53,7 @@ impl<B: IoBackend> Shard<B> {
         while let Ok(from) = self.partition(raft_group).map(|partition| partition.log_start().max(next))
             && from < end
             && tries < TRIES_MAX
+            && self.live().limits.scrub_interval_ms > 0
             && !self.closing.get()
         {
             let pause = match self.records_within(&budget, raft_group, (from, end)).await {

@@ -30,11 +30,7 @@ pub(super) fn recorder<B: IoBackend>(backend: B, log: &ShardLog<B>, limits: &Lim
 impl<B: IoBackend> Shard<B> {
     /// The ack of a batch that is about to be proposed. It is recorded as a stall if it comes long after `received`.
     pub fn timed_ack(&self, sink: Rc<dyn AckSink>, slot: u64, partition: RaftGroupId, received: Mono) -> Ack {
-        Ack {
-            sink,
-            slot,
-            timer: (!self.stalls.threshold.is_zero()).then(|| self.stalls.start(partition, received)),
-        }
+        Ack { sink, slot, timer: Some(self.stalls.start(partition, received)) }
     }
 
     /// The stalls since the shard started.
@@ -46,10 +42,13 @@ impl<B: IoBackend> Shard<B> {
     /// meanwhile would look fast.
     pub(super) async fn watch_core(&self) {
         let (recorder, backend) = (&self.stalls, &self.backend);
-        let tick = (recorder.threshold / TICKS_PER_THRESHOLD).min(WATCHED_FOR);
         while !self.closing.get() {
             recorder.appended.notified().await;
             while !self.closing.get() && backend.now().since(recorder.last_append.get()) < WATCHED_FOR {
+                let tick = match recorder.threshold.get() {
+                    Duration::ZERO => WATCHED_FOR,
+                    threshold => (threshold / TICKS_PER_THRESHOLD).min(WATCHED_FOR),
+                };
                 let due = backend.now().plus(tick);
                 recorder.pauses.begin(due);
                 backend.sleep(tick).await;
@@ -57,7 +56,7 @@ impl<B: IoBackend> Shard<B> {
                 let mut times = StageTimes::default();
                 times[StallStage::Core as usize] = backend.now().since(due);
                 let pause = Stall { partition: None, times };
-                if pause.total() >= recorder.threshold {
+                if recorder.is_stall(pause.total()) {
                     recorder.record(pause);
                 }
             }

@@ -3,6 +3,7 @@
 
 use super::Shard;
 use super::backfill::blocks_partition;
+use crate::Partition;
 use crate::metadata::node_of_state_replica;
 use crate::raft_replica::{RaftReplica, Role};
 use crate::retention::Mismatch;
@@ -12,7 +13,7 @@ use flumen_replication::{Driver, ReplicaId};
 use std::collections::BTreeMap;
 
 /// Partitions that a scan visits before it yields the core.
-const SCAN_PARTITIONS: usize = 128;
+pub(super) const SCAN_PARTITIONS: usize = 128;
 
 /// The replication status of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,10 +59,29 @@ pub struct ReplicaLag {
 impl<B: IoBackend> Shard<B> {
     /// The current replication status.
     pub fn status(&self) -> ShardStatus {
+        let mut status = self.status_without_partitions();
+        self.partitions.borrow().values().for_each(|partition| status.add(&**partition));
+        status
+    }
+
+    /// Like [`Shard::status`], without holding up the core. It also shows each partition to `visit`.
+    pub async fn scan_status(&self, mut visit: impl FnMut(&Partition<B>)) -> ShardStatus {
+        let (mut status, all) =
+            (self.status_without_partitions(), Vec::from_iter(self.partitions.borrow().keys().copied()));
+        for some in all.chunks(SCAN_PARTITIONS) {
+            for partition in some.iter().filter_map(|raft_group| self.partition(*raft_group).ok()) {
+                status.add(&*partition);
+                visit(&partition);
+            }
+            self.backend.yield_now().await;
+        }
+        status
+    }
+
+    fn status_without_partitions(&self) -> ShardStatus {
         let security_version = self.with_view(|view| view.security().version());
         let mut status =
             ShardStatus { heartbeats: self.heartbeats.get(), security_version, ..ShardStatus::default() };
-        self.partitions().iter().for_each(|partition| status.add(&**partition));
         self.internal_replicas().for_each(|replica| status.add_followers(replica));
         if let Some(controller) = self.controller() {
             let active = self.leader_of(RaftGroupId::METADATA);

@@ -14,6 +14,7 @@ pub(crate) mod flat;
 mod node;
 pub(crate) mod paged;
 mod placement;
+mod settings;
 mod snapshot;
 mod standalone;
 mod state_replica;
@@ -28,6 +29,7 @@ pub use availability::Availability;
 pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use factor::ReplicationFactor;
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
+pub use settings::{SettingOverrides, SettingsChange};
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
     InitialReplicas, Partition, PartitionReassignment, PartitionRef, Places, Replica, Replicas, ShardAddress,
@@ -50,6 +52,8 @@ pub const FEATURE_REASSIGNMENTS: u64 = 128;
 /// The finalized feature for the security tables. Initializing them finalizes it, also on a standalone node, so
 /// that a cluster which grows from that node admits no release without them.
 pub const FEATURE_SECURITY: u64 = 2048;
+/// The feature bit of live settings. The first override sets it, also on a standalone node.
+pub const FEATURE_LIVE_SETTINGS: u64 = 16384;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +84,8 @@ pub enum Outcome {
         /// The ACLs that the change deleted.
         deleted_acls: Vec<Acl>,
     },
+    /// The live settings changed.
+    SettingsChanged,
     /// The command was a duplicate and changed nothing.
     Unchanged,
 }

@@ -57,7 +57,7 @@ impl<'a> Resource<'a> {
 
     /// The error for a denied operation. It does not name the resource: a client that addressed a topic by its id
     /// must not learn the name, and one request may be denied for thousands of resources.
-    pub(crate) fn denied(self, operation: Operation) -> Error {
+    pub fn denied(self, operation: Operation) -> Error {
         let (code, object) = match self {
             Resource::Topic(_) => (Code::TopicAuthorizationFailed, "this topic"),
             Resource::Group(_) => (Code::GroupAuthorizationFailed, "this group"),

@@ -1,7 +1,8 @@
 //! The accept loop and the limit on open connections.
 
-use flumen_io::{IoBackend, Listener};
+use flumen_io::{IoBackend, Listener, Stream};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,25 +11,25 @@ use std::time::Duration;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A limit on open connections. Listeners that share a counter share the limit.
-#[derive(Debug)]
-pub struct ConnectionLimit {
+pub struct ConnectionLimit<'a> {
     open: Arc<AtomicUsize>,
-    max: usize,
+    max: &'a dyn Fn(IpAddr) -> usize,
 }
 
 /// One connection's share of a [`ConnectionLimit`]. It moves between cores with the connection and is released on drop.
 #[derive(Debug)]
 pub struct Permit(Arc<AtomicUsize>);
 
-impl ConnectionLimit {
-    /// Admits connections while `open` is below `max`. All listeners that share `open` must run on one core.
-    pub fn new(open: Arc<AtomicUsize>, max: usize) -> ConnectionLimit {
+impl ConnectionLimit<'_> {
+    /// Admits connections while `open` is below the current `max` for the client's address. All listeners that share
+    /// `open` must run on one core.
+    pub fn new(open: Arc<AtomicUsize>, max: &dyn Fn(IpAddr) -> usize) -> ConnectionLimit<'_> {
         ConnectionLimit { open, max }
     }
 
-    fn try_acquire(&self) -> Option<Permit> {
+    fn try_acquire(&self, client: IpAddr) -> Option<Permit> {
         // Other cores only decrement, so the count cannot grow between the check and the increment.
-        if self.open.load(Ordering::Relaxed) >= self.max {
+        if self.open.load(Ordering::Relaxed) >= (self.max)(client) {
             return None;
         }
         self.open.fetch_add(1, Ordering::Relaxed);
@@ -47,7 +48,7 @@ impl Drop for Permit {
 pub async fn accept<B: IoBackend>(
     backend: &B,
     listener: &B::Listener,
-    limit: ConnectionLimit,
+    limit: ConnectionLimit<'_>,
     is_closing: impl Fn() -> bool,
     mut on_accept: impl FnMut(B::Stream, Option<Permit>),
     on_error: impl Fn(&io::Error),
@@ -57,7 +58,8 @@ pub async fn accept<B: IoBackend>(
         match listener.accept().await {
             Ok(stream) => {
                 is_failing = false;
-                on_accept(stream, limit.try_acquire());
+                let permit = limit.try_acquire(stream.peer_addr().ip().to_canonical());
+                on_accept(stream, permit);
             }
             Err(_) if is_closing() => break,
             Err(error) => {
@@ -77,10 +79,11 @@ mod tests {
     #[test]
     fn listeners_share_a_limit_and_a_dropped_permit_frees_its_place() {
         let open = Arc::new(AtomicUsize::new(0));
-        let [native, kafka] = [(); 2].map(|()| ConnectionLimit::new(open.clone(), 2));
-        let (first, _second) = (native.try_acquire().unwrap(), kafka.try_acquire().unwrap());
-        assert!(native.try_acquire().is_none() && kafka.try_acquire().is_none());
+        let [native, kafka] = [(); 2].map(|()| ConnectionLimit::new(open.clone(), &|_| 2));
+        let client = IpAddr::from([127, 0, 0, 1]);
+        let (first, _second) = (native.try_acquire(client).unwrap(), kafka.try_acquire(client).unwrap());
+        assert!(native.try_acquire(client).is_none() && kafka.try_acquire(client).is_none());
         drop(first);
-        assert!(kafka.try_acquire().is_some());
+        assert!(kafka.try_acquire(client).is_some());
     }
 }

@@ -5,7 +5,7 @@ use crate::responses::SendBuffer;
 use crate::transport::Transport;
 use bytes::BytesMut;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::node::limits::Limits;
+use flumen_model::node::live::NodeSettings;
 use flumen_model::{Error, Result};
 use std::rc::Rc;
 
@@ -68,8 +68,8 @@ pub trait Protocol: Sized + 'static {
     /// This core's I/O backend.
     fn backend(&self) -> &Self::Backend;
 
-    /// The node's limits.
-    fn limits(&self) -> &Limits;
+    /// The node's current settings.
+    fn settings(&self) -> Rc<NodeSettings>;
 
     /// The embedded transport.
     fn transport(&self) -> &Transport<Self>;

@@ -79,6 +79,11 @@ impl<P> Default for Connections<P> {
 }
 
 impl<P: Protocol> Connections<P> {
+    /// The connections, some of which may have closed. Holding one across a wait would prevent its migration.
+    pub fn list(&self) -> Vec<Weak<P>> {
+        self.open.borrow().clone()
+    }
+
     /// Closes every connection once its output is written, drops later handoffs, and stops the sweeper.
     pub fn close(&self) {
         self.is_closing.set(true);
@@ -145,7 +150,7 @@ pub async fn run_sweeper<P: Protocol, S: Server<P>>(server: Rc<S>) {
 }
 
 fn has_timed_out<P: Protocol>(connection: &P, now: Mono, is_on_time: bool) -> bool {
-    let (transport, limits) = (connection.transport(), connection.limits());
+    let (transport, limits) = (connection.transport(), &connection.settings().limits);
     transport.is_write_stalled(now, limits)
         || (transport.is_idle(now, limits) && !connection.is_client_waiting())
         || connection.sweep(now, is_on_time)

@@ -81,7 +81,7 @@ impl<B: IoBackend> ControllerService<B> {
                 .into_iter()
                 .collect(),
             AdminOperation::Drain(node) => vec![set(node, NodeState::Draining)],
-            AdminOperation::Undrain(node) if self.shard.limits().auto_balance => {
+            AdminOperation::Undrain(node) if self.shard.live().limits.auto_balance => {
                 vec![set(node, NodeState::Active), TopologyChange::Balance.into()]
             }
             AdminOperation::Undrain(node) => vec![set(node, NodeState::Active)],

@@ -162,7 +162,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
     /// Determines which nodes are dead, and discards the plan if the set of nodes has changed.
     async fn check_nodes(&mut self, view: &MetadataView) -> Result<()> {
         let (now, limits, state) =
-            (self.router.backend().now(), self.service.shard.limits(), &mut self.state);
+            (self.router.backend().now(), &self.service.shard.live().limits, &mut self.state);
         let offline = view.nodes().iter().filter(|node| node.offline);
         state.offline_since = offline
             .map(|node| (node.id, state.offline_since.get(&node.id).copied().unwrap_or(now)))
@@ -258,7 +258,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         reports: &ReplicaReports,
     ) -> Result<()> {
         let (shard, PlanState { steps, full, shape, .. }) = (&self.service.shard, &mut self.state);
-        let mut budget = Budget::new(view, shard.limits().reassignment_bytes_max);
+        let mut budget = Budget::new(view, shard.live().limits.reassignment_bytes_max);
         for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {
             let Some(PartitionReassignment { original, .. }) = one.reassignment.as_deref() else { continue };
             let to = one.places();

@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 mod hints;
 pub(crate) mod manual;
 pub(crate) mod node;
+pub(crate) mod operations;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod records;
@@ -108,6 +109,11 @@ pub(crate) enum Command {
     Transaction(TransactionCommand),
     /// Show the status of a running node and its shards.
     Status,
+    /// Watch the load, latency and free disk space of all nodes, and the busiest topics and clients.
+    Top(operations::TopArgs),
+    /// Show the connected clients.
+    #[command(subcommand, alias = "clients")]
+    Client(operations::ClientCommand),
     /// Inspect a cluster, reassign partitions, and drain or remove nodes.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -132,9 +138,9 @@ pub(crate) enum Command {
     /// Upgrade the on-disk format so that large batches bypass the journal. Irreversible: older versions
     /// cannot open the directory afterwards.
     Finalize(FinalizeArgs),
-    /// Print the effective configuration, with the source and meaning of each value.
+    /// Print the effective configuration, or change the live settings of a running cluster.
     Config(ShowConfigArgs),
-    /// Check this machine's settings and measure its disk.
+    /// Check and tune this machine's settings, and measure its disk.
     Tune(TuneArgs),
     /// Benchmark Flumen against this machine's baseline.
     // The benchmark's own --json and --server would shadow the global flags. So `parse` rewrites

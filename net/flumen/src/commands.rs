@@ -11,8 +11,9 @@ mod committer;
 mod consume;
 pub(crate) mod credentials;
 pub(crate) mod format;
-mod group;
+pub(crate) mod group;
 pub(crate) mod lines;
+mod live_settings;
 pub(crate) mod node_client;
 mod produce;
 mod queue;
@@ -20,12 +21,14 @@ mod quota;
 mod recover;
 pub(crate) mod security;
 pub(crate) mod status;
+mod top;
 mod topic;
 mod transaction;
 mod user;
 
 pub(crate) use bench::run as bench;
 
+use crate::cli::node::ShowConfigArgs;
 use crate::cli::{Cli, Command, manual};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat};
@@ -51,6 +54,11 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,
+        Command::Top(args) => top::run(args, &servers()?, output)?,
+        Command::Client(command) => top::list_clients(command, &servers()?, output)?,
+        Command::Config(ShowConfigArgs { command: Some(command), .. }) => {
+            live_settings::run(command, &servers()?, output)?
+        }
         Command::Status => status::run(&servers()?, output)?,
         Command::Cluster(command) => return admin_operations::run(command, &servers()?, output),
         Command::Produce(args) => return produce::run(args, &servers()?, output),

@@ -1,9 +1,10 @@
 //! Node configuration: defaults, overridden by one TOML file, overridden by flags. All keys are defined in
-//! one table (`config/keys.rs`). The configuration is read once at startup and does not change afterwards.
+//! one table (`config/keys.rs`). After startup, only the live settings change.
 
 mod cluster;
 mod file;
 mod keys;
+mod live;
 #[cfg(test)]
 mod reference;
 mod security;
@@ -15,6 +16,7 @@ mod tests;
 
 pub(crate) use file::unquoted;
 pub(crate) use keys::to_plain_number;
+pub(crate) use live::{documented_key, with_unit};
 pub(crate) use show::{KeyNames, differences, effective_json, effective_text, sample};
 
 use flumen_model::node::limits::{
@@ -53,6 +55,15 @@ pub(crate) enum CpuProfile {
     Balanced,
     /// It keeps polling.
     Latency,
+}
+
+/// Whether the HTTP port serves the web console.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConsoleChoice {
+    /// With security, or on a loopback address.
+    Auto,
+    On,
+    Off,
 }
 
 /// The configured I/O backend.
@@ -101,6 +112,10 @@ pub(crate) struct Config {
     pub(crate) kafka: Vec<SocketAddr>,
     /// Listen address for metrics and health checks, if enabled.
     pub(crate) http: Option<SocketAddr>,
+    /// Whether that address serves the web console.
+    pub(crate) console: ConsoleChoice,
+    /// Further host names under which browsers reach it, separated by commas.
+    pub(crate) console_hosts: String,
     /// The host and optional port advertised to Kafka clients, one for each address in `kafka`.
     pub(crate) kafka_advertised: Vec<Option<Advertised>>,
     /// Listen address for the other nodes of the cluster; `None` for a standalone node.
@@ -173,6 +188,8 @@ impl Default for Config {
             native: SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT)),
             kafka: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, KAFKA_PORT))],
             http: None,
+            console: ConsoleChoice::Auto,
+            console_hosts: String::new(),
             kafka_advertised: vec![None],
             peer: None,
             initial_cluster: cluster::Members::new(),
@@ -310,7 +327,7 @@ impl Config {
     }
 
     /// The constraints on the listen addresses: for each, whether it holds and the error message if not.
-    fn listener_rules(&self) -> [(bool, String); 5] {
+    fn listener_rules(&self) -> [(bool, String); 6] {
         let open = |key: &str, address: SocketAddr| {
             let message = format!(
                 "{key} = {address} is reachable from other machines, and security is not set up; run \
@@ -327,6 +344,10 @@ impl Config {
                 .find(|(holds, _)| !holds)
                 .unwrap_or((true, String::new())),
             self.http.map_or((true, String::new()), |address| open("http", address)),
+            (
+                self.console != ConsoleChoice::On || self.http.is_some(),
+                "the console needs the HTTP port; add --http 127.0.0.1:9645".to_owned(),
+            ),
             (
                 self.kafka_advertised.len() <= self.kafka.len().max(1),
                 "kafka_advertised has more hosts than kafka has addresses; give one host per address, \

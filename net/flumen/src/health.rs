@@ -53,7 +53,7 @@ pub(crate) fn check(address: &str, check_kind: Check, connect: &Connect<'_>) -> 
 }
 
 /// A standalone node as a cluster of one.
-fn standalone_node(shards: Vec<serde_json::Value>) -> Cluster {
+pub(crate) fn standalone_node(shards: Vec<serde_json::Value>) -> Cluster {
     let id = u64::from(NodeId::FIRST.0);
     let unavailable_if_node_fails = [(id.to_string(), total(&shards, "/partitions"))].into();
     let mut node = Node { node: id, votes: true, ..Node::default() };

@@ -1,14 +1,17 @@
-//! The HTTP server for monitoring: `/metrics`, `/healthz`, `/readyz`, `/clusterz` and `/restartz`. It runs on
-//! its own thread and runtime, off the data cores. It never touches records, and only the last two paths wake
-//! a core. docs/metrics.md describes the responses.
+//! The HTTP server: `/metrics`, `/healthz`, `/readyz`, `/clusterz`, `/restartz` and the web console. It runs on its
+//! own thread and runtime, off the data cores. The first three paths wake no core, and only the console reads
+//! records. docs/metrics.md describes the responses.
 
 mod access;
+mod console;
 mod lag;
 mod late_cores;
 mod metrics;
 mod probe;
 mod scraper;
 
+use self::console::Console;
+use crate::config::Config;
 use crate::health::{Check, Verdict};
 use crate::start::Security;
 use access::{Client, HttpAccess, Refusal};
@@ -25,6 +28,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use metrics::SecurityReport;
+use probe::Probe;
 use scraper::{Health, Node, Scraper};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -57,8 +61,9 @@ pub(crate) struct HttpServer {
 struct HttpState {
     /// The node, once it is ready.
     node: OnceLock<Node>,
-    /// The node's native address, once it is ready.
-    native: OnceLock<SocketAddr>,
+    probe: OnceLock<Probe>,
+    /// `None` if it is disabled.
+    console: Option<Arc<Console>>,
     /// Held during a cluster check, so that only one runs at a time.
     checking: Arc<Mutex<()>>,
     /// Serializes scrapes: a second one waits for the first.
@@ -72,7 +77,11 @@ impl HttpServer {
     ///
     /// # Errors
     /// The address is in use or not local, or the thread could not be started.
-    pub(crate) fn open(address: SocketAddr, security: Option<Arc<Security>>) -> Result<HttpServer> {
+    pub(crate) fn open(
+        address: SocketAddr,
+        config: &Config,
+        security: Option<Arc<Security>>,
+    ) -> Result<HttpServer> {
         let failed = |error: std::io::Error| {
             let message = format!(
                 "failed to listen on {address} for HTTP: {error}; choose another address with --http"
@@ -83,7 +92,11 @@ impl HttpServer {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let state = Arc::new(HttpState { access: security.map(HttpAccess::new), ..HttpState::default() });
+        let state = Arc::new(HttpState {
+            console: Console::new(config, address),
+            access: security.map(HttpAccess::new),
+            ..HttpState::default()
+        });
         let (thread_state, tasks) = (state.clone(), runtime.handle().clone());
         std::thread::Builder::new()
             .name("http".to_owned())
@@ -94,7 +107,8 @@ impl HttpServer {
 
     /// Attaches the node once it is ready, so that requests report on it.
     pub(crate) fn attach(&self, node: Arc<Handle>, native: SocketAddr) {
-        let _ = self.state.native.set(native);
+        let security = self.state.access.as_ref().map(|access| access.security.clone());
+        let _ = self.state.probe.set(Probe { address: native, security, handle: node.clone() });
         let (node, watch) = Node::watched(node);
         drop(self.runtime.spawn(watch));
         let _ = self.state.node.set(node);
@@ -185,8 +199,11 @@ impl HttpState {
                 }
                 probe_response(verdict.ok, &serde_json::json!(verdict))
             }
+            path if matches!(path, "/" | "/console") || path.starts_with(console::PREFIX) => {
+                console::handle(self, request, client).await
+            }
             _ => {
-                let paths = "not found; the paths are /metrics, /healthz, /readyz, /clusterz and /restartz\n";
+                let paths = "not found; the paths are /console/, /metrics, /healthz, /readyz, /clusterz and /restartz\n";
                 response(StatusCode::NOT_FOUND, TEXT, paths.into())
             }
         }
@@ -231,14 +248,12 @@ impl HttpState {
 
     /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
     async fn check(&self, check_kind: Check) -> std::result::Result<Verdict, String> {
-        let native = self.native.get().ok_or("the node is starting")?.to_string();
-        let security = self.access.as_ref().map(|access| access.security.clone());
-        let is_enforcing = self.security_mode() == Some(SecurityMode::Enforce);
+        let probe = self.probe.get().ok_or("the node is starting")?.clone();
         let guard = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
             // Held until the check ends, even if its client has disconnected.
             let _guard = guard;
-            probe::check(&native, security.as_deref(), is_enforcing, check_kind)
+            crate::health::check(&probe.address.to_string(), check_kind, &probe.connector())
                 .map_err(|error| error.message.to_string())
         });
         checked.await.map_err(|error| format!("failed to run the check: {error}"))?

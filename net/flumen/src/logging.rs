@@ -20,27 +20,48 @@ use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::sync::OnceLock;
 use tracing::field::Field;
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::filter::{FilterFn, filter_fn};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{FormatFields, Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, reload};
+
+type Filter = FilterFn<Box<dyn Fn(&Metadata<'_>) -> bool + Send + Sync>>;
+
+static FILTER: OnceLock<reload::Handle<Filter, Registry>> = OnceLock::new();
+
+/// The filter's result is cached per call site, so a disabled event takes no lock.
+fn filter(level: &str) -> Result<Filter> {
+    let filter = LogFilter::parse(level)
+        .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))?;
+    let max_level = filter.max_level();
+    let layer: Filter = filter_fn(Box::new(move |event| filter.enables(event)));
+    Ok(layer.with_max_level_hint(max_level))
+}
+
+/// Changes the level of the running log.
+pub(crate) fn set_level(level: &str) {
+    match filter(level) {
+        // This fails only without a subscriber.
+        Ok(filter) => drop(FILTER.get().map(|current| current.reload(filter))),
+        Err(error) => tracing::error!(%error, "failed to change the log level; the previous one stays"),
+    }
+}
 
 /// Initializes logging. `level` is `info` or a list such as `info,flumen_log=debug`.
 pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
-    let filter = LogFilter::parse(level)
-        .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))?;
+    let (filter, handle) = reload::Layer::new(filter(level)?);
+    let _ = FILTER.set(handle);
     let log = Log { is_journal: is_journal() };
     if log.is_journal {
         let panic_writer = log.line(&Level::ERROR);
         std::panic::set_hook(Box::new(move |panic| panic_writer.write_lines(&format!("{panic}\n"))));
     }
-    // The result is cached per call site, so a disabled event costs no more than with `EnvFilter`.
-    let max_level = filter.max_level();
-    let filter = filter_fn(move |event| filter.enables(event)).with_max_level_hint(max_level);
     let subscriber = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(log);
     let started = match format {

@@ -11,6 +11,7 @@ mod health;
 mod http;
 mod logging;
 mod machine;
+mod monitor;
 mod oauth;
 mod print;
 mod quickstart;
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
     };
     match &cli.command {
         Command::Tune(args) => ExitCode::from(flumen_tuning::run(args, cli.json)),
-        Command::Config(args) => show_config(args, cli.json).into(),
+        Command::Config(args) if args.command.is_none() => show_config(args, cli.json).into(),
         Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
         Command::Start(args) => start_node(&args.config).into(),
@@ -68,7 +69,7 @@ fn start_node(args: &ConfigArgs) -> Exit {
         Ok(loaded)
     });
     match loaded {
-        Ok(loaded) => start::start(&loaded),
+        Ok(loaded) => start::start(&loaded, args),
         Err(error) => {
             logging::report_error(&error.message);
             Exit::Config

@@ -76,9 +76,10 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
     };
     // Until here a signal terminates the process immediately, which loses no acknowledged record.
     let stop = if args.keep_running { Some(stop_on_signals()?) } else { None };
-    output.print(&report, |report| report.text() + &report.next(args.keep_running));
+    let console = args.keep_running.then(|| node.open_console()).transpose()?;
+    output.print(&report, |report| report.text() + &report.next(console));
     let end = match stop {
-        Some(stop) => node.running.watch(&stop),
+        Some(stop) => node.running.watch(&stop, |_| {}),
         None => node.running.stop().map(|()| Exit::Ok)?,
     };
     Ok(if report.ok { end } else { Exit::Corrupt })

@@ -4,6 +4,7 @@
 mod dns;
 mod preflight;
 mod progress;
+mod reload;
 mod security;
 mod signals;
 mod watchdog;
@@ -12,6 +13,7 @@ pub(crate) use preflight::create_directory;
 pub(crate) use security::Security;
 pub(crate) use signals::stop_on_signals;
 
+use crate::cli::node::ConfigArgs;
 use crate::config::{Config, LoadedConfig};
 use crate::exit::Exit;
 use crate::http::HttpServer;
@@ -19,6 +21,7 @@ use crate::logging;
 use crate::machine;
 use crate::print;
 use crate::sizing;
+use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_node::{
     Address, ClusterConfig, Handle, KafkaConfig, Listening, NodeConfig, Observer, Secret, SecurityConfig,
@@ -51,7 +54,9 @@ pub(crate) enum NodeEvent {
 /// A node that runs on its own threads.
 pub(crate) struct RunningNode {
     backend: machine::Backend,
-    handle: Arc<Handle>,
+    pub(crate) handle: Arc<Handle>,
+    /// The live settings at startup, sized for this machine.
+    initial_settings: NodeSettings,
     events: Receiver<NodeEvent>,
     work: Arc<StartupWork>,
     thread: std::thread::JoinHandle<std::io::Result<()>>,
@@ -129,6 +134,8 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
     };
     let cores = cpus.len();
     let handle = Arc::new(Handle::new(cores));
+    let initial_settings = config.live_settings();
+    handle.configure(initial_settings.clone());
     let (sender, events) = sync_channel(16);
     let work = Arc::new(StartupWork::default());
     let observer =
@@ -147,7 +154,7 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
         .map_err(|error| {
             Error::new(Code::LimitReached, format!("failed to start the node's thread: {error}"))
         })?;
-    Ok(RunningNode { backend: host, handle, events, work, thread })
+    Ok(RunningNode { backend: host, handle, initial_settings, events, work, thread })
 }
 
 /// The cluster configuration; `None` for a standalone node.
@@ -224,8 +231,9 @@ impl RunningNode {
         }
     }
 
-    /// Supervises the node until `stop` is set, the node fails or a core stalls.
-    pub(crate) fn watch(self, stop: &AtomicBool) -> Exit {
+    /// Supervises the node until `stop` is set, the node fails or a core stalls. Calls `tick` every second.
+    pub(crate) fn watch(self, stop: &AtomicBool, tick: impl Fn(&RunningNode)) -> Exit {
+        let mut log_level = Arc::new(self.initial_settings.log_level.clone());
         let mut cores = Watchdog::new(self.handle.heartbeats());
         loop {
             match self.events.recv_timeout(WATCH_INTERVAL) {
@@ -238,6 +246,11 @@ impl RunningNode {
                 Err(_) => {}
             }
             signals::log_ignored_signal();
+            tick(&self);
+            if let Some(new) = self.handle.log_level().filter(|new| *new != log_level) {
+                logging::set_level(&new);
+                log_level = new;
+            }
             match cores.check(self.handle.heartbeats()) {
                 Liveness::Alive => notify(&[NotifyState::Watchdog]),
                 Liveness::Late => {}
@@ -281,22 +294,23 @@ fn machine_failed(error: &std::io::Error) -> Error {
 }
 
 /// `flumen start`
-pub(crate) fn start(loaded: &LoadedConfig) -> Exit {
-    run(&loaded.config).unwrap_or_else(|error| {
+pub(crate) fn start(loaded: &LoadedConfig, args: &ConfigArgs) -> Exit {
+    run(&loaded.config, args).unwrap_or_else(|error| {
         logging::report_error(&error.message);
         Exit::of_start(&error)
     })
 }
 
-fn run(config: &Config) -> Result<Exit> {
+fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
     let stop = stop_on_signals()?;
-    let reload = signals::handle_routine_signals(config.security.is_some())?;
+    signals::ignore_routine_signals()?;
+    let is_reload_requested = signals::reload_flag()?;
     let security = Security::load(config)?;
     if let Some(security) = &security {
-        security.certificates.watch(reload)?;
+        security.certificates.watch(signals::reload_flag()?)?;
     }
     // Started before the node, so that probes report that it is starting.
-    let http = config.http.map(|address| HttpServer::open(address, security.clone())).transpose()?;
+    let http = config.http.map(|address| HttpServer::open(address, config, security.clone())).transpose()?;
     let running = launch(config, security.as_ref().map(|security| security.config.clone()))?;
     let on_native =
         |native| security.iter().for_each(|security| security.write_local_admin(&config.data, native));
@@ -316,5 +330,9 @@ fn run(config: &Config) -> Result<Exit> {
     let serving = format!("native={native}{kafka}{http} host={}", running.backend.name());
     print::out(&format!("ready {serving} data={}\n", config.data.display()));
     notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {serving}"))]);
-    Ok(running.watch(&stop))
+    Ok(running.watch(&stop, |node| {
+        if is_reload_requested.swap(false, Ordering::AcqRel) {
+            reload::reload(node, args, config);
+        }
+    }))
 }

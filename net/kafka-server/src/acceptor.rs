@@ -33,7 +33,7 @@ pub async fn accept<B: IoBackend>(
     send: impl Fn(usize, Arrival<B::Parts>) + 'static,
     is_closing: impl Fn() -> bool,
 ) {
-    let connections_max = shard.limits().connections_max;
+    let connections_max = |_| shard.live().limits.connections_max;
     let acceptor = Rc::new(Acceptor::new(shard.clone(), setup, security, Box::new(send)));
     let mut is_at_limit = false;
     let on_accept = |socket: B::Stream, permit| match permit {
@@ -46,7 +46,7 @@ pub async fn accept<B: IoBackend>(
             if !std::mem::replace(&mut is_at_limit, true) {
                 tracing::warn!(
                     peer = %socket.peer_addr(),
-                    connections_max,
+                    connections_max = shard.live().limits.connections_max,
                     "connection limit reached; rejecting new Kafka connections; raise limits.connections_max"
                 );
             }
@@ -54,7 +54,7 @@ pub async fn accept<B: IoBackend>(
         }
     };
     let on_error = |error: &_| tracing::warn!(%error, "failed to accept a connection; retrying");
-    let limit = ConnectionLimit::new(open, connections_max);
+    let limit = ConnectionLimit::new(open, &connections_max);
     flumen_connection::accept(shard.backend(), &listener, limit, is_closing, on_accept, on_error).await;
 }
 
@@ -102,7 +102,7 @@ impl<B: IoBackend> Acceptor<B> {
         let is_enforcing =
             || self.shard.with_view(|view| security.mode(view.security())) == SecurityMode::Enforce;
         // A plaintext client may connect long before its first request.
-        let limits = self.shard.limits();
+        let limits = &self.shard.live().limits;
         let limit =
             Duration::from_millis(if is_enforcing() { limits.handshake_ms_max } else { limits.idle_ms_max });
         let first_bytes = timeout(self.shard.backend(), limit, read_first_bytes(&socket)).await.ok()??;

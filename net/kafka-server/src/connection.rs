@@ -15,6 +15,7 @@ use bytes::Bytes;
 use flumen_access::{Access, Session};
 use flumen_connection::Transport;
 use flumen_engine::Shard;
+use flumen_engine::activity::{Client, ClientActivity, ClientIdentity, ClientTraffic};
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::Counters;
 use flumen_io::{IoBackend, Mono};
@@ -32,6 +33,7 @@ pub struct ClientState {
     software: String,
     client_id: String,
     migrations: u32,
+    traffic: Option<Box<ClientTraffic>>,
     session: Option<FetchSession>,
     share_sessions: ShareSessions,
 }
@@ -45,6 +47,7 @@ impl ClientState {
             software: String::new(),
             client_id: String::new(),
             migrations: 0,
+            traffic: None,
             session: None,
             share_sessions: ShareSessions::default(),
         }
@@ -61,6 +64,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) software: RefCell<String>,
     /// The client id of the last request.
     pub(crate) client_id: RefCell<String>,
+    pub(crate) traffic: ClientTraffic,
     pub(crate) affinity: RefCell<CoreAffinity>,
     /// The fetch session and its memory.
     pub(crate) session: RefCell<Option<(FetchSession, Reservation)>>,
@@ -84,8 +88,16 @@ pub(crate) struct Connection<B: IoBackend> {
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) fn new(server: Rc<Server<B>>, transport: Transport<Self>, state: ClientState) -> Self {
-        let ClientState { setup, security_session, software, client_id, migrations, session, share_sessions } =
-            state;
+        let ClientState {
+            setup,
+            security_session,
+            software,
+            client_id,
+            migrations,
+            traffic,
+            session,
+            share_sessions,
+        } = state;
         let session = session.and_then(|session| server.reserve_session(session));
         let mut share_session_memory = server.session_reservation();
         // If this core has no memory for the share sessions, their next requests end them.
@@ -96,6 +108,7 @@ impl<B: IoBackend> Connection<B> {
             access: Access::new(server.shard().clone(), security_session),
             software: RefCell::new(software),
             client_id: RefCell::new(client_id),
+            traffic: traffic.map_or_else(|| ClientTraffic::new(server.backend().now()), |traffic| *traffic),
             affinity: RefCell::new(CoreAffinity::after_migrations(migrations)),
             session: RefCell::new(session),
             share_sessions: RefCell::new(share_sessions),
@@ -119,6 +132,7 @@ impl<B: IoBackend> Connection<B> {
             security_session: self.access.take_session(),
             software: self.software.take(),
             client_id: self.client_id.take(),
+            traffic: Some(Box::new(self.traffic.clone())),
             migrations: self.affinity.borrow().migrations() + 1,
             session: self.session.take().map(|(session, _)| session),
             share_sessions: self.share_sessions.take(),
@@ -198,5 +212,18 @@ impl<B: IoBackend> Connection<B> {
     /// Stops reading requests. Responses that are ready are still sent.
     pub(crate) fn close(&self) {
         flumen_connection::close(self);
+    }
+}
+
+impl<B: IoBackend> Client for Connection<B> {
+    fn activity(&self) -> Option<ClientActivity> {
+        let identity = ClientIdentity {
+            client_id: self.client_id.borrow().clone(),
+            principal: self.access.principal(),
+            protocol: "kafka".to_owned(),
+            software: self.software.borrow().clone(),
+        };
+        (!self.transport.is_closed())
+            .then(|| self.traffic.report(self.shard(), identity, self.transport.peer_addr()))
     }
 }

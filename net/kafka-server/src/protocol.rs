@@ -13,7 +13,7 @@ use flumen_engine::metrics::Stage;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::request::{LENGTH_BYTES, ParsedHeader, parse_header};
 use flumen_kafka::{Api, Header};
-use flumen_model::node::limits::Limits;
+use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, Result};
 use std::rc::Rc;
 use std::time::Duration;
@@ -47,8 +47,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
         self.server.backend()
     }
 
-    fn limits(&self) -> &Limits {
-        self.shard().limits()
+    fn settings(&self) -> Rc<NodeSettings> {
+        self.shard().live()
     }
 
     fn transport(&self) -> &Transport<Self> {
@@ -168,7 +168,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
     /// A large request must arrive within the write stall limit, and must not pause while others wait for its memory.
     fn sweep(&self, now: Mono, is_on_time: bool) -> bool {
         self.close_unless_admitted();
-        let is_too_slow = |since| now.since(since).as_millis() as u64 > self.limits().write_stall_ms_max;
+        let is_too_slow =
+            |since| now.since(since).as_millis() as u64 > self.shard().limits().write_stall_ms_max;
         let pending_read = self.pending_read.borrow();
         let blocks_others = pending_read
             .as_ref()

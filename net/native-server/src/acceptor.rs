@@ -9,6 +9,7 @@ use flumen_connection::{
     starts_tls,
 };
 use flumen_engine::Shard;
+use flumen_io::Listener;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, Result, ShardId};
@@ -80,7 +81,13 @@ impl<B: IoBackend> Acceptor<B> {
 
     /// Accepts connections until `is_closing`.
     pub async fn run(self: Rc<Self>, listener: Rc<B::Listener>, is_closing: impl Fn() -> bool) {
-        let limit = ConnectionLimit::new(self.open.clone(), self.shard.limits().connections_max);
+        // An override that is too low survives a restart, so an operator on this machine must still get in to undo it.
+        let connections_max = |client: std::net::IpAddr| {
+            let is_local = client.is_loopback() || client == listener.local_addr().ip();
+            let configured = if is_local { self.shard.configured().limits.connections_max } else { 0 };
+            self.shard.live().limits.connections_max.max(configured)
+        };
+        let limit = ConnectionLimit::new(self.open.clone(), &connections_max);
         let on_accept = |socket, permit| match permit {
             Some(permit) => self.spawn_handshake(socket, permit),
             None => self.spawn_rejection(socket),
@@ -134,7 +141,7 @@ impl<B: IoBackend> Acceptor<B> {
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             if let Some((stream, _)) = this.establish(socket).await {
-                this.reject(&stream, &limit_reached(this.shard.limits().connections_max)).await;
+                this.reject(&stream, &limit_reached(this.shard.live().limits.connections_max)).await;
             }
             this.rejections.set(this.rejections.get() - 1);
         }));

@@ -72,7 +72,8 @@ impl<B: IoBackend> Connection<B> {
                 request.topics.iter().try_for_each(|name| access.authorize(Describe, Topic(name)))
             }
 
-            R::Status(_) => access.authorize(Describe, Cluster),
+            R::ChangeSettings(_) => access.authorize(AlterConfigs, Cluster),
+            R::Status(_) | R::Activity(_) => access.authorize(Describe, Cluster),
             R::Order(request) if request.order == AdminOperation::Look => access.authorize(Describe, Cluster),
             R::Order(_) => access.authorize(Alter, Cluster),
             R::Copy(_) | R::CopyCompacted(_) | R::Recover(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => {

@@ -7,6 +7,7 @@ use crate::routes::FollowedTopic;
 use bytes::Bytes;
 use flumen_access::Access;
 use flumen_connection::{SendBuffer, Transport};
+use flumen_engine::activity::{Client, ClientActivity, ClientIdentity, ClientTraffic, Traffic};
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
@@ -34,6 +35,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) features: u64,
     /// The client id from the Hello.
     pub(crate) client_id: String,
+    pub(crate) traffic: ClientTraffic,
     pub(crate) subscriptions: RefCell<Subscriptions<B>>,
     /// The leaders that the client knows, once it has sent a Routes request.
     pub(crate) followed: RefCell<Option<Vec<FollowedTopic>>>,
@@ -71,6 +73,7 @@ impl<B: IoBackend> Connection<B> {
         Connection {
             transport,
             id: shard.backend().entropy(),
+            traffic: ClientTraffic::new(shard.backend().now()),
             shard,
             router,
             access,
@@ -130,6 +133,9 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn respond_error(&self, slot: u64, error: &Error) {
         self.shard.metrics().native.error_sent(error);
         let request = *self.transport.responses().pending(slot);
+        if let Some(partition) = request.raft_group {
+            self.traffic.sent(&self.shard, partition, Traffic::ERROR);
+        }
         let leader = self.leader_hint(error, request.raft_group);
         self.complete(slot, request.error(error, leader.as_ref()));
     }
@@ -224,5 +230,17 @@ impl<B: IoBackend> Watcher for Connection<B> {
         if self.subscriptions.borrow_mut().wake(key as u32) {
             self.pushable.notify_one();
         }
+    }
+}
+
+impl<B: IoBackend> Client for Connection<B> {
+    fn activity(&self) -> Option<ClientActivity> {
+        let identity = ClientIdentity {
+            client_id: self.client_id.clone(),
+            principal: self.access.principal(),
+            protocol: "native".to_owned(),
+            software: crate::protocol::SOFTWARE.to_owned(),
+        };
+        (!self.is_closed()).then(|| self.traffic.report(&self.shard, identity, self.transport.peer_addr()))
     }
 }

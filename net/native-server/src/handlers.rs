@@ -6,6 +6,7 @@ use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_access::Resource;
+use flumen_engine::activity::Traffic;
 use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
@@ -20,7 +21,8 @@ use flumen_rpc::{
     DeleteRecords, DescribePartitions, NewProducer, OffsetsByTime, PartitionDescription, single_result,
 };
 use flumen_wire::node::{
-    AnyRequest, CompactRequest, DescribeCompactionRequest, FrameKind, Request, encode_reply,
+    ActivityRequest, AnyRequest, ChangeSettingsRequest, CompactRequest, DescribeCompactionRequest, FrameKind,
+    Request, encode_reply,
 };
 use flumen_wire::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,6 +208,12 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Describe(request) => {
                 Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
+            }
+            AnyRequest::Activity(request) => {
+                Ok(reply::<ActivityRequest>(correlation, &self.activity_page(request.from).await))
+            }
+            AnyRequest::ChangeSettings(request) => {
+                Ok(reply::<ChangeSettingsRequest>(correlation, &self.change_settings(&request).await?))
             }
             AnyRequest::Compact(request) => {
                 Ok(reply::<CompactRequest>(correlation, &self.compact(&request).await?))
@@ -446,6 +454,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         self.authorize_read(raft_group)?;
         self.charge_fetch(&batches);
+        self.traffic.sent(&self.shard, raft_group, Traffic::fetched(&batches));
         let mut out = BytesMut::new();
         encode_fetch_reply_header(correlation, head, batches.iter().map(Bytes::len).sum(), &mut out);
         Ok(std::iter::once(out.freeze()).chain(batches).collect())

@@ -14,6 +14,7 @@ mod groups;
 mod handlers;
 mod health;
 mod login;
+mod operations;
 mod produce;
 mod protocol;
 mod push;

@@ -5,6 +5,7 @@ use crate::authorization::is_denial;
 use crate::connection::Connection;
 use bytes::BytesMut;
 use flumen_engine::Acks;
+use flumen_engine::activity::Traffic;
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::security::QuotaKind;
@@ -25,6 +26,7 @@ impl<B: IoBackend> Connection<B> {
             head.as_ref().map_or(Ok(()), |(raft_group, _)| self.authorize_produce(*raft_group));
         if let (Ok((raft_group, acks)), Ok(())) = (&head, &validated) {
             let (raft_group, batch) = (*raft_group, &body[PRODUCE_HEAD_BYTES..]);
+            self.traffic.received(&self.shard, raft_group, batch);
             let throttle_time = self.access.charge(QuotaKind::Produce, batch.len());
             if !throttle_time.is_zero() {
                 Box::pin(self.throttle(throttle_time, *acks)).await;
@@ -46,6 +48,9 @@ impl<B: IoBackend> Connection<B> {
             && self.access.version() != version
         {
             validated = validated.and_then(|()| self.authorize_produce(raft_group));
+        }
+        if let (Ok((raft_group, _)), Err(_)) = (&head, &validated) {
+            self.traffic.sent(&self.shard, *raft_group, Traffic::ERROR);
         }
         match (head, validated) {
             // With acks=0 there is no response, so only closing the connection reports a denial, as in Kafka.

@@ -7,7 +7,7 @@ use crate::framing::NativeFraming;
 use bytes::{Buf, BytesMut};
 use flumen_connection::{AfterError, Frame, Framing, Protocol, RECEIVE_BYTES, ReadPlan, Transport};
 use flumen_io::{IoBackend, Mono};
-use flumen_model::node::limits::Limits;
+use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::node::{FrameKind, encode_refusal};
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader};
@@ -18,7 +18,7 @@ use std::time::Duration;
 const TIME_SLICE: Duration = Duration::from_micros(250);
 
 /// The `software` label of native clients in metrics.
-const SOFTWARE: &str = "flumen";
+pub(crate) const SOFTWARE: &str = "flumen";
 
 /// The reader task's state.
 pub(crate) struct ReadState {
@@ -37,8 +37,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
         self.shard.backend()
     }
 
-    fn limits(&self) -> &Limits {
-        self.shard.limits()
+    fn settings(&self) -> Rc<NodeSettings> {
+        self.shard.live()
     }
 
     fn transport(&self) -> &Transport<Self> {

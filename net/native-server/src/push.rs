@@ -7,6 +7,7 @@ use crate::authorization::is_denial;
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
+use flumen_engine::activity::Traffic;
 use flumen_engine::{Partition, TailRead, Watch};
 use flumen_io::local::{select2, timeout};
 use flumen_io::{IoBackend, Mono};
@@ -422,6 +423,7 @@ impl<B: IoBackend> Connection<B> {
             one.credit -= bytes as i64;
         }
         self.pause_pushes(self.charge_fetch(slices));
+        self.traffic.sent(&self.shard, round.raft_group, Traffic::fetched(slices));
         self.notify_if_compacted(round, log_start);
         let head = PushHead::new(round.raft_group, high_watermark, log_start);
         self.send(|out| {

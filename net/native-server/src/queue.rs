@@ -5,6 +5,7 @@ use crate::authorization::is_denial;
 use crate::connection::{Connection, disconnected};
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
+use flumen_engine::activity::Traffic;
 use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -89,6 +90,8 @@ impl<B: IoBackend> Connection<B> {
             })
             .collect();
         self.charge_fetch(&records);
+        let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
+        self.traffic.sent(&self.shard, raft_group, Traffic::acquired(&records, count));
         let mut out = BytesMut::new();
         let bytes = records.iter().map(Bytes::len).sum();
         encode_acquire_reply_header(correlation, raft_group, &acquired, bytes, &mut out);

@@ -40,6 +40,10 @@ impl<B: IoBackend> Server<B> {
 
     /// Serves the connections that arrive, until `incoming` is closed.
     pub async fn run(self: Rc<Self>, incoming: LocalQueue<Handoff<B::Parts>>) {
+        let server = Rc::downgrade(&self);
+        self.shard.add_clients(move || {
+            server.upgrade().map(|server| server.connections.list()).unwrap_or_default()
+        });
         flumen_connection::serve::<Connection<B>, _>(self, incoming).await;
     }
 

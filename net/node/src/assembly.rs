@@ -180,13 +180,13 @@ async fn serve<B: IoBackend>(
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, context, &first_shard, &listening).await;
     context.observer.ready(listening);
+    let shards = core_shards.shards();
     while !context.handle.is_stopped() {
         context.handle.beat(router.core());
+        shards.iter().for_each(|shard| context.handle.exchange_settings(shard));
         mode.refuse_if_unsecured().await?;
-        report_if_requested(backend, router, &context.handle, &context.open_connections, || {
-            core_shards.shards()
-        })
-        .await;
+        report_if_requested(backend, router, &context.handle, &context.open_connections, || shards.clone())
+            .await;
         backend.sleep(HEARTBEAT_INTERVAL).await;
     }
     if context.config.cluster.is_some() {
@@ -342,6 +342,7 @@ async fn run_heartbeat<B: IoBackend>(
 ) {
     while is_running.get() {
         context.handle.beat(router.core());
+        shards.borrow().iter().for_each(|shard| context.handle.exchange_settings(shard));
         report_if_requested(&backend, &router, &context.handle, &context.open_connections, || {
             shards.borrow().clone()
         })

@@ -159,6 +159,7 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(committed.transactions().is_used().then_some(Feature::Transactions))
         .chain(view.security().mode().map(|_| Feature::Security))
+        .chain((!view.settings().is_empty()).then_some(Feature::LiveSettings))
 }
 
 async fn open_shards<B: IoBackend>(

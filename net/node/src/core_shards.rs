@@ -195,6 +195,7 @@ async fn open_shard<B: IoBackend>(
     let recovered = context.recovered.fetch_add(1, Ordering::Relaxed) + 1;
     observer.recovering(recovered, superblock.shards.into());
     shard.log().share_device(&context.device);
+    context.handle.exchange_settings(&shard);
     shard.enable_cleaner(context.cleaner_slots.clone());
     shard.start(move |error| observer.failed(error));
     let status = ServerStatus {

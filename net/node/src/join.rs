@@ -133,7 +133,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         let join = TopologyChange::Join(JoinNode {
             member,
             peers: address,
-            rebalances: shard.limits().auto_balance,
+            rebalances: shard.live().limits.auto_balance,
         });
         let join = async move { router.call_controller(ChangeMetadata(Box::new(join.into()))).await };
         match identity.cluster {

@@ -43,6 +43,7 @@ use flumen_access::NodeSecurity;
 use flumen_engine::security::SecurityTables;
 use flumen_model::Error;
 use flumen_model::node::limits::Limits;
+use flumen_model::node::live::NodeSettings;
 use flumen_model::node::topic::TopicSettings;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -113,6 +114,8 @@ pub struct Handle {
     heartbeats: Vec<AtomicU64>,
     reports: Vec<ReportSlot>,
     security_tables: ArcSwapOption<SecurityTables>,
+    configured: ArcSwapOption<NodeSettings>,
+    log_level: ArcSwapOption<String>,
 }
 
 /// Holds a core's latest report until it is collected.
@@ -131,6 +134,8 @@ impl Handle {
             heartbeats: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             reports: (0..cores).map(|_| slot()).collect(),
             security_tables: ArcSwapOption::empty(),
+            configured: ArcSwapOption::empty(),
+            log_level: ArcSwapOption::empty(),
         }
     }
 
@@ -160,6 +165,26 @@ impl Handle {
 
     pub(crate) fn publish_security_tables(&self, tables: Arc<SecurityTables>) {
         self.security_tables.store(Some(tables));
+    }
+
+    /// Replaces the configured values of the live settings. Each core takes them with its next heartbeat.
+    pub fn configure(&self, settings: NodeSettings) {
+        self.configured.store(Some(Arc::new(settings)));
+    }
+
+    /// The log level with its overrides, which the process must apply. `None` until shard 0 is open.
+    pub fn log_level(&self) -> Option<Arc<String>> {
+        self.log_level.load_full()
+    }
+
+    /// Passes the configured settings to a shard, and takes the resulting log level from shard 0.
+    pub(crate) fn exchange_settings<B: flumen_io::IoBackend>(&self, shard: &flumen_engine::Shard<B>) {
+        let Some(configured) = &*self.configured.load() else { return };
+        shard.configure(configured);
+        let level = &shard.live().log_level;
+        if shard.controller().is_some() && self.log_level.load().as_deref() != Some(level) {
+            self.log_level.store(Some(Arc::new(level.clone())));
+        }
     }
 
     /// Requests a report from every core without waking it: each publishes one with its next heartbeat.

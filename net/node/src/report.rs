@@ -7,7 +7,9 @@ mod transactions;
 pub use transactions::TransactionMetrics;
 
 use crate::Handle;
+use flumen_engine::activity::{ShardActivity, TopicActivity};
 use flumen_engine::compaction::CompactionMetrics;
+use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::Counts;
 use flumen_engine::stalls::StallCounts;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
@@ -18,9 +20,6 @@ use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
 use flumen_rpc::Router;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// The core is yielded after this many partitions.
-const YIELD_EVERY_PARTITIONS: usize = 512;
 
 /// A snapshot of one core's metrics.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +34,8 @@ pub struct CoreReport {
     pub remote_partitions: Vec<PartitionEnd>,
     /// The state of transactions, on the core of shard 0 only.
     pub transactions: Option<TransactionMetrics>,
+    /// The metadata, on the core of shard 0 only.
+    pub metadata: Option<MetadataView>,
     /// Open connections of the whole node.
     pub connections: usize,
 }
@@ -62,6 +63,10 @@ pub struct ShardReport {
     pub retention: RetentionStatus,
     /// The state and the counters of compaction.
     pub compaction: CompactionMetrics,
+    /// Its load.
+    pub activity: ShardActivity,
+    /// Its topics.
+    pub topics: Vec<TopicActivity>,
     /// Its slow acks.
     pub stalls: StallCounts,
     /// The counters of segment flushes, checkpoints and deletions.
@@ -114,32 +119,36 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
     }
     let mut report = CoreReport { connections: open.load(Ordering::Relaxed), ..CoreReport::default() };
     for shard in shards() {
-        report.shards.push(of_shard(backend, &shard).await);
+        report.shards.push(of_shard(&shard).await);
+        if shard.controller().is_some() {
+            report.metadata = Some(shard.view());
+        }
         groups::add(backend, router, &shard, &mut report).await;
         report.transactions = report.transactions.or(TransactionMetrics::of(&shard).await);
     }
     handle.publish_report(core, report);
 }
 
-async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
-    let all = shard.partitions();
-    let (mut partitions, mut partitions_corrupt) = (Vec::with_capacity(all.len()), 0);
-    for some in all.chunks(YIELD_EVERY_PARTITIONS) {
-        partitions.extend(some.iter().map(|partition| PartitionEnd {
+async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
+    let (mut partitions, mut partitions_corrupt) = (Vec::new(), 0);
+    let status = shard.scan_status(|partition| {
+        partitions.push(PartitionEnd {
             topic: partition.topic(),
             number: partition.number(),
             log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
-        }));
-        partitions_corrupt += some.iter().filter(|partition| partition.corruption().is_some()).count();
-        backend.yield_now().await;
-    }
+        });
+        partitions_corrupt += usize::from(partition.corruption().is_some());
+    });
+    let (status, topics) = (status.await, shard.topic_activity().await);
     let (log, journal, metrics) = (shard.log(), shard.log().journal(), shard.metrics());
     ShardReport {
         shard: shard.id(),
         partitions,
         partitions_corrupt,
-        status: shard.view().is_cluster().then(|| shard.status()),
+        status: shard.view().is_cluster().then_some(status),
+        activity: shard.activity(),
+        topics,
         journal: journal.stats(),
         journal_files_live: journal.live_files(),
         records_missing: shard.records_missing(),

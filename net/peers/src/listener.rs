@@ -97,7 +97,7 @@ impl<B: IoBackend> PeerListener<B> {
     /// Accepts connections until [`PeerListener::close`].
     pub async fn run(self: Rc<Self>) {
         // A permit is held only for the handshake, so the limit applies to unauthenticated connections.
-        let limit = ConnectionLimit::new(Arc::default(), PEER_UNAUTHENTICATED_MAX);
+        let limit = ConnectionLimit::new(Arc::default(), &|_| PEER_UNAUTHENTICATED_MAX);
         let on_accept = |stream: B::Stream, permit| match permit {
             Some(permit) => self.start_handshake(stream, permit),
             None => drop(stream.shutdown(Shutdown::Both)),

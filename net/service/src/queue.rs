@@ -7,7 +7,6 @@ use flumen_engine::shares::{Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::batch::Batches;
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus,
@@ -188,10 +187,7 @@ impl<B: IoBackend> ShardService<B> {
         let end = partition.readable_end()?;
         let owner = self.shard.owner_of(partition)?;
         let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();
-        let oldest = if first < end { self.shard.read(partition, first, 1).await? } else { Vec::new() };
-        let oldest = oldest.first().and_then(|run| Batches::new(run).next());
-        let since = oldest
-            .map(|batch| if batch.is_append_time() { batch.max_timestamp() } else { batch.base_timestamp() });
+        let since = if first < end { self.shard.batch_time(partition, first).await? } else { None };
         Ok(QueueStatus { counts, first, end, since })
     }
 }

@@ -161,7 +161,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
     /// Checks a new producer's timeout, and enables the feature for the first one.
     async fn admit(&self, timeout_ms: u32) -> Result<()> {
         self.groups().check_active()?;
-        let max = self.shard.limits().transaction_timeout_ms_max;
+        let max = self.shard.live().limits.transaction_timeout_ms_max;
         if !(1..=max).contains(&timeout_ms) {
             let message = format!(
                 "the transaction timeout is {timeout_ms} ms; use 1 to {max}, or raise limits.transaction_timeout_ms_max"

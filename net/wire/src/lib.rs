@@ -20,6 +20,7 @@ mod metadata;
 #[doc(hidden)]
 pub mod node;
 mod opening;
+mod operations;
 mod positions;
 mod produce;
 mod queue;

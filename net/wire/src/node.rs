@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_model::{Error, Offset, RaftGroupId, Result};
 
 pub use crate::compaction::*;
+pub use crate::operations::*;
 pub use crate::security::*;
 pub use crate::transactions::*;
 
@@ -21,9 +22,12 @@ pub const FEATURE_SECURITY: u64 = 2;
 pub const FEATURE_COMPACTED: u64 = 4;
 /// The feature bit of a node that knows the kinds from InitTransactions to ReleaseMarkers.
 pub const FEATURE_TRANSACTIONS: u64 = 8;
+/// The feature bit of a node that knows Activity and ChangeSettings.
+pub const FEATURE_OPERATIONS: u64 = 16;
 
 /// All feature bits of this release.
-pub const FEATURES: u64 = FEATURE_SKIP | FEATURE_SECURITY | FEATURE_COMPACTED | FEATURE_TRANSACTIONS;
+pub const FEATURES: u64 =
+    FEATURE_SKIP | FEATURE_SECURITY | FEATURE_COMPACTED | FEATURE_TRANSACTIONS | FEATURE_OPERATIONS;
 
 kinds! {
     requests {
@@ -73,6 +77,10 @@ kinds! {
         HoldMarkers = 57, HoldMarkersRequest => HoldMarkersReply, Answered, Any, since 1;
         /// Ends a hold on markers.
         ReleaseMarkers = 58, ReleaseMarkersRequest => ReleaseMarkersReply, Answered, Any, since 1;
+        /// Returns a shard's load, and the traffic of its topics and clients.
+        Activity = 59, ActivityRequest => ActivityReply, Answered, Any, since 1;
+        /// Changes live settings.
+        ChangeSettings = 60, ChangeSettingsRequest => Empty, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -8,7 +8,8 @@ use bytes::{Bytes, BytesMut};
 use flumen_engine::compaction::{CompactionOrder, CompactionOrders};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
-    FEATURE_REASSIGNMENTS, Init, JoinNode, Member, NodeState, ReplicationFactor, TopologyChange,
+    FEATURE_REASSIGNMENTS, Init, JoinNode, Member, NodeState, ReplicationFactor, SettingsChange,
+    TopologyChange,
 };
 use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
@@ -167,6 +168,13 @@ fn security() -> Vec<Seed> {
         state.apply(state.applied() + 1, &bytes).expect("the command is valid in this state");
         seeds.push(seed("metadata_command", format!("security-{name}"), bytes));
     }
+    let settings = SettingsChange { node: None, values: vec![("log_level".into(), Some("debug".into()))] };
+    let bytes = Command::Settings(settings).encode();
+    state.apply(state.applied() + 1, &bytes).expect("the command is valid in any state");
+    seeds.extend([
+        seed("metadata_command", "settings", bytes),
+        seed("metadata_snapshot", "settings", state.snapshot()),
+    ]);
     seeds
 }
 

@@ -66,6 +66,10 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         dispatch_future!(self, backend => backend.compute(work))
     }
 
+    fn cpu_time(&self) -> Option<Duration> {
+        dispatch!(self, backend => backend.cpu_time())
+    }
+
     fn dedicated(&self) -> bool {
         dispatch!(self, backend => backend.dedicated())
     }

@@ -100,6 +100,10 @@ impl IoBackend for CoreBackend {
         compute::run(work)
     }
 
+    fn cpu_time(&self) -> Option<Duration> {
+        crate::real::clock::thread_cpu_time()
+    }
+
     fn dedicated(&self) -> bool {
         self.running.is_dedicated()
     }

@@ -166,6 +166,10 @@ impl IoBackend for GlommioBackend {
         compute::run(work)
     }
 
+    fn cpu_time(&self) -> Option<Duration> {
+        crate::real::clock::thread_cpu_time()
+    }
+
     fn dedicated(&self) -> bool {
         self.0.dedicated
     }

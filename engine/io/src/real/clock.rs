@@ -10,6 +10,14 @@ pub(crate) fn mono() -> Mono {
     Mono(EPOCH.get_or_init(Instant::now).elapsed().as_nanos() as u64)
 }
 
+/// The CPU time of the calling thread.
+pub(crate) fn thread_cpu_time() -> Option<std::time::Duration> {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes only to `time`.
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    (result == 0).then(|| std::time::Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+}
+
 /// Wall-clock milliseconds since the Unix epoch.
 pub(crate) fn wall_ms() -> i64 {
     match SystemTime::now().duration_since(UNIX_EPOCH) {

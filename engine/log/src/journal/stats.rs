@@ -1,5 +1,6 @@
 //! The journal writer's counters, which are used only for metrics.
 
+use flumen_model::node::latency::LatencyHistogram;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub struct Stats {
     pub sizes: [u64; WRITE_SIZE_BUCKETS],
     /// The total latency of the writes that took more than 5 ms, in microseconds.
     pub slow_us: u64,
+    /// The latency of the writes.
+    pub latency: LatencyHistogram,
 }
 
 impl Stats {
@@ -46,6 +49,7 @@ impl Stats {
 
     /// Records the latency of a write.
     pub(crate) fn count_time(&mut self, took: Duration) {
+        self.latency.count(took);
         if took > SLOW {
             self.slow_us += took.as_micros() as u64;
         }

@@ -23,6 +23,10 @@ pub(super) struct ReserveLoan {
 
 /// The disk space state of one shard.
 pub(super) struct DiskSpace<B: IoBackend> {
+    /// `limits.deletion_bytes_per_second`, once it has changed.
+    pub(super) deletion_rate: Cell<Option<u64>>,
+    /// The size of the filesystem at the last check.
+    total: Cell<u64>,
     /// Produce requests are rejected.
     full: Cell<bool>,
     /// While full: the free bytes at the last check, and the most that were seen, capped at
@@ -43,6 +47,8 @@ pub(super) struct DiskSpace<B: IoBackend> {
 impl<B: IoBackend> Default for DiskSpace<B> {
     fn default() -> DiskSpace<B> {
         DiskSpace {
+            deletion_rate: Cell::new(None),
+            total: Cell::new(0),
             full: Cell::new(false),
             margin: Cell::default(),
             is_low: Cell::new(false),
@@ -102,6 +108,11 @@ impl<B: IoBackend> ShardLog<B> {
         self.space.is_full()
     }
 
+    /// The size of the filesystem; 0 before the first check.
+    pub fn disk_bytes(&self) -> u64 {
+        self.space.total.get()
+    }
+
     /// Whether a full disk still has half of the space that was free when it began to reject records. Writes
     /// that allow other data to be deleted may use that space.
     pub fn has_margin(&self) -> bool {
@@ -144,7 +155,10 @@ impl<B: IoBackend> ShardLog<B> {
         }
         let (recycled_bytes, deletion_limit) = match is_low || self.is_full() {
             true => (0, 0),
-            false => (limits.recycled_segments_bytes_max, limits.deletion_bytes_per_second),
+            false => (
+                limits.recycled_segments_bytes_max,
+                self.space.deletion_rate.get().unwrap_or(limits.deletion_bytes_per_second),
+            ),
         };
         self.open_files.deletions.update(deletion_limit, self.stats.get().record_bytes);
         if self.bypass.is_enabled.get() {
@@ -197,6 +211,7 @@ impl<B: IoBackend> ShardLog<B> {
                     )
                 },
             )?;
+        self.space.total.set(space.total);
         Ok(space.free)
     }
 

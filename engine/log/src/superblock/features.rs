@@ -42,6 +42,8 @@ pub enum Feature {
     Compaction = 4096,
     /// Transactional ids, open transactions and their markers. Finalized like queues.
     Transactions = 8192,
+    /// Overrides of live settings in the metadata. Finalized like queues.
+    LiveSettings = 16384,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -66,7 +68,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::GroupSettings as u64
     | Feature::Security as u64
     | Feature::Compaction as u64
-    | Feature::Transactions as u64;
+    | Feature::Transactions as u64
+    | Feature::LiveSettings as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -85,6 +88,7 @@ impl Feature {
             Feature::Security,
             Feature::Compaction,
             Feature::Transactions,
+            Feature::LiveSettings,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -107,6 +111,7 @@ impl Feature {
             Feature::Security => "users and ACLs",
             Feature::Compaction => "compacted topics",
             Feature::Transactions => "transactions",
+            Feature::LiveSettings => "live settings",
         }
     }
 }

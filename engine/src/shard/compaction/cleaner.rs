@@ -36,7 +36,7 @@ impl<B: IoBackend> Shard<B> {
     /// Whether the rate limit applies now.
     pub(super) fn is_cleaner_throttled(&self) -> bool {
         self.compaction.node.get().is_some_and(|(_, slots)| slots.is_node_busy())
-            && self.limits.compaction_bytes_per_second > 0
+            && self.live().limits.compaction_bytes_per_second > 0
             && !self.log.is_full()
     }
 

@@ -69,7 +69,7 @@ impl<'a, B: IoBackend> Pacer<'a, B> {
             return Duration::ZERO;
         }
         let growth = BYTES_PER_APPENDED_BYTE * self.shard.compaction.growth.get();
-        let rate = self.shard.limits.compaction_bytes_per_second.saturating_add(growth);
+        let rate = self.shard.live().limits.compaction_bytes_per_second.saturating_add(growth);
         Duration::from_micros(bytes * 1_000_000 / rate)
     }
 

@@ -11,7 +11,7 @@ use super::factor::ReplicationFactor;
 use super::placement::PlacementRequest;
 use super::topic::{InitialReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
-use super::{FEATURE_SECURITY, Metadata, Outcome};
+use super::{FEATURE_LIVE_SETTINGS, FEATURE_SECURITY, Metadata, Outcome, SettingsChange};
 use crate::security::SecurityChange;
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Error, NodeId, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId};
@@ -49,6 +49,7 @@ impl Metadata {
             Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),
             Command::Topology(change) => self.change_topology(change),
             Command::Security(change) => self.change_security(change),
+            Command::Settings(change) => self.change_settings(change),
         }
     }
 
@@ -60,6 +61,24 @@ impl Metadata {
         tables.security = Arc::new(security);
         tables.features |= FEATURE_SECURITY;
         Ok(Outcome::SecurityChanged { deleted_acls })
+    }
+
+    fn change_settings(&mut self, change: &SettingsChange) -> Result<Outcome> {
+        let exists = |node| self.tables.node(node).is_some();
+        if let Some(node) = change.node.filter(|node| !exists(*node)) {
+            return Err(invalid(format!(
+                "the cluster has no node {node}; `flumen cluster status` lists its nodes"
+            )));
+        }
+        let mut settings = self.tables.settings.of_nodes(exists);
+        settings.change(change);
+        if settings == *self.tables.settings {
+            return Ok(Outcome::Unchanged);
+        }
+        let tables = self.tables_mut();
+        tables.settings = Arc::new(settings);
+        tables.features |= FEATURE_LIVE_SETTINGS;
+        Ok(Outcome::SettingsChanged)
     }
 
     /// Mutable access to the tables, which increments the metadata version.

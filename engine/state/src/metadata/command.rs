@@ -6,6 +6,7 @@ use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_member};
+use super::settings::SettingsChange;
 use super::topology::TopologyChange;
 use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -99,6 +100,8 @@ pub enum Command {
     Topology(TopologyChange),
     /// Changes the security mode, users, ACLs or quotas.
     Security(SecurityChange),
+    /// Changes live settings.
+    Settings(SettingsChange),
 }
 
 /// The initialization of the metadata.
@@ -266,6 +269,7 @@ impl Command {
             }
             Command::Topology(change) => change.put(&mut out),
             Command::Security(change) => change.put(&mut out),
+            Command::Settings(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -316,6 +320,7 @@ impl Command {
                 raft_group: RaftGroupId(reader.u64()?),
                 replica: ReplicaId(reader.u64()?),
             },
+            (34, 1) => Command::Settings(SettingsChange::read(&mut reader)?),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)
             }
@@ -359,6 +364,7 @@ impl Command {
             Command::RenewReplica { .. } => 14,
             Command::Topology(change) => change.kind(),
             Command::Security(change) => change.kind(),
+            Command::Settings(_) => 34,
         }
     }
 }

@@ -6,7 +6,7 @@ mod rows;
 
 use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
-use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Metadata};
+use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Metadata, SettingOverrides};
 use crate::security::SecurityTables;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, NodeId, Result};
@@ -17,7 +17,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The version that is written once security is initialized: one of the earlier versions, which the features
 /// select, followed by the security tables.
-const VERSION: u16 = 4;
+const WITH_SECURITY: u16 = 4;
+/// The version that is written while a live setting is overridden. The overrides precede the optional security tables.
+const VERSION: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
 
@@ -41,7 +43,7 @@ struct Head {
     created: I64,
 }
 
-/// The version whose layout everything but the security tables has: 1 on a standalone node, 2 in a cluster, and
+/// The version whose layout everything but the settings and the security tables has: 1 on a standalone node, 2 in a cluster, and
 /// 3 in a cluster with reassignments.
 fn layout(features: u64) -> u16 {
     match (features & FEATURE_CLUSTER, features & FEATURE_REASSIGNMENTS) {
@@ -71,6 +73,10 @@ impl Metadata {
         tables.topics.iter().for_each(|(_, topic)| put_topic(&mut out, topic, version));
         put_count(&mut out, tables.tombstones.len());
         tables.tombstones.iter().for_each(|(_, tombstone)| put_tombstone(&mut out, tombstone, version));
+        if !tables.settings.is_empty() {
+            tables.settings.put(&mut out);
+            out.put_u8(tables.security.mode().is_some().into());
+        }
         tables.security.put(&mut out);
         out.freeze()
     }
@@ -88,7 +94,7 @@ impl Metadata {
             return Err(Error::new(Code::Unsupported, message));
         }
         let head: &Head = reader.fixed()?;
-        let version = if format == VERSION { layout(head.features.get()) } else { format };
+        let version = if format >= WITH_SECURITY { layout(head.features.get()) } else { format };
         let nodes = match version {
             1 => restore::standalone_nodes(head),
             _ => {
@@ -110,6 +116,10 @@ impl Metadata {
             restoring.tombstone(tombstone).map_err(|why| reader.malformed(why))?;
         }
         if format == VERSION {
+            let settings = SettingOverrides::read(&mut reader)?;
+            restoring.settings(settings).map_err(|why| reader.malformed(why))?;
+        }
+        if format == WITH_SECURITY || (format == VERSION && reader.flag()?) {
             let security = SecurityTables::read(&mut reader)?;
             restoring.security(security).map_err(|why| reader.malformed(why))?;
         }
@@ -121,7 +131,11 @@ impl Metadata {
     }
 
     fn format(&self) -> u16 {
-        self.tables.security.mode().map_or(layout(self.tables.features), |_| VERSION)
+        match self.tables.security.mode() {
+            _ if !self.tables.settings.is_empty() => VERSION,
+            Some(_) => WITH_SECURITY,
+            None => layout(self.tables.features),
+        }
     }
 
     fn head(&self) -> Head {

@@ -3,7 +3,7 @@
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
-use super::{FEATURE_SECURITY, Metadata, ReplicationFactor};
+use super::{FEATURE_LIVE_SETTINGS, FEATURE_SECURITY, Metadata, ReplicationFactor};
 use flumen_model::{NodeId, ShardId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ impl Metadata {
             next_producer: self.next_producer.saturating_add(PRODUCER_IDS_SKIPPED),
             ..Metadata::default()
         };
+        let settings = self.tables.settings.of_nodes(|_| false);
         let mut tables = Tables {
             version: self.tables.version,
             identity: self.tables.identity.map(|identity| ClusterIdentity { cluster: directory, ..identity }),
@@ -33,7 +34,9 @@ impl Metadata {
                 shards,
                 batch_bytes_max: 0,
             })]),
-            features: self.tables.security.mode().map_or(0, |_| FEATURE_SECURITY),
+            features: self.tables.security.mode().map_or(0, |_| FEATURE_SECURITY)
+                | if settings.is_empty() { 0 } else { FEATURE_LIVE_SETTINGS },
+            settings: Arc::new(settings),
             security: self.tables.security.clone(),
             ..Tables::default()
         };

@@ -4,6 +4,7 @@
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
+use super::settings::SettingOverrides;
 use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
 use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS};
 use crate::security::SecurityTables;
@@ -40,6 +41,7 @@ pub(super) struct Tables {
     pub(super) raft_groups: Paged<RaftGroupId, PartitionRef>,
     pub(super) tombstones: Paged<TopicId, Arc<Tombstone>>,
     pub(super) security: Arc<SecurityTables>,
+    pub(super) settings: Arc<SettingOverrides>,
 }
 
 impl Tables {
@@ -120,6 +122,11 @@ impl MetadataView {
     /// The security mode, users, ACLs and quotas.
     pub fn security(&self) -> &Arc<SecurityTables> {
         &self.tables.security
+    }
+
+    /// The overrides of live settings.
+    pub fn settings(&self) -> &SettingOverrides {
+        &self.tables.settings
     }
 
     /// Whether the cluster may have other nodes. A standalone node writes only what every release can read,

@@ -115,7 +115,7 @@ impl<B: IoBackend> Access<B> {
     }
 
     fn pending_max(&self) -> usize {
-        (self.shard.limits().connections_max / 4).clamp(1, CONNECTIONS_MAX)
+        (self.shard.live().limits.connections_max / 4).clamp(1, CONNECTIONS_MAX)
     }
 }
 

@@ -122,7 +122,7 @@ impl Connection {
         now: Moment,
     ) -> Result<Connection> {
         let hello = HelloRequest {
-            features: hello.features | FEATURE_SECURITY | FEATURE_TRANSACTIONS,
+            features: hello.features | FEATURE_SECURITY | FEATURE_TRANSACTIONS | node::FEATURE_OPERATIONS,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

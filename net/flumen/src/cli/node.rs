@@ -23,9 +23,12 @@ pub(crate) struct ConfigArgs {
     /// Listen address for Kafka clients, or off [key: kafka].
     #[arg(long, value_name = "ADDR")]
     pub(crate) kafka: Option<String>,
-    /// Listen address for metrics and health checks over HTTP, or off [key: http].
+    /// Listen address for metrics, health checks and the web console over HTTP, or off [key: http].
     #[arg(long, value_name = "ADDR")]
     pub(crate) http: Option<String>,
+    /// Serve the web console on --http even without security on a network address, or not at all with off [key: console].
+    #[arg(long, value_name = "WHEN", num_args = 0..=1, default_missing_value = "on")]
+    pub(crate) console: Option<String>,
     /// Listen address for the other nodes of a cluster [key: peer].
     #[arg(long, value_name = "ADDR")]
     pub(crate) peer: Option<String>,
@@ -112,6 +115,7 @@ impl ConfigArgs {
         add("native", self.native.as_deref());
         add("kafka", self.kafka.as_deref());
         add("http", self.http.as_deref());
+        add("console", self.console.as_deref());
         add("peer", self.peer.as_deref());
         add("initial_cluster", self.initial_cluster.as_deref());
         add("form", self.form.as_deref());
@@ -138,7 +142,7 @@ impl ConfigArgs {
 /// `flumen start`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Runs until SIGTERM or SIGINT, then shuts down cleanly. With --security, SIGHUP reloads the certificates.
+Runs until SIGTERM or SIGINT, then shuts down cleanly. SIGHUP reloads the live settings and the certificates.
 
 Examples:
   flumen start --data ./data
@@ -193,7 +197,11 @@ Examples:
   flumen config
   flumen config --config /etc/flumen/flumen.toml
   flumen config --sample > flumen.toml")]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct ShowConfigArgs {
+    /// A subcommand for a running cluster.
+    #[command(subcommand)]
+    pub(crate) command: Option<super::operations::ConfigCommand>,
     /// The configuration.
     #[command(flatten)]
     pub(crate) config: ConfigArgs,

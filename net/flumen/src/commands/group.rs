@@ -26,6 +26,8 @@ use std::time::{Duration, Instant};
 /// The maximum decompressed size of a batch that is read for its timestamps.
 const DECOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 
+const SLOWEST_PARTITIONS_MAX: usize = 100;
+
 #[derive(Serialize)]
 struct List {
     #[serde(flatten, serialize_with = "json_keys::groups")]
@@ -34,14 +36,17 @@ struct List {
 }
 
 #[derive(Serialize)]
-struct GroupSummary {
-    name: String,
+pub(crate) struct GroupSummary {
+    pub(crate) name: String,
     members: usize,
     readers: u32,
-    lag_records: u64,
+    pub(crate) lag_records: u64,
     /// Partitions that the lag leaves out.
-    partitions_unavailable: usize,
-    topics: BTreeSet<String>,
+    pub(crate) partitions_unavailable: usize,
+    pub(crate) topics: BTreeSet<String>,
+    /// The topic, number, committed offset and lag of the partitions that lag most.
+    #[serde(skip)]
+    pub(crate) slowest: Vec<(String, usize, Option<u64>, u64)>,
 }
 
 #[derive(Serialize)]
@@ -126,12 +131,7 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
         output.print(&list, |list| list.groups.iter().map(|name| format!("{name}\n")).collect());
         return Ok(());
     }
-    let topics = node_client.topics()?;
-    let states = node_client.describe(partitions_of(&topics).map(|(_, _, partition)| partition))?;
-    let lag = |raft_group: RaftGroupId, at: Option<&CommittedOffset>| {
-        let offset = at.map(|at| at.offset).unwrap_or_default();
-        states.get(&raft_group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
-    };
+    list.details = summaries(node_client, &list.groups)?;
     let mut table = Table::new(&[
         ("NAME", Align::Left),
         ("MEMBERS", Align::Right),
@@ -139,33 +139,52 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
         ("LAG", Align::Right),
         ("TOPICS", Align::Left),
     ]);
-    for name in &list.groups {
-        let (committed_offsets, ReadersReply { members, readers, is_group }) =
-            (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
-        let read = consumed_partitions(&topics, &committed_offsets, is_group);
-        let topics: BTreeSet<String> = read.iter().map(|(topic, _, _)| topic.name.clone()).collect();
-        let lag_records =
-            read.iter().map(|(_, _, one)| lag(one.group, committed_offsets.get(&one.group))).sum();
-        let is_available = |raft_group| states.get(raft_group).is_some_and(|state| state.error.is_none());
-        let partitions_unavailable = read.iter().filter(|(_, _, one)| !is_available(&one.group)).count();
+    for group in &list.details {
         table.row([
-            name.escape_debug().to_string(),
-            members.len().to_string(),
-            readers.to_string(),
-            units::if_known(partitions_unavailable == 0, units::count(lag_records)),
-            Vec::from_iter(topics.clone()).join(","),
+            group.name.escape_debug().to_string(),
+            group.members.to_string(),
+            group.readers.to_string(),
+            units::if_known(group.partitions_unavailable == 0, units::count(group.lag_records)),
+            Vec::from_iter(group.topics.clone()).join(","),
         ]);
-        list.details.push(GroupSummary {
-            name: name.clone(),
-            members: members.len(),
-            readers,
-            lag_records,
-            partitions_unavailable,
-            topics,
-        });
     }
     output.print(&list, |_| table.to_string());
     Ok(())
+}
+
+/// The members and the lag of some groups.
+pub(crate) fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<GroupSummary>> {
+    let (topics, mut states, mut all) = (node_client.topics()?, BTreeMap::new(), Vec::new());
+    for name in names {
+        let (committed_offsets, ReadersReply { members, readers, is_group }) =
+            (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
+        let read = consumed_partitions(&topics, &committed_offsets, is_group);
+        let mut new = node_client
+            .describe(read.iter().map(|(_, _, one)| *one).filter(|one| !states.contains_key(&one.group)))?;
+        states.append(&mut new);
+        let mut lags = Vec::from_iter(read.iter().filter_map(|(topic, number, one)| {
+            let state: &PartitionDescription =
+                states.get(&one.group).filter(|state| state.error.is_none())?;
+            let offset = committed_offsets.get(&one.group).map(|at| at.offset);
+            Some((
+                topic.name.clone(),
+                *number,
+                offset.map(|offset| offset.0),
+                unread(offset.unwrap_or_default(), state.log_start, state.high_watermark).1,
+            ))
+        }));
+        lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
+        all.push(GroupSummary {
+            name: name.clone(),
+            members: members.len(),
+            readers,
+            lag_records: lags.iter().map(|(.., lag)| lag).sum(),
+            partitions_unavailable: read.len() - lags.len(),
+            topics: read.iter().map(|(topic, _, _)| topic.name.clone()).collect(),
+            slowest: lags.iter().take(SLOWEST_PARTITIONS_MAX).cloned().collect(),
+        });
+    }
+    Ok(all)
 }
 
 /// The active consumers of a group or subscription. Earlier releases report none.

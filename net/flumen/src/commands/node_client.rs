@@ -5,7 +5,7 @@
 use super::credentials::{is_denied, security};
 use crate::cli::values::{OffsetSpec, pattern};
 use flumen_client::blocking::{Client, RawConnection};
-use flumen_client::{Servers, Settings};
+use flumen_client::{Security, Servers, Settings};
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
@@ -42,10 +42,6 @@ pub(crate) fn connect(server: &str, shard: Option<ShardId>, settings: &Settings)
     RawConnection::connect_secure(server, shard, settings, &security())
 }
 
-fn connect_with_latest_protocol(server: &str, settings: &Settings) -> Result<RawConnection> {
-    RawConnection::connect_following_secure(server, Some(ShardId(0)), settings, &security())
-}
-
 /// The current time on this machine.
 pub(crate) fn now() -> UnixMillis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -59,7 +55,8 @@ pub(crate) fn call_once<R: Request>(server: &str, request: &R, settings: &Settin
 
 /// Opens a connection whose protocol version supports a kind of request.
 pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) -> Result<RawConnection> {
-    let connection = connect_with_latest_protocol(server, settings)?;
+    let connection =
+        RawConnection::connect_following_secure(server, Some(ShardId(0)), settings, &security())?;
     if connection.hello().version < kind.since() {
         return Err(too_old(server));
     }
@@ -72,11 +69,11 @@ fn too_old(server: &str) -> Error {
     Error::new(Code::Unsupported, message)
 }
 
-fn with_retries<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
+fn with_retries<T>(timeout: Duration, mut call: impl FnMut() -> Result<T>) -> Result<T> {
     let (began, mut is_noted) = (Instant::now(), false);
     loop {
         match call() {
-            Err(error) if error.kind() == Kind::Retry && began.elapsed() < RETRY_TIMEOUT => {
+            Err(error) if error.kind() == Kind::Retry && began.elapsed() < timeout => {
                 if began.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut is_noted, true) {
                     crate::print::note(&format!("note: still waiting: {}", error.message));
                 }
@@ -92,6 +89,9 @@ pub(crate) struct NodeClient {
     /// The address of the node that responded.
     server: String,
     hello: HelloReply,
+    settings: Settings,
+    security: Security,
+    retry_timeout: Duration,
     connections: BTreeMap<ShardId, RawConnection>,
     latest_protocol: Option<RawConnection>,
 }
@@ -99,8 +99,21 @@ pub(crate) struct NodeClient {
 impl NodeClient {
     /// Connects to the first node that responds. Fails with `Closed` if none does.
     pub(crate) fn connect(servers: &Servers) -> Result<NodeClient> {
-        let (server, first) = RawConnection::connect_first_secure(servers, &settings(), &security())?;
+        NodeClient::connect_as(servers, settings(), security(), RETRY_TIMEOUT)
+    }
+
+    /// Like [`NodeClient::connect`], without the settings and credentials of the command line.
+    pub(crate) fn connect_as(
+        servers: &Servers,
+        settings: Settings,
+        security: Security,
+        retry_timeout: Duration,
+    ) -> Result<NodeClient> {
+        let (server, first) = RawConnection::connect_first_secure(servers, &settings, &security)?;
         Ok(NodeClient {
+            settings,
+            security,
+            retry_timeout,
             server: server.to_owned(),
             hello: first.hello().clone(),
             connections: BTreeMap::from([(ShardId(0), first)]),
@@ -110,20 +123,22 @@ impl NodeClient {
 
     /// Sends a request to shard 0 with the latest protocol version. `None` if the node does not support it.
     pub(crate) fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
-        let connection = self.latest_protocol()?;
+        let (timeout, connection) = (self.retry_timeout, self.latest_protocol()?);
         (connection.hello().version >= VERSION_ORDERS)
-            .then(|| with_retries(|| connection.call(request)))
+            .then(|| with_retries(timeout, || connection.call(request)))
             .transpose()
     }
 
     /// Sends a request of a kind that is newer than release 0.1.0 to shard 0.
     pub(crate) fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
-        let outdated = too_old(&self.server);
-        let connection = self.latest_protocol()?;
-        if connection.hello().features & node::FEATURE_SECURITY == 0 {
-            return Err(outdated);
-        }
-        with_retries(|| connection.call_node(request))
+        self.require(node::FEATURE_SECURITY)?;
+        let (timeout, connection) = (self.retry_timeout, self.latest_protocol()?);
+        with_retries(timeout, || connection.call_node(request))
+    }
+
+    /// Fails if the node's release lacks a feature bit.
+    pub(crate) fn require(&self, feature: u64) -> Result<()> {
+        if self.hello.features & feature == 0 { Err(too_old(&self.server)) } else { Ok(()) }
     }
 
     /// Whether the node's release has transactions.
@@ -134,7 +149,12 @@ impl NodeClient {
     fn latest_protocol(&mut self) -> Result<&mut RawConnection> {
         Ok(match &mut self.latest_protocol {
             Some(connection) => connection,
-            none => none.insert(connect_with_latest_protocol(&self.server, &settings())?),
+            none => none.insert(RawConnection::connect_following_secure(
+                &self.server,
+                Some(ShardId(0)),
+                &self.settings,
+                &self.security,
+            )?),
         })
     }
 
@@ -152,9 +172,14 @@ impl NodeClient {
     pub(crate) fn call_shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
         let connection = match self.connections.entry(shard) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(none) => none.insert(connect(&self.server, Some(shard), &settings())?),
+            Entry::Vacant(none) => none.insert(RawConnection::connect_secure(
+                &self.server,
+                Some(shard),
+                &self.settings,
+                &self.security,
+            )?),
         };
-        with_retries(|| connection.call(request))
+        with_retries(self.retry_timeout, || connection.call(request))
     }
 
     /// Sends a request to shard 0, which handles requests that are not about one partition.

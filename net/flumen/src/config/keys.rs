@@ -222,6 +222,13 @@ fn security() -> Vec<Key> {
         key!("" "security", PathOrOff, security,
             "This node's folder from `flumen security init`. It enables TLS, logins, ACLs and quotas \
              on all ports. The certificates in it are reloaded when they change."),
+        key!("" "console", OneOf, console,
+            "Whether the http address serves the web console, which shows records. auto serves it with \
+             security, or if that address is loopback. With on and no security, every client that reaches \
+             the port can read all records."),
+        key!("" "console_hosts", Text, console_hosts,
+            "Host names under which browsers reach the console, separated by commas. IP addresses, \
+             localhost and the advertised hosts are always accepted."),
         key!("" "session_lifetime_ms", Duration, session_lifetime_ms,
             "How long a SASL login lasts before the client must repeat it on its connection (Kafka's \
              connections.max.reauth.ms). 0 sets no limit. A login with a token also ends with the token."),

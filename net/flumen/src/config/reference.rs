@@ -14,6 +14,7 @@ const INTRODUCTION: &str = "\
 | settings | where to set them | when a change applies |
 |---|---|---|
 | [Node settings](#node-settings) and [limits](#limits) | the configuration file, or flags of `flumen start` | after a restart |
+| Those marked **Live** | also `flumen config set`, `kafka-configs`, or the file and SIGHUP | [at once](operate.md#change-settings-without-a-restart) |
 | [Topic settings](#topic-settings) | `flumen topic alter`, or a Kafka admin client | at once |
 | [Consumer group](#consumer-group-settings) and [share group](#share-group-settings) settings | a Kafka admin client | at once |
 
@@ -51,10 +52,19 @@ fn section(title: &str, introduction: &str, rows: impl Iterator<Item = String>) 
 fn node_rows(table: &str) -> impl Iterator<Item = String> {
     keys().into_iter().filter(move |key| key.table == table).map(|key| {
         let former = key.former_name().map(|name| format!(" Also accepted as `{name}`.")).unwrap_or_default();
+        let live = key.live().map_or_else(String::new, |live| {
+            let reload = if live.can_delete { ", but not by SIGHUP" } else { "" };
+            let kafka = if live.kafka_name == live.key {
+                String::new()
+            } else {
+                format!("; `{}` in `kafka-configs`", live.kafka_name)
+            };
+            format!(" **Live**{reload}{kafka}.")
+        });
         row(
             key.name,
             &key.literal(&Config::default()),
-            &format!("{} Type: {}.{former}", key.meaning, key.kind),
+            &format!("{} Type: {}.{former}{live}", key.meaning, key.kind),
         )
     })
 }

@@ -1,6 +1,7 @@
 //! Value types of configuration keys, such as `64MiB`, `7d`, `50us`, `true` and `0-3,6`. Each type parses
 //! from text and prints as a TOML literal that parses back to the same value.
 
+use super::ConsoleChoice;
 use crate::config::{BackendChoice, Cores, CpuProfile, DurableChoice, LogFormat};
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
 use flumen_node::Advertised;
@@ -403,6 +404,17 @@ impl Enumerated for CpuProfile {
     const NAME: &'static str = "balanced or latency";
     const ALL: &'static [(&'static str, Self)] =
         &[("balanced", CpuProfile::Balanced), ("latency", CpuProfile::Latency)];
+}
+
+impl Enumerated for ConsoleChoice {
+    const NAME: &'static str = "auto, on or off";
+    const ALL: &'static [(&'static str, Self)] = &[
+        ("auto", Self::Auto),
+        ("on", Self::On),
+        ("off", Self::Off),
+        ("true", Self::On),
+        ("false", Self::Off),
+    ];
 }
 
 impl Enumerated for LogFormat {

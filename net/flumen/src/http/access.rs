@@ -172,21 +172,24 @@ impl HttpAccess {
         if is_enforcing && refusal == Refusal::Denied {
             node.counters.denials.add(1);
         }
+        self.audit(principal.as_deref().unwrap_or(ANONYMOUS), client.peer, refusal.message(), is_enforcing);
+        if is_enforcing { Err(refusal) } else { Ok(()) }
+    }
+
+    /// Writes a denial to the audit log.
+    pub(super) fn audit(&self, principal: &str, peer: SocketAddr, reason: &str, is_enforced: bool) {
         if self.log.admit(LOG_LINES_MAX, flumen_io::monotonic_now()).is_some() {
-            let (principal, peer, reason) =
-                (principal.as_deref().unwrap_or(ANONYMOUS), client.peer, refusal.message());
-            match is_enforcing {
+            match is_enforced {
                 true => tracing::info!(target: AUDIT, principal, %peer, reason, "denied an HTTP request"),
                 false => {
                     tracing::info!(target: AUDIT, principal, %peer, reason, "enforce would deny an HTTP request")
                 }
             }
         }
-        if is_enforcing { Err(refusal) } else { Ok(()) }
     }
 
     /// The client's principal. As with SASL, a login takes precedence over a certificate.
-    async fn authenticate(
+    pub(super) async fn authenticate(
         &self,
         tables: &Arc<SecurityTables>,
         client: &Client,

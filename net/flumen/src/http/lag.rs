@@ -21,6 +21,8 @@ pub(super) struct Lag {
     pub(super) group: String,
     /// Records after the committed offsets, summed over all partitions.
     pub(super) records: u64,
+    /// The same by topic name.
+    pub(super) by_topic: BTreeMap<String, u64>,
     /// The age of the oldest of those records, limited to the time since the first scrape.
     pub(super) time: Duration,
     /// Partitions that the lag leaves out because their high watermark is unknown.
@@ -50,7 +52,9 @@ impl LagTracker {
                 self.ends.insert(key, known);
             }
         }
+        let metadata = reports.iter().find_map(|core| core.metadata.as_ref());
         let lag = |group: &GroupReport| {
+            let mut by_topic = BTreeMap::new();
             let (mut records, mut time, mut measured) = (0, Duration::ZERO, 0);
             for (key, committed) in next_offsets(group) {
                 // A topic that has since been deleted has no high watermark.
@@ -59,11 +63,15 @@ impl LagTracker {
                 };
                 let (next, waiting) = unread(committed, partition.log_start, partition.high_watermark);
                 records += waiting;
+                *by_topic.entry(key.0).or_default() += waiting;
                 measured += 1;
                 time = time.max(age(known, now, next));
             }
             let unknown_partitions = group.partitions.saturating_sub(measured);
-            Lag { group: group.name.clone(), records, time, unknown_partitions }
+            let named = by_topic
+                .into_iter()
+                .filter_map(|(id, lag)| Some((metadata?.topic_by_id(id)?.name.to_string(), lag)));
+            Lag { group: group.name.clone(), records, by_topic: named.collect(), time, unknown_partitions }
         };
         groups().map(lag).collect()
     }
@@ -135,6 +143,8 @@ mod tests {
         let (log_start, high_watermark) = (Offset(log_start), Offset(high_watermark));
         let shard = flumen_node::ShardReport {
             stalls: Default::default(),
+            activity: Default::default(),
+            topics: Vec::new(),
             compaction: Default::default(),
             shard: flumen_model::ShardId(0),
             partitions: vec![PartitionEnd { topic, number, log_start, high_watermark }],

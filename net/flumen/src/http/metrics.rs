@@ -3,14 +3,17 @@
 
 mod cluster;
 mod compaction;
+mod load;
 mod process;
 mod security;
 mod stalls;
+mod topics;
 mod transactions;
 
 use super::lag::Lag;
 use flumen_engine::HoldReason;
-use flumen_engine::metrics::{BUCKETS, Counts, LatencyHistogram, Stage};
+use flumen_engine::metrics::{Counts, Stage};
+use flumen_model::node::latency::{BUCKETS, LatencyHistogram};
 use flumen_node::{CoreReport, ShardReport};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -81,6 +84,13 @@ struct Family {
     rows: Vec<(Labels, Value)>,
 }
 
+impl Family {
+    /// A family whose name includes its unit.
+    fn of(name: &'static str, help: &'static str, rows: impl IntoIterator<Item = (Labels, Value)>) -> Family {
+        Family { name, unit: None, help, rows: rows.into_iter().collect() }
+    }
+}
+
 #[derive(Debug)]
 struct Families(Vec<Family>);
 
@@ -117,6 +127,8 @@ pub(super) fn text(
     let mut families = of_node(build, cores);
     families.extend(of_clients(cores));
     families.extend(of_groups(cores, lags));
+    families.extend(topics::families(cores, lags));
+    families.extend(load::families(cores));
     families.extend(of_shards(cores));
     families.extend(of_retention(cores));
     families.extend(compaction::families(cores));

@@ -1,34 +1,50 @@
-//! The connections with which `/clusterz` and `/restartz` read the status of each node. Their callers do not log
-//! in, so a node with security uses credentials of its own.
+//! The native connections with which the HTTP server reads the status of each node. A node with security uses
+//! credentials of its own.
 
-use crate::health::{self, Check, Verdict};
+use crate::health::snapshot::Connect;
 use crate::start::Security;
 use flumen_client::blocking::RawConnection;
-use flumen_model::{Code, Result};
+use flumen_model::Code;
+use flumen_model::security::SecurityMode;
+use flumen_node::Handle;
+use std::sync::Arc;
 
-/// Runs a check through this node, whose native address is `own`.
-pub(super) fn check(
-    own: &str,
-    security: Option<&Security>,
-    is_enforcing: bool,
-    kind: Check,
-) -> Result<Verdict> {
-    let Some(security) = security else {
-        return health::check(own, kind, &|address, shard, settings| {
-            RawConnection::connect_with(address, shard, settings)
-        });
-    };
-    let local = flumen_client::Security::plaintext().with_local_token(&security.local_token);
-    let remote = flumen_client::Security::tls_from_pem(&security.certificates.ca().bytes, None)?;
-    let remote = remote.with_local_token(&security.probe_token);
-    health::check(own, kind, &|address, shard, settings| {
-        let credentials = if address == own { &local } else { &remote };
-        match RawConnection::connect_secure(address, shard, settings, credentials) {
-            // During a migration, some nodes have no security yet.
-            Err(error) if !is_enforcing && error.code != Code::Timeout => {
-                RawConnection::connect_with(address, shard, settings)
+/// This node, once it is ready.
+#[derive(Clone)]
+pub(super) struct Probe {
+    /// Its native address.
+    pub(super) address: std::net::SocketAddr,
+    pub(super) security: Option<Arc<Security>>,
+    pub(super) handle: Arc<Handle>,
+}
+
+impl Probe {
+    /// The credentials of a super user on this node.
+    pub(super) fn local_credentials(&self) -> flumen_client::Security {
+        self.security.iter().fold(flumen_client::Security::plaintext(), |plain, security| {
+            plain.with_local_token(&security.local_token)
+        })
+    }
+
+    pub(super) fn connector(self) -> Box<Connect<'static>> {
+        Box::new(move |address, shard, settings| {
+            let connect = |credentials| RawConnection::connect_secure(address, shard, settings, &credentials);
+            let Some(security) = self.security.as_ref().filter(|_| address != self.address.to_string())
+            else {
+                return connect(self.local_credentials());
+            };
+            let is_enforcing = self
+                .handle
+                .security_tables()
+                .is_some_and(|tables| security.config.node.mode(&tables) == SecurityMode::Enforce);
+            let remote = flumen_client::Security::tls_from_pem(&security.certificates.ca().bytes, None)?;
+            match connect(remote.with_local_token(&security.probe_token)) {
+                // During a migration, some nodes have no security yet.
+                Err(error) if !is_enforcing && error.code != Code::Timeout => {
+                    connect(flumen_client::Security::plaintext())
+                }
+                connected => connected,
             }
-            connected => connected,
-        }
-    })
+        })
+    }
 }

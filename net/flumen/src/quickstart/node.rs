@@ -3,6 +3,7 @@
 
 use crate::commands::node_client::NodeClient;
 use crate::config::{Config, NATIVE_PORT};
+use crate::http::HttpServer;
 use crate::start::{RunningNode, launch};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
@@ -11,6 +12,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
+/// The HTTP address that the manual uses.
+pub(super) const HTTP: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9645);
 /// More shards would show nothing new, and each needs a journal.
 const SHARDS_MAX: u16 = 4;
 /// Partitions per shard, so that every shard gets every kind of work.
@@ -56,6 +59,7 @@ impl Node {
             // Not marked as explicitly set, so sizing lowers it to the number of cores.
             shards: Some(SHARDS_MAX),
             limits: Limits::small(),
+            log_level: "warn".to_owned(),
             ..Config::default()
         };
         let (running, address) = match serve(&config) {
@@ -68,6 +72,14 @@ impl Node {
         };
         let shards = NodeClient::connect(&address.into())?.hello().shards;
         Ok(Node { running, address, data: config.data, journal_bytes: config.limits.journal_bytes, shards })
+    }
+
+    /// Serves the web console at the usual address or on a free port, and returns that address.
+    pub(crate) fn open_console(&self) -> Result<SocketAddr> {
+        let open = |address| HttpServer::open(address, &Config::default(), None);
+        let server = open(HTTP).or_else(|_| open(SocketAddr::new(HTTP.ip(), 0)))?;
+        server.attach(self.running.handle.clone(), self.address);
+        Ok(server.address)
     }
 
     /// Creates a topic with an unused name.

@@ -212,7 +212,8 @@ impl Report {
     }
 
     /// Commands to try next. `keeps_running` says whether the node keeps running.
-    pub(crate) fn next(&self, keeps_running: bool) -> String {
+    pub(crate) fn next(&self, console: Option<std::net::SocketAddr>) -> String {
+        let (keeps_running, http) = (console.is_some(), console.unwrap_or(super::node::HTTP));
         let usual = format!("127.0.0.1:{}", crate::config::NATIVE_PORT);
         let server = if self.server == usual || !keeps_running {
             String::new()
@@ -223,7 +224,7 @@ impl Report {
         let mut text = String::from("\nTry next");
         text.push_str(if keeps_running { ", in another terminal:\n" } else { ":\n" });
         if !keeps_running {
-            let _ = writeln!(text, "  flumen start --data {data}");
+            let _ = writeln!(text, "  flumen start --data {data} --http {http}");
         }
         let _ = write!(
             text,
@@ -231,6 +232,7 @@ impl Report {
              \x20 flumen{server} consume {topic} --from start --count 5 --format json\n\
              \x20 echo hello | flumen{server} produce {topic}\n\
              \x20 flumen{server} status\n\
+             Open the web console at http://{http}/\n\
              You can kill the node (kill -9) and restart it on the same directory: no acknowledged record is lost.\n",
         );
         if keeps_running {

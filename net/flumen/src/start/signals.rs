@@ -1,5 +1,5 @@
-//! Signal handling. SIGTERM and SIGINT request a shutdown, and SIGHUP reloads the certificates of a node that
-//! has any. Other signals that are sent routinely (log rotation, a closed terminal, timers) are ignored. The
+//! Signal handling. SIGTERM and SIGINT request a shutdown, and SIGHUP reloads the configuration and the
+//! certificates. Other signals that are sent routinely (log rotation, timers) are ignored. The
 //! rest keep their default action: SIGQUIT and SIGABRT dump core.
 
 use flumen_model::{Code, Error, Result};
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Signals that would terminate the process by default, and mean nothing to a node. Exceeding the file size
 /// limit (SIGXFSZ) shows up as a failed write. Rust's runtime already ignores SIGPIPE.
-const IGNORED_SIGNALS: [i32; 8] = [SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXFSZ];
+const IGNORED_SIGNALS: [i32; 7] = [SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXFSZ];
 
 /// The most recent ignored signal; 0 if none.
 static LAST_IGNORED: AtomicUsize = AtomicUsize::new(0);
@@ -28,17 +28,17 @@ pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>> {
     Ok(stop)
 }
 
-/// Installs handlers so that the ignored signals do not terminate the process. Returns a flag that SIGHUP sets
-/// if the node `reloads`.
-pub(super) fn handle_routine_signals(reloads: bool) -> Result<Arc<AtomicBool>> {
+/// Installs handlers so that the ignored signals do not terminate the process.
+pub(super) fn ignore_routine_signals() -> Result<()> {
+    IGNORED_SIGNALS.into_iter().try_for_each(|signal| {
+        flag::register_usize(signal, &LAST_IGNORED, signal as usize).map(drop).map_err(unhandled)
+    })
+}
+
+/// Returns a new flag that SIGHUP sets.
+pub(super) fn reload_flag() -> Result<Arc<AtomicBool>> {
     let reload = Arc::new(AtomicBool::new(false));
-    for signal in IGNORED_SIGNALS {
-        match signal {
-            SIGHUP if reloads => flag::register(signal, reload.clone()),
-            _ => flag::register_usize(signal, &LAST_IGNORED, signal as usize),
-        }
-        .map_err(unhandled)?;
-    }
+    flag::register(SIGHUP, reload.clone()).map_err(unhandled)?;
     Ok(reload)
 }
 
@@ -48,7 +48,7 @@ pub(super) fn log_ignored_signal() {
     let last = LAST_IGNORED.load(Ordering::Relaxed);
     if last != 0 && !EXPLAINED.swap(true, Ordering::Relaxed) {
         let signal = signal_hook::low_level::signal_name(last as i32).unwrap_or("a signal");
-        tracing::info!("ignored {signal}; configuration changes require a restart");
+        tracing::info!("ignored {signal}; SIGHUP reloads the configuration");
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod groups;
+mod records;
 
 use crate::common::{Node, output_text, start_command, start_command_with};
 use std::io::{Read, Write};
@@ -11,7 +12,7 @@ use std::net::TcpStream;
 /// Sends one request, and returns the status and body.
 fn http_request(address: &str, request: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "{request} HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
+    write!(stream, "{request} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
@@ -87,7 +88,7 @@ fn a_scrape_shows_produced_records_and_consumer_lag() {
     request_until(http, "GET /readyz", |status, health| {
         (status, health) == (200, "{\"ready\":true,\"reasons\":[]}\n")
     });
-    assert_eq!(http_request(http, "GET /").0, 404);
+    assert_eq!((http_request(http, "GET /").0, http_request(http, "GET /other").0), (302, 404));
     assert_eq!(http_request(http, "POST /metrics").0, 405);
     let (status, _, err) = node.terminate();
     assert_eq!(status.code(), Some(0), "{err}");

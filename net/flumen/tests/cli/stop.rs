@@ -255,7 +255,7 @@ fn routine_signals_do_not_stop_a_node() {
     }
     let (status, _, log) = node.terminate();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(log.matches("configuration changes require a restart").count() <= 1, "{log}");
+    assert!(log.matches("SIGHUP reloads the configuration").count() <= 1, "{log}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod broker;
 mod group;
+mod live;
 mod resources;
 mod security;
 mod throttles;
@@ -33,6 +34,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const TOPIC: i8 = 2;
 /// The `ConfigResource.Type` of a broker.
 const BROKER: i8 = 4;
+/// The `ConfigResource.Type` of a broker's loggers.
+const BROKER_LOGGER: i8 = 8;
 /// The `ConfigResource.Type` of a group.
 const GROUP: i8 = 32;
 /// `AlterConfigOp.OpType`.
@@ -71,8 +74,8 @@ fn type_of(setting: SettingType) -> i8 {
 struct ConfigEntry {
     name: String,
     setting_type: SettingType,
-    /// The effective value, followed by those that it overrides. Each has the name used at its source.
-    values: Vec<(String, Source, String)>,
+    /// The effective value, followed by those that it overrides. Each has its name at its `ConfigSource`.
+    values: Vec<(String, i8, String)>,
     about: &'static str,
     read_only: bool,
 }
@@ -82,8 +85,8 @@ impl ConfigEntry {
         let of_node = broker::name_of(setting.key).unwrap_or_else(|| setting.key.to_owned());
         let values = std::iter::once((setting.source, setting.value)).chain(setting.beneath);
         let named = values.map(|(source, value)| match source {
-            Source::Topic => (setting.key.to_owned(), source, value),
-            _ => (of_node.clone(), source, value),
+            Source::Topic => (setting.key.to_owned(), source_of(source), value),
+            _ => (of_node.clone(), source_of(source), value),
         });
         ConfigEntry {
             name: setting.key.to_owned(),
@@ -94,25 +97,20 @@ impl ConfigEntry {
         }
     }
 
-    fn result(self, kind: i8, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
-        let source_of = |source| match (kind, source) {
-            (GROUP, Source::Topic) => GROUP_CONFIG_SOURCE,
-            (BROKER, Source::Topic) => DYNAMIC_BROKER_CONFIG_SOURCE,
-            _ => source_of(source),
-        };
+    fn result(self, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
         let (_, source, value) = self.values.first().expect("a setting has a value");
         let entry = DescribeConfigsResourceResult::default()
             .with_name(text(self.name))
             .with_value(Some(text(value.as_str())))
-            .with_config_source(source_of(*source))
+            .with_config_source(*source)
             .with_config_type(type_of(self.setting_type))
             .with_read_only(self.read_only)
             .with_documentation(documentation.then(|| StrBytes::from_static_str(self.about)));
-        let synonym = |(name, source, value): (String, Source, String)| {
+        let synonym = |(name, source, value): (String, i8, String)| {
             DescribeConfigsSynonym::default()
                 .with_name(text(name))
                 .with_value(Some(text(value)))
-                .with_source(source_of(source))
+                .with_source(source)
         };
         match synonyms {
             true => entry.with_synonyms(self.values.into_iter().map(synonym).collect()),
@@ -136,7 +134,11 @@ impl<B: IoBackend> Connection<B> {
             self.pace(done).await;
             let kind = resource.resource_type;
             // Normalize the broker id, which has many spellings.
-            let number = resource.resource_name.parse::<i32>().ok().filter(|_| kind == BROKER);
+            let number = resource
+                .resource_name
+                .parse::<i32>()
+                .ok()
+                .filter(|_| [BROKER, BROKER_LOGGER].contains(&kind));
             let key =
                 (kind, number.map_or_else(|| resource.resource_name.clone(), |id| text(id.to_string())));
             if !repeats.allows(&key) {
@@ -153,7 +155,7 @@ impl<B: IoBackend> Connection<B> {
             let settings =
                 selected(found.unwrap_or_default(), &resource.configuration_keys.unwrap_or_default());
             let configs =
-                settings.map(|setting| setting.result(kind, synonyms, documentation && header.version >= 3));
+                settings.map(|setting| setting.result(synonyms, documentation && header.version >= 3));
             let result = DescribeConfigsResult::default()
                 .with_error_code(code)
                 .with_error_message(message)
@@ -189,8 +191,10 @@ impl<B: IoBackend> Connection<B> {
                 if !name.is_empty() {
                     settings.extend(self.security_settings());
                 }
+                settings.extend(self.live_settings(!name.is_empty()));
                 Ok(settings)
             }
+            BROKER_LOGGER => self.loggers(name),
             GROUP => self.group_settings(name).await,
             other => Err(unsupported(other)),
         }
@@ -285,6 +289,9 @@ impl<B: IoBackend> Connection<B> {
         self.authorize_resource(api, requested.kind, &requested.name)?;
         if requested.kind == BROKER {
             return self.alter_broker(requested).await;
+        }
+        if requested.kind == BROKER_LOGGER {
+            return self.alter_loggers(requested).await;
         }
         let ConfigChange { kind, name, changes, replace, validate_only } = requested;
         if kind == GROUP {

@@ -8,6 +8,7 @@ use crate::fetch_session::{FetchSession, PartitionResponse};
 use crate::handlers::{known_epoch, partition, signed};
 use crate::kafka_code;
 use bytes::Bytes;
+use flumen_engine::activity::Traffic;
 use flumen_io::IoBackend;
 use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, FetchTopic, SessionMode};
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
@@ -183,6 +184,7 @@ impl<B: IoBackend> Connection<B> {
         for ((index, raft_group), part) in indexes.iter().flatten().zip(found.into_iter().flatten()) {
             let mut response = self.partition_response(part);
             if response.error != codes::NONE {
+                self.traffic.sent(self.shard(), *raft_group, Traffic::ERROR);
                 let brokers = brokers.get_or_init(|| self.brokers());
                 response.leader = brokers.new_leader(*raft_group, response.error);
             }
@@ -190,6 +192,11 @@ impl<B: IoBackend> Connection<B> {
         }
         if indexes.len() > 1 {
             fit(fetched, fetch_order, bytes_max);
+        }
+        for (index, raft_group) in
+            indexes.iter().flatten().filter(|(index, _)| !fetched[*index].records.is_empty())
+        {
+            self.traffic.sent(self.shard(), *raft_group, Traffic::fetched(&fetched[*index].records));
         }
     }
 

@@ -9,6 +9,7 @@ use crate::connection::Connection;
 use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use bytes::BytesMut;
+use flumen_engine::activity::Traffic;
 use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
 use flumen_io::{IoBackend, Mono};
@@ -85,8 +86,7 @@ impl<B: IoBackend> Connection<B> {
         let slot = (acks != Acks::None).then(|| self.reserve_response());
         let this = self.clone();
         drop(self.server.backend().spawn(async move {
-            let (mut accepted, mut durable) = (since, since);
-            let brokers = OnceCell::new();
+            let (mut accepted, mut durable, brokers) = (since, since, OnceCell::new());
             for (indexes, unconfirmed, appended) in pending {
                 let results = match appended.await {
                     Ok(done) => {
@@ -99,6 +99,7 @@ impl<B: IoBackend> Connection<B> {
                     let part = &mut response[topic].1[partition];
                     *part = this.result_of(part.number, result, unconfirmed.as_deref());
                     if part.error != codes::NONE {
+                        this.traffic.sent(this.shard(), raft_group, Traffic::ERROR);
                         let brokers = brokers.get_or_init(|| this.brokers());
                         part.leader = brokers.new_leader(raft_group, part.error);
                     }
@@ -182,7 +183,10 @@ impl<B: IoBackend> Connection<B> {
                     (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
                     (Some(refused), _) => Err(refused.clone()),
                     (None, Ok(to)) => {
-                        self.prepare(version, to.1, needs_keys, &mut records).await.map(|()| to)
+                        self.traffic.received(self.shard(), to.1, &records);
+                        let prepared =
+                            self.prepare(version, to.1, needs_keys, &mut records).await.map(|()| to);
+                        prepared.inspect_err(|_| self.traffic.sent(self.shard(), to.1, Traffic::ERROR))
                     }
                     (None, refused) => refused,
                 };

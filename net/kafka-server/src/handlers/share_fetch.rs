@@ -10,6 +10,7 @@ use crate::connection::Connection;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use bytes::Bytes;
 use flumen_access::Resource;
+use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
 use flumen_engine::shares::{Rules, Share};
@@ -234,6 +235,7 @@ impl<B: IoBackend> Connection<B> {
         let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
         self.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
         for (raft_group, error) in found.refused {
+            self.traffic.sent(self.shard(), raft_group, Traffic::ERROR);
             self.metrics().error_sent(&error);
             reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
         }
@@ -242,6 +244,8 @@ impl<B: IoBackend> Connection<B> {
             let part = reply.part(names[&raft_group]);
             part.acquired =
                 acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
+            let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
+            self.traffic.sent(self.shard(), raft_group, Traffic::acquired(&records, count));
             part.records = records;
         }
         // Back off here, because clients retry immediately after any error.

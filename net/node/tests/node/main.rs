@@ -11,6 +11,7 @@
     reason = "a test, helpers included"
 )]
 
+mod activity;
 mod batches;
 mod brokers;
 mod checkpoints;
@@ -26,6 +27,7 @@ mod golden;
 mod groups;
 mod journal_corruption;
 mod kafka;
+mod live_settings;
 mod memory;
 mod native_cluster;
 mod offsets_corruption;

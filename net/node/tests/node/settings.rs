@@ -303,7 +303,12 @@ fn a_broker_describes_the_settings_that_tools_read_as_read_only() {
             let shown = (config.value.as_ref().unwrap().as_str(), config.config_type, config.config_source);
             assert_eq!((shown, config.read_only), ((value, kind, source), true), "{key}");
         }
-        assert!(configs.iter().all(|config| config.read_only && !config.synonyms.is_empty()));
+        let is_live = |name: &str| flumen_model::node::live::LiveSetting::named(name).is_ok();
+        assert!(
+            configs
+                .iter()
+                .all(|config| config.read_only != is_live(&config.name) && !config.synonyms.is_empty())
+        );
         assert_eq!(admin.describe(BROKER, "").await, (0, Vec::new()), "nothing was changed while it runs");
         assert_eq!(admin.describe(BROKER, "9").await.0, INVALID_REQUEST);
         let (code, message) = admin.replace(BROKER, "1", &[("num.partitions", "9")]).await;
@@ -429,5 +434,22 @@ fn an_unknown_kind_of_coordinator_is_refused() {
             let coordinator = &found.coordinators[0];
             assert_eq!((coordinator.error_code, coordinator.node_id.0 > 0), (code, code == 0), "type {kind}");
         }
+    });
+}
+
+#[test]
+fn only_an_effective_change_of_a_live_setting_changes_the_format() {
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
+        let unset = flumen_wire::node::ChangeSettingsRequest {
+            node: None,
+            set: Vec::new(),
+            unset: vec!["log_level".into()],
+        };
+        NativeClient::connect(&backend, 0).await.call_node(&unset).await.unwrap();
+        assert_eq!(admin.replace(BROKER, "", &[("max.connections", "0")]).await.0, INVALID_CONFIG);
+        assert_eq!(enabled_features(&backend).await, 0);
+        assert_eq!(admin.replace(BROKER, "", &[("max.connections", "50")]).await.0, 0);
+        assert_eq!(enabled_features(&backend).await, Feature::LiveSettings as u64);
     });
 }

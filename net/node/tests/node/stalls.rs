@@ -102,3 +102,19 @@ fn neither_idle_time_nor_a_delay_below_the_threshold_is_a_stall() {
         });
     }
 }
+
+#[test]
+fn the_recorder_can_be_turned_on_without_a_restart() {
+    on_leader(1, 0, async |nodes, leader| {
+        crate::live_settings::set(
+            &*nodes.native_anonymous(leader, 0).await,
+            None,
+            &[("limits.stall_threshold_ms", "100")],
+        )
+        .await
+        .unwrap();
+        nodes.machine(leader).world().hang_disk(DELAY);
+        append(nodes, leader).await;
+        assert_one_stall(nodes, "t", "disk").await;
+    });
+}

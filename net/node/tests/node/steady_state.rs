@@ -168,3 +168,15 @@ fn slow_creation_allocation_and_fsync_of_segments_delay_no_ack() {
         assert!(node.kib_in(".log") > 1_024, "segments have rolled");
     });
 }
+
+#[test]
+fn a_slow_deletion_finishes_at_once_when_its_limit_is_lifted() {
+    on_node(false, "delete", async |node| {
+        node.begin_slow_deletion().await;
+        crate::live_settings::set(&node.native, None, &[("limits.deletion_bytes_per_second", "0")])
+            .await
+            .unwrap();
+        node.write(2, 1).await;
+        assert!(node.kib_in(".log") <= 512);
+    });
+}

@@ -78,6 +78,8 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
     (FrameKind::AbortTransaction, "01000000 78", "0000"),
     (FrameKind::HoldMarkers, "0900000000000000", "0000 0600000000000000"),
     (FrameKind::ReleaseMarkers, "0600000000000000", "0000 01"),
+    (FrameKind::Activity, "02000000", "0000 05000000 02000000 7b7d"),
+    (FrameKind::ChangeSettings, "03000000 01000000 01000000 6b 01000000 76 01000000 01000000 75", "0000"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -265,4 +267,17 @@ fn transactions_are_golden() {
     check(AbortTransactionRequest { id: id() }, Empty);
     check(HoldMarkersRequest { timeout_ms: 9 }, HoldMarkersReply { token: 6 });
     check(ReleaseMarkersRequest { token: 6 }, ReleaseMarkersReply { has_lasted: true });
+}
+
+#[test]
+fn the_messages_for_operators_have_these_bytes() {
+    check(ActivityRequest { from: 2 }, ActivityReply { next: 5, entries: Bytes::from_static(b"{}") });
+    check(
+        ChangeSettingsRequest {
+            node: Some(NodeId(3)),
+            set: vec![("k".into(), "v".into())],
+            unset: vec!["u".into()],
+        },
+        Empty,
+    );
 }

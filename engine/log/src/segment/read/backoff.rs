@@ -27,7 +27,7 @@ const BYTES_PER_APPENDED_BYTE: u64 = 4;
 pub(crate) struct ReadBackoff {
     device: RefCell<Arc<DeviceLoad>>,
     /// Bytes per second; 0 disables the backoff.
-    rate_min: Cell<u64>,
+    pub(crate) rate_min: Cell<u64>,
     /// It follows a faster write quickly, and slower ones over thousands of writes.
     fast_write: Cell<Option<Duration>>,
     next_read: Cell<Mono>,

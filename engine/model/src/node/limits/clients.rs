@@ -26,3 +26,7 @@ pub const CLOSED_NAMES_MAX: usize = 64;
 /// The most consumer groups whose lag is labeled by name in metrics. Prometheus keeps a series for every
 /// label value that it has seen.
 pub const GROUPS_SHOWN_MAX: usize = 1000;
+/// The most topics in the metrics, and the most pairs of a group and a topic.
+pub const TOPICS_SHOWN_MAX: usize = 10_000;
+/// The most topics that are listed for a connection, in each direction.
+pub const CLIENT_TOPICS_SHOWN_MAX: usize = 16;

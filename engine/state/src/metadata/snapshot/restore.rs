@@ -5,7 +5,9 @@ use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
-use crate::metadata::{FEATURE_REASSIGNMENTS, FEATURE_SECURITY, Metadata};
+use crate::metadata::{
+    FEATURE_LIVE_SETTINGS, FEATURE_REASSIGNMENTS, FEATURE_SECURITY, Metadata, SettingOverrides,
+};
 use crate::security::SecurityTables;
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
@@ -156,6 +158,14 @@ impl Restorer {
             return Err("its security tables lack their feature, or are newer than the metadata");
         }
         self.tables.security = Arc::new(security);
+        Ok(())
+    }
+
+    pub(super) fn settings(&mut self, settings: SettingOverrides) -> Checked<()> {
+        if self.tables.features & FEATURE_LIVE_SETTINGS == 0 {
+            return Err("its live settings lack their feature");
+        }
+        self.tables.settings = Arc::new(settings);
         Ok(())
     }
 

@@ -112,7 +112,7 @@ fn another_version_or_kind_is_refused_cleanly() {
         bytes[2] = 3;
         assert_eq!(Command::decode(&bytes).expect_err("version 3").code, Code::Unsupported);
     }
-    assert_eq!(Command::decode(&[34, 0, 1, 0]).expect_err("kind 34").code, Code::Unsupported);
+    assert_eq!(Command::decode(&[35, 0, 1, 0]).expect_err("kind 35").code, Code::Unsupported);
 }
 
 #[test]
@@ -204,8 +204,8 @@ fn a_snapshot_round_trips() {
 #[test]
 fn a_snapshot_of_another_version_is_refused_cleanly() {
     let mut bytes = state().snapshot().to_vec();
-    bytes[0] = 5;
-    assert_eq!(Metadata::restore(&bytes).expect_err("version 5").code, Code::Unsupported);
+    bytes[0] = 6;
+    assert_eq!(Metadata::restore(&bytes).expect_err("version 6").code, Code::Unsupported);
 }
 
 #[test]

@@ -154,3 +154,29 @@ fn a_changed_snapshot_is_rejected_or_round_trips() {
     locked_out[name + 4] = b'm';
     assert_eq!(Metadata::restore(&locked_out).unwrap_err().code, Code::Corrupt);
 }
+
+#[test]
+fn live_settings_survive_snapshots_with_and_without_security_and_a_backup_keeps_the_clusters() {
+    use crate::metadata::SettingsChange;
+    let change = |node, value: Option<&str>| {
+        Command::Settings(SettingsChange { node, values: vec![("k".into(), value.map(Into::into))] })
+    };
+    let node = Some(flumen_model::NodeId::FIRST);
+    assert_eq!(
+        hex(&change(node, Some("v")).encode()),
+        "22000100 01 01000000 01000000 01000000 6b 01 01000000 76".replace(' ', "")
+    );
+    for mut fixture in [Fixture::unsecured(), populated(FEATURE_CLUSTER | FEATURE_REASSIGNMENTS)] {
+        let version = fixture.0.snapshot()[0];
+        [None, node].into_iter().for_each(|scope| drop(fixture.command(&change(scope, Some("v"))).unwrap()));
+        for (metadata, own) in
+            [(&fixture.0, Some("v")), (&fixture.0.to_standalone(Uuid::from_u128(9), 2), None)]
+        {
+            let view = Metadata::restore(&metadata.snapshot()).unwrap().view();
+            assert_eq!([None, node].map(|scope| view.settings().get(scope, "k")), [Some("v"), own]);
+            assert_eq!(encoded(view.security()), encoded(&fixture.tables()));
+        }
+        [None, node].into_iter().for_each(|scope| drop(fixture.command(&change(scope, None)).unwrap()));
+        assert_eq!(fixture.0.snapshot()[0], version);
+    }
+}

@@ -2,6 +2,7 @@
 //! the alerts.
 
 use super::*;
+use flumen_engine::activity::{DiskSpace, QueueDepth, ShardActivity, TopicActivity, Traffic};
 use flumen_engine::compaction::{CompactionHoldReason, CompactionMetrics};
 use flumen_engine::stalls::StallCounts;
 use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
@@ -33,8 +34,33 @@ fn shard(number: u16) -> ShardReport {
     metrics.kafka.connection_refused();
     metrics.kafka.error_sent(&Error::new(Code::DiskFull, "full"));
     metrics.kafka.closed("a \"client\" 1.0", Code::InvalidRequest);
+    let traffic = Traffic { bytes_in: 31, records_in: 32, bytes_out: 33, records_out: 34, errors: 35 };
+    let topic = |name: &str, queue| TopicActivity {
+        name: name.into(),
+        bytes: 36,
+        records: 37,
+        disk_bytes: 38,
+        traffic,
+        queue,
+        ..TopicActivity::default()
+    };
+    let disk = Some(DiskSpace { total_bytes: 41, free_bytes: 40, full_in_seconds: Some(39) });
     ShardReport {
         shard: ShardId(number),
+        activity: ShardActivity {
+            cpu_us: Some(1_500_000),
+            traffic,
+            disk,
+            elections: 42,
+            ..ShardActivity::default()
+        },
+        topics: vec![
+            topic("dlq.jobs", None),
+            topic(
+                "jobs",
+                Some(QueueDepth { ready: 1, acquired: 2, waiting: 3, dead: 4, oldest_age_ms: 5_500 }),
+            ),
+        ],
         partitions: Vec::new(),
         partitions_corrupt: number.into(),
         status: Some(ShardStatus {
@@ -94,6 +120,7 @@ fn example() -> String {
         shards: vec![shard(number)],
         groups_count: 1 - usize::from(number),
         connections: 4,
+        metadata: Some(Default::default()),
         transactions: (number == 0).then_some(flumen_node::TransactionMetrics {
             ids: 3,
             open: 2,
@@ -104,6 +131,7 @@ fn example() -> String {
     let lag = Lag {
         group: "billing".to_owned(),
         records: 9,
+        by_topic: [("orders".to_owned(), 9)].into(),
         time: Duration::from_millis(1500),
         unknown_partitions: 2,
     };
@@ -197,4 +225,34 @@ fn an_alert_covers_exactly_the_compaction_holds_that_need_an_operator() {
     assert!(
         ALERTS.contains(&format!("flumen_compaction_held_partitions{{reason=~\"{}\"}}", names.join("|")))
     );
+}
+
+#[test]
+fn the_series_by_topic_are_bounded_and_the_count_shows_it() {
+    let names = || (0..10_500).map(|number| format!("t{number}"));
+    let topics = names().map(|name| TopicActivity { name, ..TopicActivity::default() }).collect();
+    let core = CoreReport { shards: vec![ShardReport { topics, ..shard(0) }], ..CoreReport::default() };
+    let lag = Lag {
+        group: "g".into(),
+        records: 0,
+        by_topic: names().zip(0..).collect(),
+        time: Duration::ZERO,
+        unknown_partitions: 0,
+    };
+    let text = text(BUILD, &Usage::default(), &[core], &[lag], None);
+    assert_eq!((text.matches("topic=").count(), text.contains("flumen_topics 10500")), (80_000, true));
+}
+
+#[test]
+fn every_alert_has_a_row_in_the_runbook_and_a_rule_test() {
+    let (runbook, tests) = (
+        include_str!("../../../../../docs/runbook.md"),
+        include_str!("../../../../../systemd/prometheus-alerts.test.yml"),
+    );
+    for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        assert!(
+            runbook.contains(&format!("`{alert}`")) && tests.contains(&format!("\"{alert}\"")),
+            "{alert}"
+        );
+    }
 }

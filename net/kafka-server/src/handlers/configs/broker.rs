@@ -1,7 +1,7 @@
 //! The broker settings that Kafka's tools read, under Kafka's names. Values come from the node's
-//! configuration or are constants. All are read-only, since only the configuration can change them.
+//! configuration or are constants. All are read-only, unlike those in `live.rs`.
 
-use super::ConfigEntry;
+use super::{ConfigEntry, source_of};
 use crate::setup::Setup;
 use flumen_engine::metadata::ReplicationFactor;
 use flumen_model::node::limits::{KAFKA_FRAME_BYTES_MAX, Limits};
@@ -37,7 +37,7 @@ pub(super) fn name_of(topic_setting: &str) -> Option<String> {
 }
 
 /// The settings of one of this node's brokers, in a cluster of `nodes` nodes. An empty name selects the
-/// dynamic cluster-wide defaults, of which there are none.
+/// dynamic cluster-wide defaults, which include none of these.
 pub(super) fn settings(
     broker: &str,
     setup: &Setup,
@@ -82,7 +82,13 @@ fn broker_settings(
         identity_settings(id, setup, replicas),
         hour_settings(defaults),
         group_settings(limits, &built_in),
-        connection_settings(limits, &built_in),
+        vec![entry(
+            "socket.request.max.bytes",
+            SettingType::Int,
+            KAFKA_FRAME_BYTES_MAX,
+            KAFKA_FRAME_BYTES_MAX,
+            "The maximum size of a request.",
+        )],
     ];
     parts.into_iter().flatten().collect()
 }
@@ -193,33 +199,6 @@ fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
     ]
 }
 
-fn connection_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
-    use SettingType::{Int, Long};
-    vec![
-        entry(
-            "connections.max.idle.ms",
-            Long,
-            limits.idle_ms_max,
-            built_in.idle_ms_max,
-            "Connections that are idle for this long are closed.",
-        ),
-        entry(
-            "max.connections",
-            Int,
-            limits.connections_max,
-            built_in.connections_max,
-            "The maximum number of connections to the node.",
-        ),
-        entry(
-            "socket.request.max.bytes",
-            Int,
-            KAFKA_FRAME_BYTES_MAX,
-            KAFKA_FRAME_BYTES_MAX,
-            "The maximum size of a request.",
-        ),
-    ]
-}
-
 /// Rounds a duration up to whole units, at least 1, because 0 has a special meaning. Saturates at Kafka's 32
 /// bits.
 fn whole_units(ms: u64, unit_ms: u64) -> i32 {
@@ -235,9 +214,9 @@ pub(super) fn entry(
 ) -> ConfigEntry {
     let (value, built_in) = (value.to_string(), built_in.to_string());
     let is_default = value == built_in;
-    let mut values = vec![(name.to_owned(), Source::Default, built_in)];
+    let mut values = vec![(name.to_owned(), source_of(Source::Default), built_in)];
     if !is_default {
-        values.insert(0, (name.to_owned(), Source::Node, value));
+        values.insert(0, (name.to_owned(), source_of(Source::Node), value));
     }
     ConfigEntry { name: name.to_owned(), setting_type, values, about, read_only: true }
 }

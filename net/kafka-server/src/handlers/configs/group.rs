@@ -21,8 +21,9 @@ fn config_entry(
     default: (String, SettingType),
     about: &'static str,
 ) -> ConfigEntry {
-    let own = own.map(|value| (key.to_owned(), Source::Topic, value));
-    let values = own.into_iter().chain([(key.to_owned(), Source::Default, default.0)]).collect();
+    let own = own.map(|value| (key.to_owned(), super::GROUP_CONFIG_SOURCE, value));
+    let values =
+        own.into_iter().chain([(key.to_owned(), super::source_of(Source::Default), default.0)]).collect();
     ConfigEntry { name: key.to_owned(), setting_type: default.1, values, about, read_only: false }
 }
 

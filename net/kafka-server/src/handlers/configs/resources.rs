@@ -1,6 +1,6 @@
 //! ListConfigResources: the topics, brokers and groups whose settings DescribeConfigs shows.
 
-use super::{BROKER, GROUP, TOPIC};
+use super::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use crate::connection::Connection;
 use crate::handlers::text;
 use crate::kafka_code;
@@ -12,8 +12,7 @@ use flumen_kafka::{Api, codes};
 use flumen_model::Result;
 use std::collections::BTreeSet;
 
-/// Kafka's other resource types. Flumen has no such resources.
-const BROKER_LOGGER: i8 = 8;
+/// Flumen has no resources of this type.
 const CLIENT_METRICS: i8 = 16;
 
 impl<B: IoBackend> Connection<B> {

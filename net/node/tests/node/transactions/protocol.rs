@@ -201,3 +201,15 @@ fn a_fetch_of_any_batch_knows_its_fate_from_the_cache_the_index_and_a_rebuilt_in
         }
     });
 }
+
+#[test]
+fn restarts_do_not_extend_a_transactions_timeout() {
+    on_node(&[], async |mut node| {
+        node.send(&node.producer("a").await, "abandoned").await;
+        for _ in 0..6 {
+            node = node.restart().await;
+            node.sleep(TIMEOUT_SECONDS / 6).await;
+        }
+        assert_eq!(node.ends().await, [2, 2]);
+    });
+}

@@ -19,7 +19,7 @@ const HTTP: &str = "http=127.0.0.1:0";
 const NODE_EXPIRY: &str = "flumen_certificate_expiry_timestamp_seconds{certificate=\"node\"}";
 
 fn exchange(mut stream: impl Read + Write, path: &str, headers: &str) -> (u16, String) {
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: node\r\n{headers}\r\n").unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     (response.split(' ').nth(1).unwrap().parse().unwrap(), response)
@@ -152,4 +152,47 @@ fn a_renewal_under_load_drops_no_connection_and_a_bad_key_changes_nothing() {
     for expected in ["reloaded the certificates", "is about to expire", "the previous ones stay in use"] {
         assert!(log.contains(expected), "{log}");
     }
+}
+
+#[test]
+fn the_console_shows_only_what_its_user_may_see_in_every_mode() {
+    let secured = SecuredNode::start_with(&[HTTP]);
+    let (SecuredNode { node, files }, https) = (&secured, Https::of(&secured));
+    for name in ["mine", "secret"] {
+        node.ok(&["topic", "create", name]);
+        node.produce(&[name], "payload\n");
+        node.ok(&["group", "reset", name, "--to", "start", "--topic", name]);
+    }
+    files.run("cert", &["--client", "app"]);
+    let grant = |rule: &[&str]| node.ok(&[&["acl", "add", "--user", "CN=app"], rule].concat());
+    grant(&["--group", "*", "--operation", "Describe"]);
+    grant(&["--topic", "secret", "--operation", "Read", "--host", "127.0.0.9"]);
+    grant(&["--topic", "mine", "--operation", "Read"]);
+    let get = |path: &str| https.get(Some(&files.client("app")), &format!("/console/api/{path}"), "");
+    let admin = basic("admin", &files.admin_password());
+    for mode in ["enforce", "observe"] {
+        node.ok(&["security", mode]);
+        until("the user reads its topic", || get("records?name=mine&from=oldest").1.contains("payload"));
+        for list in ["topics", "groups"] {
+            until(list, || https.get(None, &format!("/console/api/{list}"), &admin).1.contains("secret"));
+            assert!(get(list).1.contains("mine") && !get(list).1.contains("secret"), "{list}");
+        }
+        assert!(get("topic?name=mine").1.contains("\"settings\":null"));
+        let refused = [
+            "cluster",
+            "clients",
+            "topic?name=secret",
+            "topic?name=none",
+            "records?name=secret&from=0",
+            "group?name=secret",
+        ];
+        assert_eq!(refused.map(|path| get(path).0), [403, 403, 403, 403, 403, 404]);
+        assert_eq!(
+            [get_plain(https.address, "/console/", &admin).0, https.get(None, "/console/api/topics", "").0],
+            [403, 401]
+        );
+    }
+    grant(&["--cluster", "--operation", "Describe"]);
+    until("the user sees the cluster", || get("clients").0 == 200);
+    assert_eq!(get("records?name=secret&from=0").0, 403);
 }

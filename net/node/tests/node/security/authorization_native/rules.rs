@@ -134,6 +134,15 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         }
         K::HoldMarkers => vec![(R::HoldMarkers(node::HoldMarkersRequest { timeout_ms: 1 }), None)],
         K::ReleaseMarkers => vec![(R::ReleaseMarkers(node::ReleaseMarkersRequest { token: 1 }), None)],
+        K::Activity => on_cluster(R::Activity(node::ActivityRequest { from: 0 }), Describe),
+        K::ChangeSettings => on_cluster(
+            R::ChangeSettings(node::ChangeSettingsRequest {
+                node: None,
+                set: Vec::new(),
+                unset: vec![text("log_level")],
+            }),
+            AlterConfigs,
+        ),
         K::Status => on_cluster(R::Status(StatusRequest {}), Describe),
         K::Order => [
             on_cluster(order(AdminOperation::Look), Describe),

@@ -1,0 +1,102 @@
+//! Tests of the console's record pages, with the logs on which other consoles have hung or shown nothing.
+
+use super::{http_of, http_request};
+use crate::common::Node;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use serde_json::Value;
+use std::time::Duration;
+
+fn with_topic(flags: &[&str], test: impl FnOnce(&Node)) {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start_with(directory.path(), 2, &["http=127.0.0.1:0"]);
+    node.ok(&[&["topic", "create", "t"], flags].concat());
+    test(&node);
+}
+
+/// The values on all pages, and whether a scan reached its limit.
+fn values(node: &Node, query: &str) -> (Vec<String>, bool) {
+    let (mut values, mut cursor, mut is_limited) = (Vec::new(), String::new(), false);
+    for _ in 0..50 {
+        let (_, body) =
+            http_request(http_of(node), &format!("GET /console/api/records?name=t&{query}&{cursor}"));
+        let page: Value = serde_json::from_str(&body).expect(&body);
+        assert_eq!(page["notes"], Value::Array(Vec::new()));
+        values.extend(
+            page["records"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|row| row["value"]["text"].as_str().unwrap().to_owned()),
+        );
+        is_limited |= page["is_limited"] == true;
+        if page["has_more"] == false {
+            return (values, is_limited);
+        }
+        cursor = serde_urlencoded::to_string([("cursor", page["cursor"].to_string())]).unwrap();
+    }
+    panic!("the pages do not end");
+}
+
+#[test]
+fn pages_have_each_record_once_and_the_newest_reach_across_compacted_gaps() {
+    with_topic(&["--partitions", "3", "--compact"], |node| {
+        let produce =
+            |lines: String| node.produce(&["t", "--key-separator", ":", "--compression", "zstd"], &lines);
+        produce((0..170).map(|number| format!("{number}:{number:03}\n")).collect());
+        let mut all = values(node, "from=-1h").0;
+        all.sort();
+        assert_eq!(all, Vec::from_iter((0..170).map(|number| format!("{number:03}"))));
+        produce((0..60_000).map(|number| format!("{}:new\n", number % 9)).collect());
+        node.ok(&["topic", "compact", "t"]);
+        let newest = values(node, "from=newest").0;
+        assert_eq!((newest.len(), newest.iter().take_while(|value| *value == "new").count()), (50, 9));
+        assert_eq!(
+            [values(node, "from=newest&key=17").0, values(node, "from=999999").0],
+            [vec!["017"], vec![]]
+        );
+    });
+}
+
+#[test]
+fn markers_and_aborted_and_open_transactions_are_skipped() {
+    with_topic(&[], |node| {
+        let wait = Duration::from_secs(60);
+        let producer: BaseProducer = rdkafka::ClientConfig::new()
+            .set("bootstrap.servers", node.kafka())
+            .set("transactional.id", "a")
+            .create()
+            .unwrap();
+        producer.init_transactions(wait).unwrap();
+        for value in ["first", "aborted", "second", "open"] {
+            producer.begin_transaction().unwrap();
+            producer.send(BaseRecord::to("t").key("k").payload(value)).unwrap();
+            producer.flush(wait).unwrap();
+            match value {
+                "open" => {}
+                "aborted" => producer.abort_transaction(wait).unwrap(),
+                _ => producer.commit_transaction(wait).unwrap(),
+            }
+        }
+        assert_eq!(
+            [values(node, "from=oldest").0, values(node, "from=newest").0],
+            [["first", "second"], ["second", "first"]]
+        );
+    });
+}
+
+#[test]
+fn a_search_stops_at_its_limit_and_continues_and_large_values_are_cut() {
+    with_topic(&[], |node| {
+        let lines = format!("other:{}\n", "€".repeat(170_000)).repeat(150) + "needle:found\n";
+        node.produce(&["t", "--key-separator", ":", "--compression", "lz4"], &lines);
+        assert_eq!(values(node, "from=oldest&key=needle"), (vec!["found".to_owned()], true));
+        assert_eq!(values(node, "from=149").0, ["€".repeat(2730).as_str(), "found"]);
+        for bad in ["from=soon", "from=0&partition=-1", "from=0&cursor=x", "from=0&name=u"] {
+            assert_eq!(
+                http_request(http_of(node), &format!("GET /console/api/records?name=t&{bad}")).0,
+                400,
+                "{bad}"
+            );
+        }
+    });
+}

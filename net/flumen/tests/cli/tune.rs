@@ -1,0 +1,50 @@
+//! A test of `flumen tune` on the real kernel. Its root directory links only to a loop device and a network namespace of its
+//! own. Without the privileges for those it is skipped.
+
+use crate::common::{FLUMEN, output_text};
+use std::process::Command;
+
+const SCRIPT: &str = r#"
+truncate -s 8M image
+device=$(losetup --find --show image)
+queue=/sys/block/${device#/dev/}/queue
+trap '"$0" tune undo --root .; losetup --detach $device' EXIT
+echo started
+mkdir -p proc/{self,sys/net/{core,ipv4}} sys/{dev/block,devices/loop0}
+echo '1 1 7:0 / / rw - ext4 /dev/loop0 rw' >proc/self/mountinfo
+ln -s ../../devices/loop0 sys/dev/block/7:0
+ln -s $queue sys/devices/loop0/queue
+files=(proc/sys/net/{core/somaxconn,ipv4/tcp_{rmem,slow_start_after_idle}})
+for file in ${files[@]}; do ln -s /$file $file; done
+echo 128 >${files[0]}
+echo 4096 8192 65536 >${files[1]}
+echo mq-deadline >$queue/scheduler || true
+state() { cat ${files[@]} $queue/{scheduler,nomerges,rq_affinity}; }
+before=$(state)
+"$0" tune plan --root .
+[ "$(state)" = "$before" ]
+"$0" tune apply --root .
+"$0" tune apply --root . --profile throughput
+state
+for delay in {001..040}; do
+    "$0" tune undo --root . >/dev/null
+    [ "$(state)" = "$before" ]
+    timeout --foreground --signal KILL 0.$delay "$0" tune apply --root . >/dev/null || true
+done
+"#;
+
+#[test]
+fn a_real_kernel_takes_the_settings_and_undo_restores_them_after_kills() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = Command::new("unshare")
+        .args(["--net", "bash", "-ec", SCRIPT, FLUMEN])
+        .current_dir(&directory)
+        .output()
+        .unwrap();
+    let text = output_text(&output);
+    if !text.starts_with("started") {
+        return eprintln!("skipped: no loop device or network namespace: {text}");
+    }
+    let expected = ["somaxconn: 128 → 4096", "\n4096\n4096\t8192\t16777216\n0\n", "[none]"];
+    assert!(output.status.success() && expected.iter().all(|part| text.contains(part)), "{text}");
+}
