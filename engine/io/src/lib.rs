@@ -20,6 +20,7 @@ pub mod ring_backend;
 pub mod rng;
 pub mod traits;
 
+pub use real::compute::lower_priority;
 pub use traits::*;
 
 /// If neither io_uring backend can run here, a sentence for the operator that says why and what to allow.

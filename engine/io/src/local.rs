@@ -2,8 +2,10 @@
 //! timeout. They use plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold no
 //! borrow across an await or a wake-up.
 
+mod scan_pacer;
 mod semaphore;
 
+pub use scan_pacer::ScanPacer;
 pub use semaphore::{Semaphore, SemaphorePermit};
 
 use crate::IoBackend;

@@ -5,6 +5,7 @@ use super::status::SCAN_PARTITIONS;
 use crate::activity::*;
 use crate::metadata::Topic;
 use crate::table::RaftGroupTable;
+use flumen_io::local::ScanPacer;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::live::{LIVE_SETTINGS, LiveSetting};
 use flumen_model::{RaftGroupId, TopicId};
@@ -136,6 +137,7 @@ impl<B: IoBackend> Shard<B> {
     /// The topics with a replica or traffic here, by name. Shard 0 lists all topics.
     pub async fn topic_activity(self: &Rc<Self>) -> Vec<TopicActivity> {
         let (depths, view, mut topics, mut visited) = (self.queue_depths().await, self.view(), Vec::new(), 0);
+        let mut pacer = ScanPacer::new(&self.backend);
         for topic in view.topics() {
             let mut sum = TopicActivity::default();
             for placed in &topic.partitions {
@@ -150,7 +152,7 @@ impl<B: IoBackend> Shard<B> {
                 }
                 visited += 1;
                 if visited % SCAN_PARTITIONS == 0 {
-                    self.backend.yield_now().await;
+                    pacer.pause().await;
                 }
             }
             let traffic =

@@ -8,6 +8,7 @@ use crate::metadata::node_of_state_replica;
 use crate::raft_replica::{RaftReplica, Role};
 use crate::retention::Mismatch;
 use flumen_io::IoBackend;
+use flumen_io::local::ScanPacer;
 use flumen_model::{NodeId, RaftGroupId, UnixMillis};
 use flumen_replication::{Driver, ReplicaId};
 use std::collections::BTreeMap;
@@ -68,12 +69,13 @@ impl<B: IoBackend> Shard<B> {
     pub async fn scan_status(&self, mut visit: impl FnMut(&Partition<B>)) -> ShardStatus {
         let (mut status, all) =
             (self.status_without_partitions(), Vec::from_iter(self.partitions.borrow().keys().copied()));
+        let mut pacer = ScanPacer::new(&self.backend);
         for some in all.chunks(SCAN_PARTITIONS) {
             for partition in some.iter().filter_map(|raft_group| self.partition(*raft_group).ok()) {
                 status.add(&*partition);
                 visit(&partition);
             }
-            self.backend.yield_now().await;
+            pacer.pause().await;
         }
         status
     }

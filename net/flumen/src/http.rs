@@ -100,7 +100,11 @@ impl HttpServer {
         let (thread_state, tasks) = (state.clone(), runtime.handle().clone());
         std::thread::Builder::new()
             .name("http".to_owned())
-            .spawn(move || runtime.block_on(accept(listener, thread_state)))
+            .spawn(move || {
+                // It shares the CPUs with the cores, and so do the console's threads, which inherit the priority.
+                let _ = flumen_io::lower_priority();
+                runtime.block_on(accept(listener, thread_state))
+            })
             .map_err(failed)?;
         Ok(HttpServer { address, state, runtime: tasks })
     }

@@ -78,7 +78,10 @@ fn cpus_of_process() -> Option<libc::cpu_set_t> {
 }
 
 /// Makes the calling thread a batch thread, which never preempts a core when it wakes up.
-fn lower_priority() -> io::Result<()> {
+///
+/// # Errors
+/// The system call is not allowed.
+pub fn lower_priority() -> io::Result<()> {
     // SAFETY: all zeros is a valid value of this plain struct.
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
     attributes.size = size_of_val(&attributes) as u32;

@@ -4,7 +4,7 @@
 use flumen_engine::metrics::unread;
 use flumen_model::{Offset, PartitionNumber, TopicId};
 use flumen_node::{CoreReport, GroupReport, PartitionEnd};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 /// The number of earlier high watermarks kept per partition. At the limit every second one is dropped, so the
@@ -33,7 +33,7 @@ pub(super) struct Lag {
 #[derive(Default)]
 pub(super) struct LagTracker {
     /// The time and high watermark of earlier scrapes, for each partition that a group consumes.
-    ends: BTreeMap<PartitionKey, Vec<(Duration, Offset)>>,
+    ends: HashMap<PartitionKey, Vec<(Duration, Offset)>>,
 }
 
 impl LagTracker {
@@ -41,13 +41,13 @@ impl LagTracker {
     pub(super) fn observe(&mut self, now: Duration, reports: &[CoreReport]) -> Vec<Lag> {
         let partitions = reports.iter().flat_map(|core| &core.shards).flat_map(|shard| &shard.partitions);
         let partitions = partitions.chain(reports.iter().flat_map(|core| &core.remote_partitions));
-        let partitions: BTreeMap<PartitionKey, &PartitionEnd> =
+        let partitions: HashMap<PartitionKey, &PartitionEnd> =
             partitions.map(|partition| ((partition.topic, partition.number), partition)).collect();
-        let before = std::mem::take(&mut self.ends);
+        let mut before = std::mem::take(&mut self.ends);
         let groups = || reports.iter().flat_map(|core| &core.groups);
         for (key, _) in groups().flat_map(next_offsets) {
             if let Some(partition) = partitions.get(&key).filter(|_| !self.ends.contains_key(&key)) {
-                let mut known = before.get(&key).cloned().unwrap_or_default();
+                let mut known = before.remove(&key).unwrap_or_default();
                 record_end(&mut known, now, partition.high_watermark);
                 self.ends.insert(key, known);
             }

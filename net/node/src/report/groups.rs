@@ -5,15 +5,15 @@ use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::{Offsets, Subscription};
 use flumen_io::IoBackend;
-use flumen_io::local::timeout;
+use flumen_io::local::{ScanPacer, timeout};
 use flumen_model::node::limits::GROUPS_SHOWN_MAX;
 use flumen_model::{PartitionNumber, RaftGroupId, TopicId};
 use flumen_rpc::{DescribePartitions, Router};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Partitions that are visited before the core is yielded; each group counts as sixteen.
-const YIELD_EVERY_PARTITIONS: usize = 2048;
+/// The committed offsets that are copied between two pauses.
+const PAUSE_EVERY_OFFSETS: usize = 512;
 /// The time that leaders on other nodes have to respond. The core's heartbeat waits meanwhile.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -32,27 +32,29 @@ pub(super) async fn add<B: IoBackend>(
     // A snapshot: commits go on meanwhile.
     let all = coordinator.offsets.with(Offsets::clone);
     report.groups_count = all.len();
-    let (mut visited, mut topics) = (0, BTreeSet::new());
+    let (mut pacer, mut topics) = (ScanPacer::new(backend), BTreeSet::new());
     for (name, subscription) in all.subscriptions().take(GROUPS_SHOWN_MAX) {
-        let group = of_group(&view, name.as_str(), subscription);
-        topics.extend(group.committed_offsets.iter().map(|(topic, ..)| *topic));
-        visited += 16 + group.committed_offsets.len() + group.uncommitted.len();
-        report.groups.push(group);
-        if visited >= YIELD_EVERY_PARTITIONS {
-            visited = 0;
-            backend.yield_now().await;
-        }
+        report.groups.push(of_group(&view, (name.as_str(), subscription), &mut topics, &mut pacer).await);
     }
     report.remote_partitions = remote_ends(backend, router, shard, &topics).await;
 }
 
-fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> GroupReport {
-    let offsets: Vec<_> =
-        subscription.offsets().map(|(topic, number, entry)| (topic, number, entry.offset)).collect();
-    let mut committed: BTreeMap<TopicId, BTreeSet<PartitionNumber>> = BTreeMap::new();
-    for (topic, number, _) in &offsets {
-        committed.entry(*topic).or_default().insert(*number);
+/// Also adds the group's topics to `topics`.
+async fn of_group<B: IoBackend>(
+    view: &MetadataView,
+    (name, subscription): (&str, &Subscription),
+    topics: &mut BTreeSet<TopicId>,
+    pacer: &mut ScanPacer<'_, B>,
+) -> GroupReport {
+    let (mut offsets, mut committed) = (Vec::new(), BTreeMap::<TopicId, BTreeSet<PartitionNumber>>::new());
+    for (topic, number, entry) in subscription.offsets() {
+        if offsets.len() % PAUSE_EVERY_OFFSETS == 0 {
+            pacer.pause().await;
+        }
+        offsets.push((topic, number, entry.offset));
+        committed.entry(topic).or_default().insert(number);
     }
+    topics.extend(committed.keys());
     // A consumer group reads every partition of its topics. A subscription may have chosen some.
     let is_group = subscription.generation().is_some_and(|generation| !generation.protocol_type.is_empty());
     let (mut uncommitted, mut partitions) = (Vec::new(), 0);
@@ -74,8 +76,9 @@ async fn remote_ends<B: IoBackend>(
     topics: &BTreeSet<TopicId>,
 ) -> Vec<PartitionEnd> {
     let view = shard.view();
-    let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let (mut by_leader, mut pacer) = (BTreeMap::<_, Vec<_>>::new(), ScanPacer::new(backend));
     for topic in topics.iter().filter_map(|id| view.topic_by_id(*id)) {
+        pacer.pause().await;
         for partition in topic.partitions.iter().filter(|one| one.on(shard.node()).is_none()) {
             if let Some(leader) = router.leader_of(&view, partition.raft_group) {
                 by_leader.entry(leader).or_default().push((partition.raft_group, topic.id, partition.number));
