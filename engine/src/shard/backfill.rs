@@ -35,13 +35,6 @@ pub(super) enum BackfillLane {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// The number of committed offsets that this shard's replicas are missing.
-    pub fn records_missing(&self) -> u64 {
-        let incomplete = self.catch_up.incomplete.borrow();
-        let logs = incomplete.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
-        logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
-    }
-
     /// Starts a backfill in each idle lane.
     pub(super) fn start_backfills(self: &Rc<Self>) {
         if !self.catch_up.incomplete.borrow().is_empty() && self.catch_up.sources.borrow().is_some() {

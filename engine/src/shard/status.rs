@@ -28,6 +28,8 @@ pub struct ShardStatus {
     pub leaderless: usize,
     /// Replicas here that are still copying records from other nodes.
     pub catching_up: usize,
+    /// The committed offsets that they are missing.
+    pub records_missing: u64,
     /// By node: its replicas of the Raft groups led here that are missing committed entries or are out of
     /// sync.
     pub behind: BTreeMap<NodeId, ReplicaLag>,
@@ -144,6 +146,7 @@ impl<B: IoBackend> Shard<B> {
 impl ShardStatus {
     fn add<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
         self.catching_up += usize::from(!replica.log().is_complete());
+        self.records_missing += replica.log().missing().iter().map(|(from, to)| to.0 - from.0).sum::<u64>();
         if let Some(driver) = replica.driver().borrow().as_ref() {
             let serves = matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
             self.leaderless += usize::from(driver.leader().is_none() || blocks_partition(replica));

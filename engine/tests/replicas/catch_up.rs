@@ -82,6 +82,7 @@ fn a_replica_with_missing_records_never_serves_and_backfills_from_any_other() {
         };
         let log = back.log().raft_group(raft_group).unwrap();
         for _ in 0..2000 {
+            assert_eq!(back.status().records_missing > 0, log.has_holes());
             let leads = back.partition(raft_group).unwrap().is_serving();
             assert!(!leads || log.is_complete(), "it leads without {:?}", log.missing());
             cluster.sleep(2, 4).await;

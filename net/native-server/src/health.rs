@@ -64,7 +64,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
         "catching_up": status.catching_up,
         "leaderless": status.leaderless,
         "behind": behind.collect::<Vec<_>>(),
-        "records_missing": shard.records_missing(),
+        "records_missing": status.records_missing,
     });
     if shard.controller().is_some() {
         value["whole"] = cluster_overview(shard, view);

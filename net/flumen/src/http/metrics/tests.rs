@@ -65,6 +65,7 @@ fn shard(number: u16) -> ShardReport {
         partitions_corrupt: number.into(),
         status: Some(ShardStatus {
             heartbeats: 0,
+            records_missing: 70,
             security_version: 0,
             leads: 2,
             available: 2,
