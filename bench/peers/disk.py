@@ -21,11 +21,18 @@ class Limit(NamedTuple):
         """Puts a process under it, with all its threads."""
         (self.folder / "cgroup.procs").write_text(str(pid))
 
+    def add(self, directory: str, mbps: int) -> None:
+        """Limits the writes to the disk under a directory."""
+        disk, rate = disk_of(directory), mbps * 1_000_000
+        if (self.folder / "io.max").exists():
+            (self.folder / "io.max").write_text(f"{disk} wbps={rate}")
+        else:
+            (self.folder / "blkio.throttle.write_bps_device").write_text(f"{disk} {rate}")
+
 
 @contextlib.contextmanager
 def write_limit(directory: str, mbps: int) -> Iterator[Limit]:
     """All that it holds must have ended before it does."""
-    disk, rate = disk_of(directory), mbps * 1_000_000
     root, is_v1 = hierarchy()
     folder = root / f"flumen-peers-{os.getpid()}"
     try:
@@ -33,11 +40,9 @@ def write_limit(directory: str, mbps: int) -> Iterator[Limit]:
     except OSError as error:
         raise SystemExit(f"--disk-mbps cannot make a cgroup: {error}; run it as root") from None
     try:
-        if is_v1:
-            (folder / "blkio.throttle.write_bps_device").write_text(f"{disk} {rate}")
-        else:
-            (folder / "io.max").write_text(f"{disk} wbps={rate}")
-        yield Limit(folder, f"{mbps:,} MB/s for all brokers together; {ESCAPES if is_v1 else HOLDS}")
+        limit = Limit(folder, f"{mbps:,} MB/s for all brokers together; {ESCAPES if is_v1 else HOLDS}")
+        limit.add(directory, mbps)
+        yield limit
     finally:
         folder.rmdir()
 

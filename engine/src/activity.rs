@@ -125,6 +125,8 @@ pub struct ShardActivity {
     pub latencies: Latencies,
     /// Its filesystem, once that was checked.
     pub disk: Option<DiskSpace>,
+    /// The data directory that holds the shard.
+    pub directory: String,
     /// The elections that its replicas have won, except their first.
     pub elections: u64,
     /// The live settings, by key.

@@ -9,6 +9,7 @@ mod features;
 mod liveness;
 mod security;
 mod settings;
+mod shards;
 mod topics;
 
 pub(crate) use features::check_known;

@@ -79,9 +79,9 @@ pub struct PlanArgs {
     /// What to optimize.
     #[arg(long, value_enum, default_value = "latency")]
     pub profile: TuneProfile,
-    /// The data directory, whose disks are tuned. It need not exist yet.
+    /// The data directory, whose disks are tuned. It need not exist yet. Can be repeated.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/flumen")]
-    pub data: PathBuf,
+    pub data: Vec<PathBuf>,
     /// The node's `cores` setting. The latency profile moves network interrupts to the other CPUs.
     #[arg(long, value_name = "LIST", value_parser = cpu_list)]
     pub cores: Option<BTreeSet<u16>>,
@@ -110,9 +110,9 @@ Examples:
   flumen tune check --data /var/lib/flumen
   flumen --json tune check --data /var/lib/flumen > machine.json")]
 pub struct CheckArgs {
-    /// The data directory, whose filesystem and disks are checked. It need not exist yet.
+    /// The data directory, whose filesystem and disks are checked. It need not exist yet. Can be repeated.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/flumen")]
-    pub data: PathBuf,
+    pub data: Vec<PathBuf>,
     /// Exit with code 1 if there is a warning.
     #[arg(long)]
     pub strict: bool,

@@ -27,9 +27,14 @@ pub fn run(args: &TuneArgs, json: bool) -> u8 {
 
 fn run_check(args: &CheckArgs, json: bool) -> u8 {
     let root = Root::at(&args.root);
-    let report = check(&root, &args.data, LiveFacts::of(&root, &args.data));
-    print(&if json { pretty(&report) } else { table::render(&report, io::stdout().is_terminal()) });
-    report.exit_code(args.strict)
+    let reports = Vec::from_iter(args.data.iter().map(|data| check(&root, data, LiveFacts::of(&root, data))));
+    print(&match &reports[..] {
+        [report] if json => pretty(report),
+        all if json => pretty(&all),
+        all => Vec::from_iter(all.iter().map(|report| table::render(report, io::stdout().is_terminal())))
+            .join("\n"),
+    });
+    reports.iter().map(|report| report.exit_code(args.strict)).max().unwrap_or(0)
 }
 
 fn run_probe(args: &ProbeArgs, json: bool) -> u8 {

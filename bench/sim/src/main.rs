@@ -69,8 +69,8 @@ struct Args {
     #[arg(long, value_name = "FILE", requires = "cluster")]
     resume: Option<PathBuf>,
     /// Instead of running seeds, measure the cost of a cluster with this many nodes (4 to 128) and
-    /// partitions.
-    #[arg(long, num_args = 2, value_names = ["NODES", "PARTITIONS"], exclusive = true)]
+    /// partitions, and optionally shards per node (1 to 64).
+    #[arg(long, num_args = 2..=3, value_names = ["NODES", "PARTITIONS", "SHARDS"], exclusive = true)]
     scale: Vec<usize>,
 }
 
@@ -300,7 +300,7 @@ fn cluster(args: &Args) -> ExitCode {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let [nodes, partitions] = args.scale[..] {
+    if let [nodes, partitions, ..] = args.scale[..] {
         let began = Instant::now();
         let report = move |line| {
             println!(
@@ -311,6 +311,7 @@ fn main() -> ExitCode {
         let ran = flumen_sim::cluster::scale::run(
             nodes.clamp(4, flumen_model::node::limits::NODES_MAX),
             partitions,
+            args.scale.get(2).map_or(1, |shards| (*shards).clamp(1, 64)),
             report,
         );
         return ran

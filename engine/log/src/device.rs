@@ -12,4 +12,7 @@ pub struct DeviceLoad {
     /// How far reads back off, and when a journal write was last slow.
     pub(crate) read_backoff: AtomicU64,
     pub(crate) slow_write_at: AtomicU64,
+    /// The bytes of all disk reads that were ever queued, and of those that have ended.
+    pub(crate) reads_queued: AtomicU64,
+    pub(crate) reads_ended: AtomicU64,
 }

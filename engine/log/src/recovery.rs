@@ -130,8 +130,7 @@ pub async fn recover<B: IoBackend>(
     }
     let journal = Rc::new(Journal::open(backend, spec.journal_spec(), &report).await?);
     let logs = replayed.iter().map(|(&id, raft_group)| (id, raft_group.log.clone())).collect();
-    let node_dir = spec.dir.parent().expect("a shard directory has a parent");
-    let superblock = Superblock::read(backend, node_dir).await?;
+    let superblock = Superblock::read(backend, &spec.superblock_dir).await?;
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
     let log = ShardLog::assemble(backend.clone(), spec, journal, logs, by_file, budget, open_files);
     log.is_member.set(has(Feature::Cluster));

@@ -52,6 +52,8 @@ use space::DiskSpace;
 pub struct ShardLogSpec {
     /// The shard's directory.
     pub dir: PathBuf,
+    /// The node's first data directory.
+    pub superblock_dir: PathBuf,
     /// The random id of the data directory, which seeds every checksum.
     pub directory_id: Uuid,
     /// The shard.
@@ -67,6 +69,11 @@ pub struct ShardLogSpec {
 }
 
 impl ShardLogSpec {
+    /// The data directory that holds the shard.
+    pub fn data_dir(&self) -> &std::path::Path {
+        self.dir.parent().unwrap_or(&self.dir)
+    }
+
     /// The directory of a partition's segments.
     pub fn partition_dir(&self, topic: TopicId, partition: PartitionNumber) -> PathBuf {
         self.topic_dir(topic).join(partition.to_string())
@@ -254,7 +261,7 @@ impl<B: IoBackend> ShardLog<B> {
         &self.budget
     }
 
-    /// Paces deletions and reads together with the other shards of the device.
+    /// Limits deletions and reads together with the other shards of the device.
     pub fn share_device(&self, device: &Arc<DeviceLoad>) {
         self.open_files.deletions.share(device.clone());
         self.budget.backoff.enable(device.clone(), self.spec.limits.read_bytes_per_second_min);
@@ -278,6 +285,11 @@ impl<B: IoBackend> ShardLog<B> {
             segments_deleted: self.open_files.segments_deleted.get(),
             ..self.stats.get()
         }
+    }
+
+    /// The data directory that holds this shard.
+    pub fn data_dir(&self) -> &std::path::Path {
+        self.spec.data_dir()
     }
 
     /// The configured size of the journal in bytes.

@@ -4,9 +4,11 @@
 
 mod features;
 mod member;
+mod shard_layout;
 
 pub use features::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 pub use member::{FIRST_MEMBERS_MAX, Member};
+pub use shard_layout::ShardLayout;
 
 use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::node::limits::{BLOCK_BYTES, NAME_BYTES_MAX};
@@ -41,8 +43,10 @@ pub struct Superblock {
     pub cluster_id: Uuid,
     /// For a directory that began as a backup, the node that it was taken from; otherwise empty.
     pub node_name: String,
-    /// The number of shards, fixed when the directory was formatted.
+    /// The number of shards, which never falls.
     pub shards: u16,
+    /// The data directory of each shard.
+    pub layout: ShardLayout,
     /// The number of files that each shard's journal was formatted with.
     pub journal_files: u32,
     /// The size of each journal file.
@@ -114,6 +118,7 @@ impl Superblock {
         if let Some(member) = self.member.as_ref().filter(|_| self.has(Feature::Cluster)) {
             member.encode(block);
         }
+        self.layout.encode(block);
         let crc = crc32c::crc32c(&block[4..]);
         block[..4].copy_from_slice(&crc.to_le_bytes());
     }
@@ -144,6 +149,10 @@ impl Superblock {
             cluster_id: Uuid::from_bytes(layout.cluster_id),
             node_name,
             shards: layout.shards.into(),
+            layout: match u64::from(layout.features) & Feature::ShardLayout as u64 {
+                0 => ShardLayout::default(),
+                _ => ShardLayout::decode(block),
+            },
             journal_files: layout.journal_files.into(),
             journal_file_bytes: layout.journal_file_bytes.into(),
             created_ms: layout.created_ms.into(),

@@ -129,6 +129,7 @@ impl<B: IoBackend> Shard<B> {
                 free_bytes,
                 full_in_seconds,
             }),
+            directory: self.log.data_dir().display().to_string(),
             elections: state.elections.get(),
             settings: LIVE_SETTINGS.iter().map(effective).collect(),
         }

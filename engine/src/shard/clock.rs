@@ -6,8 +6,8 @@ use super::Shard;
 use super::disk_health::DiskState;
 use super::liveness::{PeerLiveness, ShardAddress};
 use crate::raft_replica::RaftReplica;
-use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::{NodeId, RaftGroupId};
 use flumen_replication::{Candidacy, Driver, Index, LeaderChangeCause, ReplicaId};
 use std::cell::{Cell, RefCell};
@@ -125,6 +125,11 @@ impl<B: IoBackend> Shard<B> {
         }
         self.clock.timers.borrow_mut().append(&mut timers);
         self.clock.timers_changed.notify_one();
+    }
+
+    /// Reports that all shards of a node ran at this time, and that it heard this node.
+    pub fn on_node_alive(&self, node: NodeId, at: Mono) {
+        self.liveness.record_node(node, at.0 / TICK.as_nanos() as u64, self.now_ticks());
     }
 
     /// Removes a Raft group's timer. It may return with a new replica.
@@ -287,7 +292,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// A follower stays quiesced while its leader's shard is alive. A leader stays quiesced while all
-    /// members' shards are alive and another Raft group is their sentinel.
+    /// members' shards are alive and monitored.
     fn stays_quiesced(
         &self,
         replica: &dyn RaftReplica<B>,
@@ -318,10 +323,15 @@ impl<B: IoBackend> Shard<B> {
         is_alive
     }
 
-    /// Whether all other members of a Raft group led here are alive and covered by another sentinel.
+    /// Whether all other members of a Raft group led here are alive, and covered by node heartbeats or another
+    /// sentinel.
     fn is_monitored(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
         let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.liveness);
         let is_covered = |id: ReplicaId, place: ShardAddress| {
+            // The controller detects offline nodes by their responses in the internal Raft groups.
+            if !raft_group.is_state() && watch.has_heartbeats(place.0, now_ticks) {
+                return true;
+            }
             if driver.responsive().any(|responsive| responsive == id) {
                 watch.claim_sentinel(place, raft_group, now_ticks);
             }

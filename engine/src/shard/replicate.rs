@@ -92,6 +92,17 @@ impl<B: IoBackend> Shard<B> {
 
     /// Reports that messages in flight to a remote shard may be lost.
     pub fn on_link_down(&self, node: NodeId, shard: ShardId) {
+        self.disconnect(|place| place == (node, shard));
+    }
+
+    /// Reports that the link for a node's heartbeats broke. The node may have restarted, which the closed links of
+    /// idle partitions would not show.
+    pub fn on_heartbeat_link_down(&self, node: NodeId) {
+        self.liveness.forget_node(node);
+        self.disconnect(|place| place.0 == node);
+    }
+
+    fn disconnect(&self, is_affected: impl Fn((NodeId, ShardId)) -> bool) {
         self.wake_all();
         let raft_groups: Vec<RaftGroupId> =
             self.clock.timers.borrow().iter().map(|timer| timer.raft_group).collect();
@@ -100,7 +111,7 @@ impl<B: IoBackend> Shard<B> {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                     let all: Vec<_> = driver.conf().members().collect();
                     let affected =
-                        all.into_iter().filter(|id| replica.location_of(*id) == Some((node, shard)));
+                        all.into_iter().filter(|id| replica.location_of(*id).is_some_and(&is_affected));
                     for id in affected {
                         if driver.is_leader() {
                             driver.report_disconnected(id);

@@ -15,6 +15,7 @@ mod node;
 pub(crate) mod paged;
 mod placement;
 mod settings;
+mod shards;
 mod snapshot;
 mod standalone;
 mod state_replica;
@@ -30,6 +31,7 @@ pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use factor::ReplicationFactor;
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
 pub use settings::{SettingOverrides, SettingsChange};
+pub use shards::ShardsChange;
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
     InitialReplicas, Partition, PartitionReassignment, PartitionRef, Places, Replica, Replicas, ShardAddress,
@@ -54,6 +56,8 @@ pub const FEATURE_REASSIGNMENTS: u64 = 128;
 pub const FEATURE_SECURITY: u64 = 2048;
 /// The feature bit of live settings. The first override sets it, also on a standalone node.
 pub const FEATURE_LIVE_SETTINGS: u64 = 16384;
+/// The feature bit of [`ShardsChange`]. The first one sets it, also on a standalone node.
+pub const FEATURE_SHARD_LAYOUT: u64 = 32768;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]

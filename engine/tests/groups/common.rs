@@ -31,6 +31,7 @@ pub fn spec(shard: u16) -> ShardLogSpec {
     let limits = limits();
     ShardLogSpec {
         dir: PathBuf::from(format!("/data/shard-{shard:02}")),
+        superblock_dir: "/data".into(),
         directory_id: NODE,
         shard: ShardId(shard),
         journal_file_bytes: limits.journal_bytes / JOURNAL_FILES as u64,

@@ -88,6 +88,7 @@ async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64
 fn spec(number: usize) -> ShardLogSpec {
     ShardLogSpec {
         dir: PathBuf::from(DATA).join("shard-00"),
+        superblock_dir: DATA.into(),
         directory_id: directory(number),
         shard: ShardId(0),
         journal_file_bytes: JOURNAL_FILE_BYTES,
@@ -113,6 +114,7 @@ async fn format(backend: &MemBackend, spec: &ShardLogSpec) {
         cluster_id: Uuid::nil(),
         node_name: String::new(),
         shards: 1,
+        layout: Default::default(),
         journal_files: JOURNAL_FILES as u32,
         journal_file_bytes: spec.journal_file_bytes,
         created_ms: 0,

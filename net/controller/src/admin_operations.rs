@@ -228,7 +228,11 @@ impl ReplicaPlacer<'_> {
         let held = |shard: &ShardId| {
             self.metadata.held_by(node, *shard) + self.assigned.get(&(node, *shard)).copied().unwrap_or(0)
         };
-        let emptiest = || (0..view.node(node)?.shards).map(ShardId).min_by_key(held);
+        let emptiest = || {
+            (0..view.node(node)?.shards)
+                .map(ShardId)
+                .min_by_key(|shard| (view.is_low_on_space((node, *shard)), held(shard)))
+        };
         let shard =
             shard.or(partition.on(node).map(|replica| replica.shard)).or_else(emptiest).unwrap_or_default();
         if partition.at((node, shard)).is_none() {

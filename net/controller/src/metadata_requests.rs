@@ -62,6 +62,7 @@ impl<B: IoBackend> ControllerService<B> {
             Command::DeleteTopic { topic } => self.controller()?.delete_topic_by_id(*topic).await,
             Command::Security(change) => self.controller()?.change_security(change.clone()).await.map(|_| ()),
             Command::Settings(change) => self.controller()?.change_settings(change.clone()).await,
+            Command::Shards(change) => self.controller()?.change_shards(change.clone()).await,
             command => self.controller()?.commit(command).await.map(|_| ()),
         }
     }

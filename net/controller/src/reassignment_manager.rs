@@ -108,7 +108,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let reports =
             ReplicaReports::collect(&self.router, view.nodes().iter().filter(|node| !node.offline), scope)
                 .await;
-        let (state, full) = (&mut self.state, reports.full());
+        let (state, full) = (&mut self.state, reports.full(view));
         if state.full != full {
             state
                 .steps
@@ -271,9 +271,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let (latest, mut started) = (shard.require_controller()?.view(), Vec::new());
         let (mut waiting, mut initiators) = (Vec::new(), Vec::new());
         for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
-            // An operator may have reassigned the partition since.
-            let is_still_valid =
-                |one: &Partition| one.places() == step.from && latest.check_places(one, &step.to).is_ok();
+            // An operator may have reassigned the partition since, or a drive may have filled up.
+            let is_still_valid = |one: &Partition| {
+                one.places() == step.from
+                    && latest.check_places(one, &step.to).is_ok()
+                    && step.to.iter().all(|shard| one.at(*shard).is_some() || !latest.is_low_on_space(*shard))
+            };
             if !budget.admits(&step.from, &step.to, step.bytes) {
                 waiting.push(step);
             } else if latest.partition(step.raft_group).is_some_and(|(_, one)| is_still_valid(one)) {

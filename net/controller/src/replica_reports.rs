@@ -1,6 +1,6 @@
 //! Replica reports: the state of each replica, collected from all shards of the cluster.
 
-use flumen_engine::metadata::{Node, ShardAddress};
+use flumen_engine::metadata::{MetadataView, Node, ShardAddress};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
@@ -34,9 +34,14 @@ impl ReplicaReports {
             .max_by_key(|one| one.last)
     }
 
-    /// The nodes with a shard that rejects records for lack of disk space.
-    pub(crate) fn full(&self) -> BTreeSet<NodeId> {
-        self.replicas.values().flatten().filter(|(_, one)| one.is_full).map(|((node, _), _)| *node).collect()
+    /// The nodes with a shard that rejects records for lack of disk space, and that placement does not avoid.
+    pub(crate) fn full(&self, view: &MetadataView) -> BTreeSet<NodeId> {
+        self.replicas
+            .values()
+            .flatten()
+            .filter(|(shard, one)| one.is_full && !view.is_low_on_space(*shard))
+            .map(|((node, _), _)| *node)
+            .collect()
     }
 
     /// The committed index from which a Raft group has the configuration that `ticket` stands for.

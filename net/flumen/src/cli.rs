@@ -28,7 +28,9 @@ use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
 use flumen_client::Servers;
 use flumen_tuning::TuneArgs;
-use node::{BackupArgs, CheckArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
+use node::{
+    BackupArgs, CheckArgs, ExpandArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs,
+};
 use queue::QueueCommand;
 use quota::QuotaCommand;
 use records::{ConsumeArgs, ProduceArgs};
@@ -138,6 +140,8 @@ pub(crate) enum Command {
     /// Upgrade the on-disk format so that large batches bypass the journal. Irreversible: older versions
     /// cannot open the directory afterwards.
     Finalize(FinalizeArgs),
+    /// Add shards or drives to a stopped node.
+    Expand(ExpandArgs),
     /// Print the effective configuration, or change the live settings of a running cluster.
     Config(ShowConfigArgs),
     /// Check and tune this machine's settings, and measure its disk.

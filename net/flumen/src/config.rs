@@ -14,7 +14,7 @@ pub(crate) mod units;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use file::unquoted;
+pub(crate) use file::{PATH_SEPARATOR, unquoted};
 pub(crate) use keys::to_plain_number;
 pub(crate) use live::{documented_key, with_unit};
 pub(crate) use show::{KeyNames, differences, effective_json, effective_text, sample};
@@ -102,8 +102,8 @@ pub(crate) enum Cores {
 /// The configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// The data directory.
-    pub(crate) data: PathBuf,
+    /// The data directories.
+    pub(crate) data: flumen_node::DataPaths,
     /// Refuse to format an empty or missing data directory.
     pub(crate) require_existing: bool,
     /// Listen address for the native protocol.
@@ -183,7 +183,7 @@ pub(crate) struct Config {
 impl Default for Config {
     fn default() -> Config {
         Config {
-            data: PathBuf::from("/var/lib/flumen"),
+            data: "/var/lib/flumen".into(),
             require_existing: false,
             native: SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT)),
             kafka: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, KAFKA_PORT))],
@@ -294,7 +294,8 @@ impl LoadedConfig {
             };
             return Err(invalid(format!("unknown key {shown:?}; {hint}")));
         };
-        key.set(&mut self.config, &unquoted(text)).map_err(|message| invalid(format!("{path} {message}")))?;
+        key.set(&mut self.config, &file::unquoted_for(path, text))
+            .map_err(|message| invalid(format!("{path} {message}")))?;
         // TOML rejects a repeated key, but cannot know that two names are the same key.
         match (self.config.sources.insert(key.path(), source.clone()), source) {
             (Some(Source::File(line)), Source::File(_)) => Err(invalid(format!(

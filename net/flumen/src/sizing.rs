@@ -22,5 +22,10 @@ pub(crate) fn for_this_machine(config: &Config) -> Result<Config> {
     Ok(plan.config)
 }
 
+/// The limits that a start with this configuration would use.
+pub(crate) fn limits(config: &Config) -> Result<flumen_model::node::limits::Limits> {
+    Ok(Plan::of(config, &Resources::read(config)?)?.config.limits)
+}
+
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@ mod security;
 mod signals;
 mod watchdog;
 
-pub(crate) use preflight::create_directory;
+pub(crate) use preflight::{create_directory, prepare_other_drives};
 pub(crate) use security::Security;
 pub(crate) use signals::stop_on_signals;
 
@@ -109,7 +109,8 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
     // A core without a shard would only spin.
     cpus.truncate(usize::from(shards).max(1));
     preflight::check_addresses(config, cpus.len())?;
-    preflight::prepare_data_directory(config)?;
+    preflight::prepare_data_directory(config, &config.data, config.require_existing)?;
+    prepare_other_drives(config)?.iter().for_each(|warning| tracing::warn!("{warning}"));
     let (durable, warning) = config.durable_write();
     if let Some(warning) = warning {
         tracing::warn!("{warning}");

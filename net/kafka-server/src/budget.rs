@@ -22,6 +22,8 @@ pub(crate) struct Budgets {
     pub(crate) unsent: Rc<Budget>,
     /// Fetch sessions and share sessions.
     pub(crate) sessions: Rc<Budget>,
+    /// Partitions that are watched between fetches.
+    pub(crate) watches: Rc<Budget>,
 }
 
 impl Budgets {
@@ -34,6 +36,7 @@ impl Budgets {
             metadata: Budget::new(in_flight / 4),
             unsent: Budget::new(in_flight.saturating_mul(2)),
             sessions: Budget::new(KAFKA_SESSION_BYTES_MAX),
+            watches: Budget::new(KAFKA_SESSION_BYTES_MAX),
         }
     }
 

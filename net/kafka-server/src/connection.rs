@@ -70,6 +70,8 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) session: RefCell<Option<(FetchSession, Reservation)>>,
     pub(crate) share_sessions: RefCell<ShareSessions>,
     pub(crate) share_session_memory: RefCell<Reservation>,
+    /// They do not migrate with the connection.
+    pub(crate) watched_fetches: Cell<Option<(flumen_rpc::WatchedFetches<B>, Reservation)>>,
     /// The last fetch returned only errors.
     pub(crate) last_fetch_failed: Cell<bool>,
     pub(crate) throttle: Throttle,
@@ -113,6 +115,7 @@ impl<B: IoBackend> Connection<B> {
             session: RefCell::new(session),
             share_sessions: RefCell::new(share_sessions),
             share_session_memory: RefCell::new(share_session_memory),
+            watched_fetches: Cell::new(None),
             last_fetch_failed: Cell::new(false),
             throttle: Throttle::default(),
             unsent: RefCell::new(server.budgets().unsent.empty_reservation()),

@@ -62,8 +62,8 @@ pub struct Setup {
     pub broker: usize,
     /// The cluster id.
     pub cluster: String,
-    /// The path of the data directory.
-    pub data: String,
+    /// The path and the shards of each data directory.
+    pub data: Vec<(String, Vec<flumen_model::ShardId>)>,
 }
 
 impl Setup {

@@ -34,6 +34,8 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
         "segments_deleted": stats.segments_deleted,
         "cached_bytes": stats.cached_bytes,
         "full": log.is_full(),
+        "directory": log.data_dir().display().to_string(),
+        "disk_free_bytes": shard.activity().disk.map(|disk| disk.free_bytes),
         "batch_bytes_max": shard.limits().batch_bytes_max,
     });
     crate::health::add_to(&mut status, shard);

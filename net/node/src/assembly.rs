@@ -13,6 +13,7 @@ use crate::report::report_if_requested;
 use crate::retention::RetentionTask;
 use crate::security::marker::Marker;
 use crate::security::{self, ModeFollower};
+use crate::shard_reporter::ShardReporter;
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_engine::Shard;
 use flumen_engine::compaction::CleanerSlots;
@@ -53,7 +54,8 @@ pub(crate) struct NodeContext {
     /// Plaintext peers are refused.
     pub(crate) is_peer_tls_required: Arc<AtomicBool>,
     pub(crate) cleaner_slots: CleanerSlots,
-    pub(crate) device: Arc<DeviceLoad>,
+    /// One for each data directory.
+    pub(crate) devices: Vec<Arc<DeviceLoad>>,
 }
 
 /// The main function of one core.
@@ -83,6 +85,7 @@ pub fn mains<M: Machine>(
     handle: Arc<Handle>,
 ) -> Vec<Main<M::Backend>> {
     let context = NodeContext {
+        devices: config.data.all().iter().map(|_| Arc::default()).collect(),
         config,
         cores,
         observer,
@@ -91,7 +94,6 @@ pub fn mains<M: Machine>(
         recovered: Arc::default(),
         is_peer_tls_required: Arc::default(),
         cleaner_slots: CleanerSlots::default(),
-        device: Arc::default(),
     };
     let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {
         let context = context.clone();
@@ -179,6 +181,7 @@ async fn serve<B: IoBackend>(
     let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, context, &first_shard, &listening).await;
+    ShardReporter::start(context, &superblock, &first_shard, router).await;
     context.observer.ready(listening);
     let shards = core_shards.shards();
     while !context.handle.is_stopped() {
@@ -199,7 +202,7 @@ async fn serve<B: IoBackend>(
     channels.broadcast(|| CoreMessage::Stop);
     core_shards.close().await;
     channels.wait_for_others_to_close().await;
-    drop(directory.lock);
+    drop(directory.locks);
     Ok(())
 }
 
@@ -283,7 +286,7 @@ async fn open_kafka_listeners<B: IoBackend>(
     channels: &Channels<B>,
 ) -> Result<Option<KafkaListeners<B>>> {
     let Some(config) = &context.config.kafka else { return Ok(None) };
-    let data = context.config.data.display().to_string();
+    let data = context.config.data.texts();
     // The addresses were free a moment ago, so the process that took one may release it again.
     let listeners = KafkaListeners::open(backend, config, context.cores, superblock, data).await;
     let listeners = listeners.map_err(|error| Error::new(Code::Busy, error.message))?;

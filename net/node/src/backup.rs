@@ -139,7 +139,7 @@ pub async fn back_up<B: IoBackend>(
     if !is_enforcing && Marker::among(&names).is_some() {
         marker::store(backend, &config.data, None).await?;
     }
-    for journal in journal_specs(config, &superblock) {
+    for journal in journal_specs(&config.data, &superblock, &config.limits) {
         sparse::shrink(backend, &journal).await?;
     }
     if outcome.missing.is_empty() || !has_transactions {

@@ -2,6 +2,7 @@
 //! file and byte position. Read-only; memory use is bounded by twice the journal size.
 
 use crate::backup::Label;
+use crate::directory::{DataPaths, drives};
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
@@ -84,7 +85,7 @@ pub struct Report {
 /// # Errors
 /// The directory is in use by a running node, holds no node, or has a newer format. Corruption is reported,
 /// not an error.
-pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Report> {
+pub fn check<M: Machine>(machine: M, data: DataPaths, limits: Limits) -> Result<Report> {
     on_one_core(machine, |backend| async move { check_directory(&backend, &data, &limits).await })
 }
 
@@ -92,10 +93,11 @@ pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Re
 ///
 /// # Errors
 /// See [`check`].
-pub async fn check_directory<B: IoBackend>(backend: &B, data: &Path, limits: &Limits) -> Result<Report> {
+pub async fn check_directory<B: IoBackend>(backend: &B, data: &DataPaths, limits: &Limits) -> Result<Report> {
     let lock = lock_if_writable(backend, data).await?;
     let (superblock, corrupt_copies) =
         Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
+    drives::verify(backend, data.all(), &superblock).await?;
     for name in corrupt_copies {
         tracing::warn!(copy = name, "a copy of the superblock is corrupt; the next start rewrites it");
     }

@@ -2,6 +2,7 @@
 //! and serve, and receives their reports; connections migrate between cores. These messages never leave the
 //! node.
 
+use crate::heartbeats::LivenessUpdate;
 use flumen_engine::controller::{MetadataUpdate, ShardReport};
 use flumen_engine::retention::RetentionPolicy;
 use flumen_io::IoBackend;
@@ -29,6 +30,8 @@ pub(crate) enum CoreMessage<P> {
     ServeKafka(Arrival<P>),
     /// The members' addresses, and the cluster's finalized features.
     Members(Vec<(NodeId, Member)>, u64),
+    /// The result of the heartbeats between nodes.
+    Liveness(LivenessUpdate),
     /// Another node's connection to one of your shards.
     ServePeer(flumen_peers::Handoff<P>),
     /// For the first core: a shard's report on the metadata that it has applied.

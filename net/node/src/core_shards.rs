@@ -4,6 +4,7 @@ use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
 use crate::directory::shard_spec;
+use crate::heartbeats::NodeHeartbeats;
 use crate::kafka::KafkaFrontend;
 use crate::peers::PeerLinks;
 use flumen_controller::{ControllerService, ReassignmentManager};
@@ -57,7 +58,9 @@ impl<B: IoBackend> CoreShards<B> {
         for id in mine.collect::<Vec<_>>() {
             let running = open_shard(backend, context, superblock, id, &opened.router, channels).await?;
             if let Some(peers) = &opened.peers {
-                peers.connect(backend, &opened.router, &running.shard);
+                let heartbeats =
+                    (id == CONTROLLER).then(|| NodeHeartbeats::new(backend, channels, context.cores));
+                peers.connect(backend, &opened.router, &running.shard, heartbeats);
                 drop(backend.spawn(running.shard.clone().run_preferred_leader_election()));
                 let router = opened.router.clone();
                 drop(
@@ -113,6 +116,7 @@ impl<B: IoBackend> CoreShards<B> {
             CoreMessage::Members(members, finalized) => {
                 self.peers.iter().for_each(|peers| peers.set_members(&members, finalized));
             }
+            CoreMessage::Liveness(update) => update.apply(&self.shards()),
             CoreMessage::ServePeer(handoff) => {
                 if let Some(peers) = &self.peers {
                     peers.serve(handoff);
@@ -194,7 +198,7 @@ async fn open_shard<B: IoBackend>(
     let observer = context.observer.clone();
     let recovered = context.recovered.fetch_add(1, Ordering::Relaxed) + 1;
     observer.recovering(recovered, superblock.shards.into());
-    shard.log().share_device(&context.device);
+    shard.log().share_device(&context.devices[superblock.layout.directory_of(id)]);
     context.handle.exchange_settings(&shard);
     shard.enable_cleaner(context.cleaner_slots.clone());
     shard.start(move |error| observer.failed(error));

@@ -1,6 +1,13 @@
 //! The data directory: locking it, and formatting it when it is new. Only one node can use it at a time. A
 //! directory with a newer format or with foreign files is rejected and never modified.
 
+pub(crate) mod drives;
+mod expand;
+mod paths;
+
+pub use expand::{Expansion, expand};
+pub use paths::DataPaths;
+
 use crate::NodeConfig;
 use crate::backup::label;
 use crate::security::marker;
@@ -16,8 +23,8 @@ use std::sync::mpsc::channel;
 use uuid::Uuid;
 
 /// The files that an interrupted formatting may have left.
-const OWN_FILE_PREFIXES: [&str; 6] =
-    ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED, marker::PREFIX];
+const OWN_FILE_PREFIXES: [&str; 7] =
+    ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED, marker::PREFIX, drives::PENDING];
 
 /// A locked and formatted data directory.
 pub struct DataDirectory {
@@ -25,8 +32,8 @@ pub struct DataDirectory {
     pub superblock: Superblock,
     /// It was formatted by this start.
     pub is_new: bool,
-    /// Keeps other processes out.
-    pub lock: Lock,
+    /// They keep other processes out of all directories.
+    pub locks: Vec<Lock>,
 }
 
 /// The directory of a shard.
@@ -35,25 +42,35 @@ pub fn shard_dir(data: &Path, shard: ShardId) -> PathBuf {
 }
 
 /// The layout of a shard's log according to the superblock.
-pub fn shard_spec(data: &Path, superblock: &Superblock, shard: ShardId, limits: &Limits) -> ShardLogSpec {
+///
+/// # Panics
+/// If the superblock has more directories than `data`.
+pub fn shard_spec(
+    data: &DataPaths,
+    superblock: &Superblock,
+    shard: ShardId,
+    limits: &Limits,
+) -> ShardLogSpec {
+    let directory = superblock.layout.directory_of(shard);
     ShardLogSpec {
-        dir: shard_dir(data, shard),
+        dir: shard_dir(&data.all()[directory], shard),
+        superblock_dir: data.to_path_buf(),
         directory_id: superblock.directory_id,
         shard,
         journal_file_bytes: superblock.journal_file_bytes,
         journal_files: superblock.journal_files as usize,
-        reserve_bytes: reserve_bytes(limits, superblock.shards),
+        reserve_bytes: reserve_bytes(limits, superblock.shards_in(directory).count() as u16),
         limits: limits.clone(),
     }
 }
 
 /// The journals of all shards.
-pub(crate) fn journal_specs(config: &NodeConfig, superblock: &Superblock) -> Vec<JournalSpec> {
-    let spec = |shard| shard_spec(&config.data, superblock, ShardId(shard), &config.limits).journal_spec();
+pub(crate) fn journal_specs(data: &DataPaths, superblock: &Superblock, limits: &Limits) -> Vec<JournalSpec> {
+    let spec = |shard| shard_spec(data, superblock, ShardId(shard), limits).journal_spec();
     (0..superblock.shards).map(spec).collect()
 }
 
-/// A shard's share of the node's disk reserve, in whole blocks.
+/// A shard's share of its drive's reserve, in whole blocks.
 fn reserve_bytes(limits: &Limits, shards: u16) -> u64 {
     let part = limits.disk_reserve_bytes / u64::from(shards.max(1));
     part - part % BLOCK_BYTES as u64
@@ -101,11 +118,12 @@ pub(crate) async fn claim_directory<B: IoBackend>(
     config: &NodeConfig,
 ) -> Result<(Lock, Vec<String>)> {
     let data = &config.data;
-    let names = match backend.list_dir(data).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        listed => names_of(listed.map_err(|error| failed("failed to list", data, &error))?),
-    };
+    let names = list(backend, data).await?;
     if !has_superblock(&names) {
+        if let Some((_, position)) = drives::owner(&names) {
+            return Err(drives::misplaced(data, 0, position));
+        }
+        drives::check_unused(backend, data.all(), 1).await?;
         if config.require_existing {
             return Err(no_node(data, names.iter().any(|name| name.starts_with("shard-"))));
         }
@@ -131,8 +149,7 @@ pub(crate) async fn open_claimed<B: IoBackend>(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<DataDirectory> {
     let data = &config.data;
-    let entries = backend.list_dir(data).await.map_err(|error| failed("failed to list", data, &error))?;
-    label::refuse_unfinished(data, &names_of(entries))?;
+    label::refuse_unfinished(data, &list(backend, data).await?)?;
     let existing = Superblock::load(backend, &config.data).await?;
     let is_new = existing.is_none();
     let mut superblock = match existing {
@@ -144,8 +161,10 @@ pub(crate) async fn open_claimed<B: IoBackend>(
             format(backend, config, String::new(), create).await?
         }
     };
+    let mut locks = drives::open(backend, data.all(), &superblock).await?;
+    locks.push(lock);
     label::restore(backend, config, &mut superblock, progress).await?;
-    Ok(DataDirectory { superblock, is_new, lock })
+    Ok(DataDirectory { superblock, is_new, locks })
 }
 
 /// The error for `require_existing` without a node. A missing mount may still appear; an interrupted
@@ -188,7 +207,10 @@ pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock>
 pub(crate) fn holds_no_node(data: &Path) -> Error {
     Error::new(
         Code::InvalidRequest,
-        format!("{} holds no node; pass a node's data directory", data.display()),
+        format!(
+            "{} holds no node; pass a node's data directory, or all of them in their order",
+            data.display()
+        ),
     )
 }
 
@@ -228,9 +250,17 @@ pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
     })
 }
 
-fn names_of(entries: Vec<PathBuf>) -> Vec<String> {
-    let names = entries.iter().filter_map(|entry| entry.file_name());
-    names.map(|name| name.to_string_lossy().into_owned()).collect()
+/// The names in a directory; none if it is missing.
+async fn list<B: IoBackend>(backend: &B, dir: &Path) -> Result<Vec<String>> {
+    let entries = match backend.list_dir(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(|error| failed("failed to list", dir, &error))?,
+    };
+    Ok(entries.iter().filter_map(|entry| Some(entry.file_name()?.to_string_lossy().into_owned())).collect())
+}
+
+async fn sync_dir<B: IoBackend>(backend: &B, dir: &Path) -> Result<()> {
+    backend.sync_dir(dir).await.map_err(|error| failed("failed to fsync", dir, &error))
 }
 
 /// Rejects a directory with foreign files: that is a configuration mistake, not a new node.
@@ -271,39 +301,56 @@ pub(crate) async fn format<B: IoBackend>(
         cluster_id: Uuid::nil(),
         node_name,
         shards: config.shards.max(1),
+        layout: Default::default(),
         journal_files: JOURNAL_FILES as u32,
         journal_file_bytes: journal_bytes / (JOURNAL_FILES * BLOCK_BYTES) as u64 * BLOCK_BYTES as u64,
         created_ms: backend.wall_ms(),
         member: None,
     };
     tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new data directory");
-    discard_extra_shards(backend, config, &superblock).await?;
-    create_journals(&journal_specs(config, &superblock)).await?;
-    backend.sync_dir(&config.data).await.map_err(|error| failed("failed to fsync", &config.data, &error))?;
-    sync_ancestors(backend, &config.data).await?;
+    let NodeConfig { data, limits, .. } = config;
+    discard_extra_shards(backend, data, &superblock, limits).await?;
+    let (superblock, _locks) = match data.all() {
+        [_] => (superblock, Vec::new()),
+        _ => {
+            expand::lay_out(backend, data, &Superblock { shards: 0, ..superblock }, config.shards, limits)
+                .await?
+        }
+    };
+    create_journals(&journal_specs(data, &superblock, limits)).await?;
+    for path in data.all() {
+        sync_dir(backend, path).await?;
+    }
+    sync_ancestors(backend, data).await?;
     // Written last: the superblock marks the directory as formatted.
     superblock.create(backend, &config.data).await?;
     Ok(superblock)
 }
 
-/// Removes the shards that an interrupted formatting with a higher shard count left behind.
+/// Removes the shards that an interrupted formatting or expansion left behind. A journal that was ever opened is an error.
 async fn discard_extra_shards<B: IoBackend>(
     backend: &B,
-    config: &NodeConfig,
+    data: &DataPaths,
     superblock: &Superblock,
+    limits: &Limits,
 ) -> Result<()> {
-    let data = &config.data;
-    let entries = backend.list_dir(data).await.map_err(|error| failed("failed to list", data, &error))?;
-    let shards = names_of(entries).into_iter().filter_map(|name| name.strip_prefix("shard-")?.parse().ok());
-    for shard in shards.filter(|shard| *shard >= superblock.shards).map(ShardId) {
-        let journal = shard_spec(data, superblock, shard, &config.limits).journal_spec();
-        journal::discard(backend, &journal).await?;
-        for dir in [&journal.dir, &shard_dir(data, shard)] {
-            match backend.remove_dir(dir).await {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("failed to remove", dir, &error));
+    for path in data.all() {
+        let shards = list(backend, path)
+            .await?
+            .into_iter()
+            .filter_map(|name| name.strip_prefix("shard-")?.parse().ok());
+        for shard in shards.filter(|shard| *shard >= superblock.shards).map(ShardId) {
+            let spec =
+                ShardLogSpec { dir: shard_dir(path, shard), ..shard_spec(data, superblock, shard, limits) };
+            let journal = spec.journal_spec();
+            journal::discard(backend, &journal).await?;
+            for dir in [&journal.dir, &spec.dir] {
+                match backend.remove_dir(dir).await {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        return Err(failed("failed to remove", dir, &error));
+                    }
+                    _ => {}
                 }
-                _ => {}
             }
         }
     }

@@ -75,7 +75,7 @@ impl<B: IoBackend> KafkaListeners<B> {
         config: &KafkaConfig,
         cores: usize,
         superblock: &Superblock,
-        data: String,
+        data: Vec<String>,
     ) -> Result<KafkaListeners<B>> {
         let member = superblock.member.as_ref();
         let mut bound = Vec::new();
@@ -90,7 +90,11 @@ impl<B: IoBackend> KafkaListeners<B> {
                 brokers,
                 broker: 0,
                 cluster: cluster_id(superblock).to_string(),
-                data: data.clone(),
+                data: data
+                    .iter()
+                    .enumerate()
+                    .map(|(index, path)| (path.clone(), superblock.shards_in(index).collect()))
+                    .collect(),
             };
             bound.extend(listeners.into_iter().enumerate().map(|(core, listener)| BoundListener {
                 listener: Rc::new(listener),

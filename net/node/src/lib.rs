@@ -11,6 +11,7 @@ mod cluster;
 mod core_message;
 mod core_shards;
 mod directory;
+mod heartbeats;
 mod join;
 mod kafka;
 mod membership;
@@ -22,13 +23,17 @@ mod replace;
 mod report;
 mod retention;
 mod security;
+mod shard_reporter;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 
 pub use addresses::Names;
 pub use assembly::{Main, mains, run};
 pub use cluster::ClusterConfig;
-pub use directory::{DataDirectory, code_of, finalize, on_one_core, open_directory, shard_dir, shard_spec};
+pub use directory::{
+    DataDirectory, DataPaths, Expansion, code_of, expand, finalize, on_one_core, open_directory, shard_dir,
+    shard_spec,
+};
 pub use flumen_engine::ShardStatus;
 pub use flumen_engine::metadata::Address;
 pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
@@ -46,15 +51,14 @@ use flumen_model::node::limits::Limits;
 use flumen_model::node::live::NodeSettings;
 use flumen_model::node::topic::TopicSettings;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The data directory; formatted when it is empty.
-    pub data: PathBuf,
+    /// The data directories; formatted when all are empty.
+    pub data: DataPaths,
     /// Rejects a directory that was never formatted, so that a missing mount is not mistaken for a new node.
     pub require_existing: bool,
     /// The listen address of the native protocol; port 0 picks a free port.

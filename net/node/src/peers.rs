@@ -5,6 +5,7 @@ use crate::addresses::DiscoveredAddresses;
 use crate::assembly::NodeContext;
 use crate::cluster::{ClusterConfig, identity};
 use crate::core_message::{Channels, CoreMessage};
+use crate::heartbeats::NodeHeartbeats;
 use crate::join::{ListedNode, MemberList};
 use bytes::Bytes;
 use flumen_engine::metadata::{Address, MetadataView};
@@ -13,7 +14,7 @@ use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_peers::{
-    Handoff, Identity, LinkHandler, Links, Member, PeerListener, PeerSecurity, Responder, Roster,
+    Handoff, Heartbeat, Identity, LinkHandler, Links, Member, PeerListener, PeerSecurity, Responder, Roster,
 };
 use flumen_replication::{Message, ReplicaId};
 use flumen_rpc::{CompactedRecords, FetchSnapshot, MissingRecords, Request, Router};
@@ -68,10 +69,24 @@ impl<B: IoBackend> PeerLinks<B> {
         router.connect_nodes(me, move |(node, shard), frame| links.send_request(node, shard, frame));
     }
 
-    /// Connects a shard of this core with those of other nodes.
-    pub(crate) fn connect(&self, backend: &B, router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
-        let inbound = Rc::new(ShardInbound { shard: Rc::downgrade(shard), router: Rc::downgrade(router) });
+    /// Connects a shard of this core with those of other nodes. The links of shard 0 also carry the node's heartbeats.
+    pub(crate) fn connect(
+        &self,
+        backend: &B,
+        router: &Rc<Router<B>>,
+        shard: &Rc<Shard<B>>,
+        heartbeats: Option<Rc<NodeHeartbeats<B>>>,
+    ) {
+        let inbound = Rc::new(ShardInbound {
+            shard: Rc::downgrade(shard),
+            router: Rc::downgrade(router),
+            heartbeats: heartbeats.clone(),
+        });
         let links = Links::new(backend.clone(), self.roster.clone(), inbound);
+        links.keep_idle_links_open();
+        if let Some(heartbeats) = heartbeats {
+            drop(backend.spawn(heartbeats.run(links.clone(), self.roster.clone())));
+        }
         shard.connect_peers(Rc::new(ShardOutbound { links: links.clone() }));
         shard.connect_sources(Rc::new(ReplicaSource { router: Rc::downgrade(router) }));
         self.links.borrow_mut().insert(shard.id(), links);
@@ -187,6 +202,7 @@ impl<B: IoBackend> PeerLinks<B> {
 struct ShardInbound<B: IoBackend> {
     shard: Weak<Shard<B>>,
     router: Weak<Router<B>>,
+    heartbeats: Option<Rc<NodeHeartbeats<B>>>,
 }
 
 impl<B: IoBackend> LinkHandler for ShardInbound<B> {
@@ -194,6 +210,10 @@ impl<B: IoBackend> LinkHandler for ShardInbound<B> {
         if let Some(shard) = self.shard.upgrade() {
             shard.receive(raft_group, message);
         }
+    }
+
+    fn on_heartbeat(&self, node: NodeId, heartbeat: Heartbeat) {
+        self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_heartbeat(node, heartbeat));
     }
 
     fn on_batch_end(&self) {
@@ -206,10 +226,14 @@ impl<B: IoBackend> LinkHandler for ShardInbound<B> {
 
     fn on_disconnect(&self, node: NodeId, peer_shard: ShardId, _: bool) {
         self.shard.upgrade().iter().for_each(|shard| shard.on_link_down(node, peer_shard));
+        if peer_shard == ShardId(0) {
+            self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_disconnect(node));
+        }
     }
 
     fn on_process_exit(&self, node: NodeId) {
         self.shard.upgrade().iter().for_each(|shard| shard.on_node_down(node));
+        self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_process_exit(node));
     }
 
     fn on_request(&self, frame: Bytes, responder: Responder) -> Result<()> {

@@ -2,6 +2,7 @@
 //! on a stopped node and is logged. Apart from `flumen cluster recover`, it is the only operation that
 //! discards acked data.
 
+use crate::directory::{DataPaths, drives};
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::{Shard, ShardConfig, inspect};
 use flumen_io::{IoBackend, Machine};
@@ -9,7 +10,6 @@ use flumen_log::superblock::Superblock;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, Result, ShardId};
-use std::path::{Path, PathBuf};
 
 /// Discards a partition's corrupt records, on one core. Returns the discarded offset ranges, half-open.
 ///
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// The directory is in use by a running node, the partition is unknown or not corrupt, or the disk fails.
 pub fn accept_loss<M: Machine>(
     machine: M,
-    data: PathBuf,
+    data: DataPaths,
     limits: Limits,
     topic: String,
     partition: PartitionNumber,
@@ -34,13 +34,14 @@ pub fn accept_loss<M: Machine>(
 /// See [`accept_loss`].
 pub async fn accept<B: IoBackend>(
     backend: &B,
-    data: &Path,
+    data: &DataPaths,
     limits: &Limits,
     topic: &str,
     partition: PartitionNumber,
 ) -> Result<Vec<(Offset, Offset)>> {
     let _lock = lock(backend, data).await?;
     let superblock = Superblock::load(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
+    let _locks = drives::open(backend, data.all(), &superblock).await?;
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
     let view = inspect(backend, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {

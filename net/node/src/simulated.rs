@@ -2,6 +2,7 @@
 //! instead of the generic functions, which each binary would otherwise spend minutes instantiating. They add
 //! no behaviour.
 
+use crate::DataPaths;
 use crate::check::Report;
 use crate::directory::{on_one_core, shard_spec};
 use crate::{Handle, Main, NodeConfig, Observer, Secret, SecurityConfig};
@@ -17,7 +18,7 @@ use flumen_model::batch::Batches;
 use flumen_model::node::limits::Limits;
 use flumen_model::security::{ScramCredential, ScramMechanism};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
-use std::path::{Path, PathBuf};
+
 use std::sync::{Arc, LazyLock};
 
 /// The admin's password on nodes with [`security`].
@@ -69,7 +70,7 @@ pub fn mains(
 /// # Errors
 /// See that function.
 #[inline(never)]
-pub fn check(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Report> {
+pub fn check(machine: MemMachine, data: DataPaths, limits: Limits) -> Result<Report> {
     crate::check::check(machine, data, limits)
 }
 
@@ -80,7 +81,7 @@ pub fn check(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Repor
 #[inline(never)]
 pub fn accept_loss(
     machine: MemMachine,
-    data: PathBuf,
+    data: DataPaths,
     limits: Limits,
     topic: String,
     partition: PartitionNumber,
@@ -117,11 +118,11 @@ pub struct Copy {
 /// # Errors
 /// The directory is unreadable or corrupt.
 #[inline(never)]
-pub fn copies(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Vec<Copy>> {
+pub fn copies(machine: MemMachine, data: DataPaths, limits: Limits) -> Result<Vec<Copy>> {
     on_one_core(machine, |backend| async move { copies_in(&backend, &data, &limits).await })
 }
 
-async fn copies_in(backend: &MemBackend, data: &Path, limits: &Limits) -> Result<Vec<Copy>> {
+async fn copies_in(backend: &MemBackend, data: &DataPaths, limits: &Limits) -> Result<Vec<Copy>> {
     let Some((superblock, _)) = Superblock::read(backend, data).await? else { return Ok(Vec::new()) };
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     let (mut view, mut copies) = (MetadataView::default(), Vec::new());
@@ -180,7 +181,7 @@ pub struct StoredReplica {
 #[inline(never)]
 pub fn stored_replicas(
     machine: MemMachine,
-    data: PathBuf,
+    data: DataPaths,
     limits: Limits,
     topic: TopicId,
 ) -> Result<Vec<StoredReplica>> {

@@ -8,7 +8,7 @@ use flumen_model::batch::BatchView;
 use flumen_model::node::limits::PEER_FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_replication::Message;
-use zerocopy::little_endian::{U16, U32};
+use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The size of the frame header.
@@ -28,6 +28,27 @@ const MESSAGES: u16 = 1;
 const KEEPALIVE: u16 = 2;
 /// An RPC request or response.
 const RPC: u16 = 3;
+/// A [`Heartbeat`].
+const HEARTBEAT: u16 = 4;
+
+/// The message by which a node shows that all its shards run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// A time that only the sender interprets.
+    pub token: u64,
+    /// The last token that the sender has received from the recipient; 0 if none.
+    pub echo: u64,
+}
+
+impl Heartbeat {
+    /// Nodes that support this feature accept heartbeats.
+    pub const FEATURE: u64 = 32768;
+
+    pub(crate) fn frame(self) -> Vec<Bytes> {
+        let body = Bytes::copy_from_slice([self.token, self.echo].map(U64::new).as_bytes());
+        vec![header_of(HEARTBEAT, std::slice::from_ref(&body)), body]
+    }
+}
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
@@ -164,6 +185,12 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
 }
 
 impl ReceivedFrame {
+    /// The heartbeat inside, if this is a valid one.
+    pub(crate) fn heartbeat(&self) -> Option<Heartbeat> {
+        let ([token, echo], _) = <[U64; 2]>::read_from_prefix(&self.body).ok()?;
+        (self.header.kind.get() == HEARTBEAT).then(|| Heartbeat { token: token.get(), echo: echo.get() })
+    }
+
     /// The RPC frame inside, if this is one.
     pub(crate) fn into_rpc(self) -> std::result::Result<Bytes, ReceivedFrame> {
         if self.header.kind.get() == RPC { Ok(self.body) } else { Err(self) }

@@ -39,6 +39,9 @@ pub fn greeting_of(is_member: bool) -> Vec<u8> {
 pub fn peer_frame(data: &[u8]) {
     let mut received = BytesMut::from(data);
     while let Ok(Next::Complete(frame)) = frame::next(&mut received) {
+        if frame.heartbeat().is_some() {
+            continue;
+        }
         let read = frame.read(|_, message| {
             for batch in message.batches() {
                 let view = BatchView::parse(batch).expect("batches were validated");

@@ -103,23 +103,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
         responses.end();
     }));
 
-    let (socket, responses) = (connection.clone(), queue.clone());
-    drop(links.backend.spawn(async move {
-        while let Some(slices) = responses.frames.pop().await {
-            let bytes = bytes_of(&slices);
-            if socket.stream.write(slices).await.0.is_err() {
-                break;
-            }
-            // A keepalive is only a header.
-            if bytes > HEADER_BYTES {
-                // The peer is reading responses, which shows that it is alive while this node is not reading.
-                socket.note_activity();
-            }
-            responses.unsent.set(responses.unsent.get() - bytes);
-            responses.drained.notify_one();
-        }
-        responses.end();
-    }));
+    drop(links.backend.spawn(write_responses(connection.clone(), queue.clone())));
 
     let (owner, node) = (links.clone(), caller.node.unwrap_or_default());
     links.add_inbound(node);
@@ -127,6 +111,10 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
         let on_frame = |frame: frame::ReceivedFrame| {
             if owner.is_closed() {
                 return Err(closed("the node is shutting down"));
+            }
+            if let Some(heartbeat) = frame.heartbeat() {
+                owner.handler.on_heartbeat(node, heartbeat);
+                return Ok(());
             }
             match frame.into_rpc() {
                 Ok(rpc_frame) => {
@@ -150,6 +138,23 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
         connection.end(reason);
         queue.end();
     }));
+}
+
+async fn write_responses<B: IoBackend>(socket: Rc<Connection<Link<B>>>, responses: Rc<ResponseQueue>) {
+    while let Some(slices) = responses.frames.pop().await {
+        let bytes = bytes_of(&slices);
+        if socket.stream.write(slices).await.0.is_err() {
+            break;
+        }
+        // A keepalive is only a header.
+        if bytes > HEADER_BYTES {
+            // The peer is reading responses, which shows that it is alive while this node is not reading.
+            socket.note_activity();
+        }
+        responses.unsent.set(responses.unsent.get() - bytes);
+        responses.drained.notify_one();
+    }
+    responses.end();
 }
 
 async fn run_keepalive<B: IoBackend>(

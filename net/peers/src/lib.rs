@@ -36,6 +36,7 @@ mod security;
 #[cfg(test)]
 mod tests;
 
+pub use frame::Heartbeat;
 pub use handshake::{inquire, introduce, verify_membership};
 pub use inbound::Responder;
 pub use links::{LinkHandler, Links};

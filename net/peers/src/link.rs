@@ -2,7 +2,7 @@
 //! with exponential backoff. It retries forever.
 
 use crate::connection::{Connection, PROCESS_EXITED, closed};
-use crate::frame::{self, RECEIVE_BYTES, ReceivedFrame};
+use crate::frame::{self, Heartbeat, RECEIVE_BYTES, ReceivedFrame};
 use crate::handshake;
 use crate::links::Links;
 use crate::outgoing::Outgoing;
@@ -88,6 +88,13 @@ impl Link {
         self.requests_in_flight.set(self.requests_in_flight.get() + 1);
         self.has_work.notify_one();
         Ok(())
+    }
+
+    pub(crate) fn push_heartbeat(&self, heartbeat: Heartbeat) {
+        if !self.is_backing_off.get() {
+            self.outgoing.borrow_mut().heartbeat = Some(heartbeat);
+            self.wake();
+        }
     }
 
     pub(crate) fn wake(&self) {
@@ -198,14 +205,18 @@ impl Link {
         connection: &Connection<PeerStream<B>>,
     ) -> Result<()> {
         let mut last_write = links.backend.now();
+        let accepts_heartbeats = links.roster.features_of(self.node).unwrap_or(0) & Heartbeat::FEATURE != 0;
         loop {
             if let Some(reason) = connection.ended() {
                 return Err(reason);
             }
-            let frame = self.outgoing.borrow_mut().take();
+            let heartbeat = self.outgoing.borrow_mut().heartbeat.take().filter(|_| accepts_heartbeats);
+            let frame = heartbeat.map(Heartbeat::frame).or_else(|| self.outgoing.borrow_mut().take());
             let is_idle = || {
                 let silence = links.backend.now().since(last_write);
-                self.requests_in_flight.get() == 0 && silence > Duration::from_millis(PEER_IDLE_MS_MAX)
+                self.requests_in_flight.get() == 0
+                    && silence > Duration::from_millis(PEER_IDLE_MS_MAX)
+                    && links.closes_idle_links()
             };
             let slices = match frame {
                 Some(slices) => {

@@ -2,6 +2,7 @@
 //! inbound ones. Sending never blocks and never calls back.
 
 use crate::connection::closed;
+use crate::frame::Heartbeat;
 use crate::greeting::refused;
 use crate::inbound::{self, Responder};
 use crate::link::Link;
@@ -10,6 +11,7 @@ use crate::roster::Roster;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
+use flumen_model::node::limits::PEER_LINKS_KEPT_OPEN_MAX;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::{Cell, RefCell};
@@ -21,6 +23,9 @@ use std::rc::Rc;
 pub trait LinkHandler {
     /// A Raft message for the local replica [`Message::to`]. Its batches are complete.
     fn on_message(&self, raft_group: RaftGroupId, message: Message);
+
+    /// A heartbeat of another node.
+    fn on_heartbeat(&self, _node: NodeId, _heartbeat: Heartbeat) {}
 
     /// All messages of one read have been delivered: a good time to write and to respond.
     fn on_batch_end(&self) {}
@@ -64,6 +69,7 @@ pub struct Links<B: IoBackend> {
     /// The number of inbound connections from each node.
     inbound_counts: RefCell<BTreeMap<NodeId, usize>>,
     closed: Cell<bool>,
+    keeps_open: Cell<bool>,
     pub(crate) closing: Notify,
 }
 
@@ -78,6 +84,7 @@ impl<B: IoBackend> Links<B> {
             dropped: RefCell::default(),
             inbound_counts: RefCell::default(),
             closed: Cell::new(false),
+            keeps_open: Cell::new(false),
             closing: Notify::new(),
         })
     }
@@ -114,6 +121,21 @@ impl<B: IoBackend> Links<B> {
         }
         let mut links = self.links.borrow_mut();
         links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard)).send_request(rpc_frame)
+    }
+
+    /// Sends a heartbeat to shard 0 of a node, if it supports them. It replaces one that is still queued.
+    pub fn send_heartbeat(self: &Rc<Self>, node: NodeId, heartbeat: Heartbeat) {
+        let (mut links, shard) = (self.links.borrow_mut(), ShardId(0));
+        links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard)).push_heartbeat(heartbeat);
+    }
+
+    /// Keeps idle links open as long as there are at most [`PEER_LINKS_KEPT_OPEN_MAX`].
+    pub fn keep_idle_links_open(&self) {
+        self.keeps_open.set(true);
+    }
+
+    pub(crate) fn closes_idle_links(&self) -> bool {
+        !self.keeps_open.get() || self.links.borrow().len() > PEER_LINKS_KEPT_OPEN_MAX
     }
 
     /// Records a dropped log message and schedules its report. Other dropped messages need no report.
@@ -159,7 +181,8 @@ impl<B: IoBackend> Links<B> {
         self.closing.notify_all();
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    /// Whether [`Links::close`] was called.
+    pub fn is_closed(&self) -> bool {
         self.closed.get()
     }
 }

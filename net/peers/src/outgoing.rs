@@ -3,7 +3,7 @@
 //! bounded; overflow is dropped and Raft resends it. A third queue, of RPC requests, alternates with them. No
 //! I/O.
 
-use crate::frame::{self, FrameBuilder};
+use crate::frame::{self, FrameBuilder, Heartbeat};
 use bytes::Bytes;
 use flumen_model::RaftGroupId;
 use flumen_model::node::limits::{
@@ -21,6 +21,8 @@ type Queue = VecDeque<(RaftGroupId, Message)>;
 /// The control, log and request queues of one link.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
+    /// The node's heartbeat, which the link sends first.
+    pub(crate) heartbeat: Option<Heartbeat>,
     /// Heartbeats, votes and responses.
     control: Queue,
     /// Log messages, whose order matters.
@@ -110,7 +112,7 @@ impl Outgoing {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.control.is_empty() && self.log.is_empty() && self.requests.is_empty()
+        self.control.is_empty() && self.log.is_empty() && self.requests.is_empty() && self.heartbeat.is_none()
     }
 }
 

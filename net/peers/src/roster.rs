@@ -124,6 +124,11 @@ impl Roster {
         *self.members.borrow_mut() = members.into_iter().collect();
     }
 
+    /// The ids of the other members.
+    pub fn peers(&self) -> Vec<NodeId> {
+        self.members.borrow().keys().copied().filter(|node| Some(*node) != self.me().node).collect()
+    }
+
     /// Looks up a member.
     pub fn member(&self, node: NodeId) -> Option<Member> {
         self.members.borrow().get(&node).cloned()

@@ -72,9 +72,14 @@ struct Recorder {
     lost: RefCell<Vec<(RaftGroupId, ReplicaId, bool)>>,
     disconnects: Cell<usize>,
     ended: RefCell<Vec<NodeId>>,
+    heartbeat: Cell<Option<crate::Heartbeat>>,
 }
 
 impl LinkHandler for Recorder {
+    fn on_heartbeat(&self, _: NodeId, heartbeat: crate::Heartbeat) {
+        self.heartbeat.set(Some(heartbeat));
+    }
+
     fn on_message(&self, raft_group: RaftGroupId, message: Message) {
         self.messages.borrow_mut().push((raft_group, message));
     }

@@ -25,11 +25,12 @@ mod router;
 mod security;
 mod share;
 pub mod transactions;
+mod watched_fetch;
 
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
 pub use cluster::{ElectPreferred, ForceReconfigure, Reassign};
 pub use compaction::{Compact, DescribeCompaction};
-pub use fetch::{FetchBounds, FetchId, REFUSED_WAIT, single_result};
+pub use fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline, single_result};
 pub use handler::{AppendOutcome, PendingResponse, RequestHandler};
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, UpdateSource};
@@ -47,3 +48,4 @@ pub use security::{ChangeSecurity, SecurityChanged};
 pub use share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,
 };
+pub use watched_fetch::WatchedFetches;

@@ -52,8 +52,7 @@ pub struct AppendsDone {
 }
 
 /// Reads partitions of one shard. Waits until there is enough data, a partition fails, the timeout expires or
-/// a [`CompleteFetch`] arrives. The results are in the order of `parts`. Sent by
-/// [`Router::fetch`](crate::Router::fetch).
+/// a [`CompleteFetch`] arrives. The results are in the order of `parts`.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Fetch {
     /// Identifies the whole fetch, which may span other shards.
@@ -65,7 +64,7 @@ pub struct Fetch {
     /// The fetch completes before `wait` is over once it has this many bytes.
     pub bytes_min: usize,
     /// Other shards of the caller's node contribute to the same response. An oversized batch may then not
-    /// fit, and the bytes found count towards a common total.
+    /// fit, and the shard reports each partition's next change: see [`WatchedFetches`](crate::WatchedFetches).
     pub is_multi_shard: bool,
     /// The maximum time to wait for `bytes_min`.
     pub wait: Duration,
@@ -107,7 +106,7 @@ pub struct FetchedPart {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// Completes a waiting fetch now, because its client has enough data.
+/// Completes a waiting fetch now, and stops watching its partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct CompleteFetch(pub FetchId);
 

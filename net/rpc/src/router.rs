@@ -4,12 +4,13 @@
 
 mod validation;
 
-use crate::fetch::{FetchId, MultiShardFetch};
+use crate::fetch::FetchId;
 use crate::handler::{PendingResponse, RequestHandler};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, UpdateSource};
 use crate::remote::RemoteCalls;
 use crate::request::{AnyRequest, AnyResponse, Request};
+use crate::watched_fetch::Changes;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_engine::{Leadership, Shard};
@@ -45,13 +46,8 @@ pub enum Message {
         /// The result.
         response: Box<Result<AnyResponse>>,
     },
-    /// Progress of a multi-shard fetch that the receiving core sent. The shard keeps waiting.
-    FetchProgress {
-        /// The fetch.
-        fetch_id: FetchId,
-        /// The change in the bytes found; negative if records were deleted.
-        bytes: i64,
-    },
+    /// Partitions that have changed since a multi-shard fetch of the receiving core read them.
+    PartitionsChanged(FetchId, Vec<RaftGroupId>),
     /// Leadership updates.
     Leaderships(UpdateSource, Vec<Leadership>),
     /// All replicas of the cluster that are outside their partition's ISR.
@@ -79,7 +75,7 @@ pub struct Router<B: IoBackend> {
     /// Calls to other nodes; unset on a standalone node.
     pub(crate) remote: OnceCell<RemoteCalls>,
     /// This core's fetches that span several shards, by number.
-    pub(crate) multi_shard_fetches: RefCell<BTreeMap<u64, MultiShardFetch>>,
+    pub(crate) watched_fetches: RefCell<BTreeMap<u64, Rc<Changes>>>,
     fetches: Cell<u64>,
     validation: Validation,
     closed: Cell<bool>,
@@ -104,7 +100,7 @@ impl<B: IoBackend> Router<B> {
             isr: IsrReports::default(),
             pending: RefCell::default(),
             remote: OnceCell::new(),
-            multi_shard_fetches: RefCell::default(),
+            watched_fetches: RefCell::default(),
             fetches: Cell::new(0),
             validation: Validation::default(),
             closed: Cell::new(false),
@@ -260,14 +256,13 @@ impl<B: IoBackend> Router<B> {
         receiver
     }
 
-    /// Reports to the core that sent a fetch how many more bytes a shard has found.
-    pub fn report_fetch_progress(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
-        match fetch_id.core == self.core {
-            // A fetch never spans shards of different nodes.
-            _ if fetch_id.node != self.node() => {}
-            true => self.add_fetched_bytes(fetch_id, bytes),
+    /// Reports changed partitions to the core that fetched them.
+    pub fn report_changes(&self, fetch_id: FetchId, partitions: Vec<RaftGroupId>) {
+        if fetch_id.core != self.core {
             // A stopped core needs no report.
-            false => drop((self.send)(fetch_id.core, Message::FetchProgress { fetch_id, bytes })),
+            let _ = (self.send)(fetch_id.core, Message::PartitionsChanged(fetch_id, partitions));
+        } else if let Some(changes) = self.watched_fetches.borrow().get(&fetch_id.number) {
+            changes.add(partitions);
         }
     }
 
@@ -291,8 +286,8 @@ impl<B: IoBackend> Router<B> {
                     sender.send(*response);
                 }
             }
-            Message::FetchProgress { fetch_id, bytes } => self.add_fetched_bytes(fetch_id, bytes),
             Message::Leaderships(source, updates) => self.leaders.update(self.node(), source, &updates),
+            Message::PartitionsChanged(fetch_id, partitions) => self.report_changes(fetch_id, partitions),
             Message::OutOfSync(replicas) => self.leaders.set_out_of_sync(replicas),
         }
     }
@@ -311,6 +306,7 @@ impl<B: IoBackend> Router<B> {
     /// Rejects further appends to this core's shards, and completes their waiting fetches.
     pub fn close(&self) {
         self.handlers.borrow().values().for_each(|handler| handler.close());
+        self.watched_fetches.borrow().values().for_each(|changes| changes.close());
     }
 
     /// Whether [`Router::shut_down`] was called. Background tasks stop then.
@@ -322,7 +318,6 @@ impl<B: IoBackend> Router<B> {
     pub fn shut_down(&self) {
         self.closed.set(true);
         self.handlers.take();
-        self.multi_shard_fetches.take();
         drop(self.pending.take());
         self.drop_remote_calls();
     }

@@ -102,6 +102,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
 
     fn close(&self) {
         self.appends.close();
+        self.watches.close();
         self.read_ahead.clear();
         self.transactions.iter().for_each(|coordinator| coordinator.close());
         self.fetches.borrow().values().for_each(|fetch| fetch.complete());

@@ -4,12 +4,12 @@
 use crate::ShardService;
 use bytes::Bytes;
 use flumen_engine::{Partition, StableRead, TailRead, Watcher};
+use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Offset, Result};
-use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchedPart, REFUSED_WAIT};
+use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchedPart, REFUSED_WAIT, fetch_deadline};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
@@ -18,9 +18,6 @@ use std::time::Duration;
 
 /// The core is yielded after reading this many partitions, which takes about 100 µs.
 const YIELD_EVERY_PARTS: usize = 1000;
-/// A wait may be longer by 1/n, up to the maximum.
-const SLACK_DIVISOR: u32 = 64;
-const SLACK_MAX: Duration = Duration::from_millis(100);
 
 /// The results of a fetch so far, with running totals.
 struct FetchState {
@@ -29,8 +26,6 @@ struct FetchState {
     bytes: usize,
     failed: usize,
     truncated: usize,
-    /// The part of `bytes` that was reported to the requesting core.
-    reported: usize,
 }
 
 impl FetchState {
@@ -48,18 +43,11 @@ impl FetchState {
         self.truncated = self.truncated + truncated - truncated_before;
     }
 
-    /// Whether the fetch can complete now, regardless of what other shards have found.
+    /// Whether the fetch can complete now.
     fn is_enough(&self) -> bool {
         self.bytes >= self.request.bytes_min
             || self.truncated > 0
             || (self.failed > 0 && !self.request.was_refused)
-    }
-
-    /// The change in bytes since the last report, if the fetch spans several shards.
-    fn take_delta(&mut self) -> Option<i64> {
-        let delta = self.bytes as i64 - self.reported as i64;
-        self.reported = self.bytes;
-        (self.request.is_multi_shard && delta != 0).then_some(delta)
     }
 
     /// The total time to wait for more data.
@@ -111,30 +99,20 @@ impl<B: IoBackend> ShardService<B> {
         let waiter = Rc::new(FetchWaiter::default());
         let fetch_id = request.fetch_id;
         self.fetches.borrow_mut().insert(fetch_id, waiter.clone());
+        if request.is_multi_shard && fetch_id.node == self.shard.node() {
+            self.watches.begin(fetch_id);
+        }
         async move {
             let all: Vec<usize> = (0..request.parts.len()).collect();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
-            let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0, reported: 0 };
+            let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0 };
             self.read_parts(&mut state, &all).await;
-            if !state.request.wait.is_zero() && !self.is_enough(&mut state) && !waiter.must_complete.get() {
+            if !state.request.wait.is_zero() && !state.is_enough() && !waiter.must_complete.get() {
                 self.wait_for_more(&mut state, &waiter).await;
             }
             self.fetches.borrow_mut().remove(&fetch_id);
             Ok(state.parts)
         }
-    }
-
-    /// Whether the fetch can complete now. If not, and it spans several shards, reports the progress to the
-    /// requesting core, which keeps the total.
-    fn is_enough(&self, state: &mut FetchState) -> bool {
-        let is_enough = state.is_enough();
-        if !is_enough
-            && let Some(delta) = state.take_delta()
-            && let Some(router) = self.router.upgrade()
-        {
-            router.report_fetch_progress(state.request.fetch_id, delta);
-        }
-        is_enough
     }
 
     async fn wait_for_more(&self, state: &mut FetchState, waiter: &Rc<FetchWaiter>) {
@@ -154,9 +132,8 @@ impl<B: IoBackend> ShardService<B> {
         loop {
             let parts = Vec::from_iter(waiter.advanced.take());
             self.read_parts(state, &parts).await;
-            let is_enough = self.is_enough(state);
-            let left = deadline(began, state.wait()).since(backend.now());
-            if is_enough
+            let left = fetch_deadline(began, state.wait()).since(backend.now());
+            if state.is_enough()
                 || waiter.must_complete.get()
                 || left.is_zero()
                 || timeout(backend, left, waiter.wake.notified()).await.is_err()
@@ -174,6 +151,7 @@ impl<B: IoBackend> ShardService<B> {
         if let Some(fetch) = self.fetches.borrow().get(&fetch_id) {
             fetch.complete();
         }
+        self.watches.end(fetch_id);
         ready(Ok(()))
     }
 
@@ -195,6 +173,7 @@ impl<B: IoBackend> ShardService<B> {
     /// progress (KIP-74).
     async fn read_part(&self, state: &FetchState, part: FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
+        self.watches.watch(state.request.fetch_id, &partition);
         let usual = part.bytes_max.min(state.request.bytes_max);
         let bytes_max = usual.min(state.request.bytes_max.saturating_sub(state.bytes));
         let is_first = state.bytes == 0;
@@ -290,12 +269,6 @@ impl<B: IoBackend> ShardService<B> {
     }
 }
 
-/// The end of a wait, rounded up so that the fetches of idle consumers time out together and share a wake-up.
-fn deadline(began: Mono, wait: Duration) -> Mono {
-    let slack = (wait / SLACK_DIVISOR).min(SLACK_MAX).as_nanos() as u64;
-    Mono(began.plus(wait).0.next_multiple_of(slack.max(1)))
-}
-
 fn bytes_of(runs: &[Bytes]) -> usize {
     runs.iter().map(Bytes::len).sum()
 }
@@ -303,18 +276,4 @@ fn bytes_of(runs: &[Bytes]) -> usize {
 /// The offset after the last batch.
 fn end_of(runs: &[Bytes]) -> Option<Offset> {
     Batches::new(runs.last()?).last().map(|batch| batch.next_offset())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn idle_fetches_share_deadlines_and_never_end_early() {
-        let (wait, starts) = (Duration::from_millis(500), (1..=2_000).map(|number| Mono(number * 250_000)));
-        assert!(
-            starts.clone().all(|began| (500..508).contains(&deadline(began, wait).since(began).as_millis()))
-        );
-        assert_eq!(BTreeSet::from_iter(starts.map(|began| deadline(began, wait))).len(), 64);
-    }
 }

@@ -19,5 +19,6 @@ mod service;
 mod share;
 mod transaction_coordinator;
 mod transactions;
+mod watches;
 
 pub use service::ShardService;

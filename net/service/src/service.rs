@@ -7,6 +7,7 @@ use crate::fetch::FetchWaiter;
 use crate::read_ahead::ReadAhead;
 use crate::sequence_gaps::SequenceGaps;
 use crate::transaction_coordinator::TransactionCoordinator;
+use crate::watches::Watches;
 use flumen_controller::ControllerService;
 use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
@@ -28,6 +29,7 @@ pub struct ShardService<B: IoBackend> {
     pub(crate) appends: LocalQueue<Proposal>,
     /// Long-polling fetches and acquire requests.
     pub(crate) fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
+    pub(crate) watches: Watches<B>,
     pub(crate) read_ahead: ReadAhead,
     /// Handles the requests for the controller; shard 0 only.
     pub(crate) controller: Option<Rc<ControllerService<B>>>,
@@ -49,10 +51,12 @@ impl<B: IoBackend> ShardService<B> {
             router: Rc::downgrade(router),
             appends: LocalQueue::unbounded(),
             fetches: RefCell::default(),
+            watches: Watches::new(),
             read_ahead: ReadAhead::default(),
             controller,
         });
         drop(router.backend().spawn(service.clone().run()));
+        drop(router.backend().spawn(service.clone().report_changes()));
         drop(router.backend().spawn(service.clone().run_dead_letter_writer()));
         drop(router.backend().spawn(service.clone().abort_orphans()));
         service

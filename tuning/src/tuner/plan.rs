@@ -24,24 +24,23 @@ pub(super) fn plan(root: &Root, args: &PlanArgs, applied: &Entries) -> (Vec<Chan
         match area {
             TuneArea::Cpu => planner.cpu(),
             TuneArea::Irq => interrupts::plan(&mut planner),
-            TuneArea::Disk => planner.disks(),
+            TuneArea::Disk => args.data.iter().for_each(|data| planner.disks(data)),
             TuneArea::Network => planner.network(),
             TuneArea::Limits => planner.limits(),
         }
     }
     for path in applied.keys() {
-        if planner.changes.iter().all(|change| change.path != *path) {
-            planner.derive(path, "An earlier apply changed this, and this one does not need it.", Some);
-        }
+        planner.derive(path, "An earlier apply changed this, and this one does not need it.", Some);
     }
     planner.changes.retain(|change| change.old != change.new);
     (planner.changes, planner.notes)
 }
 
 impl Planner<'_> {
-    /// Plans a value that depends on the untuned one. A setting that this kernel lacks is skipped.
+    /// Plans a value that depends on the untuned one. A setting that this kernel lacks, or that is already planned, is skipped.
     fn derive(&mut self, path: &str, reason: &'static str, value: impl FnOnce(String) -> Option<String>) {
-        let Some(now) = read(self.root, path) else { return };
+        let is_new = self.changes.iter().all(|change| change.path != path);
+        let Some(now) = read(self.root, path).filter(|_| is_new) else { return };
         let entry = self.applied.get(path).filter(|entry| entry.written.contains(&now));
         if let Some(new) = value(entry.map_or(&now, |entry| &entry.original).clone()) {
             self.changes.push(Change::planned(path, &now, &new, reason));
@@ -103,12 +102,11 @@ impl Planner<'_> {
         }
     }
 
-    fn disks(&mut self) {
-        let mount = Mount::of(self.root, &self.root.nearest_existing(&self.args.data));
+    fn disks(&mut self, data: &std::path::Path) {
+        let mount = Mount::of(self.root, &self.root.nearest_existing(data));
         let disks = mount.map(|mount| device::disks(self.root, &mount)).unwrap_or_default();
         if disks.is_empty() {
-            self.notes
-                .push(format!("found no block device under {}; check --data", self.args.data.display()));
+            self.notes.push(format!("found no block device under {}; check --data", data.display()));
         }
         for disk in disks {
             if disk.is_rotating(self.root) {

@@ -56,8 +56,13 @@ impl Machine {
 
     fn apply(&self, profile: TuneProfile, write: Writer<'_>) -> io::Result<Vec<Change>> {
         let machine = RootArgs { root: self.root.path("/") };
-        let args =
-            PlanArgs { profile, data: "/data".into(), cores: Some([4, 5].into()), skip: Vec::new(), machine };
+        let args = PlanArgs {
+            profile,
+            data: vec!["/data".into(), "/data/same-disk".into()],
+            cores: Some([4, 5].into()),
+            skip: Vec::new(),
+            machine,
+        };
         let mut log = UndoLog::lock(&self.root)?;
         let (mut changes, _) = plan(&self.root, &args, &log.entries);
         apply(&mut log, &mut changes, write).map(|()| changes)

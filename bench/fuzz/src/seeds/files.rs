@@ -40,6 +40,7 @@ fn superblock() -> Seed {
         cluster_id: Uuid::from_u128(5),
         node_name: "seed".into(),
         shards: 2,
+        layout: Default::default(),
         journal_files: 8,
         journal_file_bytes: 64 << 20,
         created_ms: 1_700_000_000_000,

@@ -9,7 +9,7 @@ use flumen_engine::compaction::{CompactionOrder, CompactionOrders};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
     FEATURE_REASSIGNMENTS, Init, JoinNode, Member, NodeState, ReplicationFactor, SettingsChange,
-    TopologyChange,
+    ShardsChange, TopologyChange,
 };
 use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
@@ -174,6 +174,20 @@ fn security() -> Vec<Seed> {
     seeds.extend([
         seed("metadata_command", "settings", bytes),
         seed("metadata_snapshot", "settings", state.snapshot()),
+    ]);
+    let node = state.view().nodes()[0].clone();
+    let shards = ShardsChange {
+        node: node.id,
+        directory: node.directory,
+        shards: node.shards + 1,
+        low_on_space: vec![ShardId(0)],
+        rebalances: true,
+    };
+    let bytes = Command::Shards(shards).encode();
+    state.apply(state.applied() + 1, &bytes).expect("the node exists");
+    seeds.extend([
+        seed("metadata_command", "shards", bytes),
+        seed("metadata_snapshot", "shards", state.snapshot()),
     ]);
     seeds
 }

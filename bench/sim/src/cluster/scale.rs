@@ -7,8 +7,8 @@ use super::sim_node::{self, NodeObserver};
 use crate::transport::{NativeClient, Response};
 use flumen_engine::metadata::{Command, CreateTopic, FEATURE_REASSIGNMENTS, Init, Member, Metadata};
 use flumen_io::IoBackend;
-use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster};
-use flumen_model::node::limits::Limits;
+use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemProcess};
+use flumen_model::node::limits::{Limits, PEER_IDLE_MS_MAX};
 use flumen_model::node::topic::TopicName;
 use flumen_model::{Code, NodeId, ShardId, TopicId, UnixMillis};
 use flumen_node::simulated::mains;
@@ -23,11 +23,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const QUIESCES_AFTER: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+struct Node {
+    seen: Arc<NodeObserver>,
+    handle: Arc<Handle>,
+    process: MemProcess,
+    shards: usize,
+}
+
 /// Simulates a cluster of the given size and reports each result as soon as it is known.
 ///
 /// # Errors
 /// The simulated machines deadlock.
-pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -> std::io::Result<()> {
+pub fn run(
+    nodes: usize,
+    partitions: usize,
+    shards: usize,
+    report: impl Fn(String) + 'static,
+) -> std::io::Result<()> {
     report(format!("metadata: {} bytes", metadata_bytes(nodes, partitions)));
     let cluster = MemCluster::new();
     cluster.set_poll_budget(None);
@@ -36,9 +48,9 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
         .collect();
     let shared = cluster.clone();
     let script = move |backend: MemBackend| async move {
-        let (seen, mut handles): (Vec<_>, Vec<_>) = machines.iter().enumerate().map(start).unzip();
+        let mut running = Vec::from_iter((0..nodes).map(|number| start(number, &machines[number], shards)));
         assert!(
-            shared.until(TIMEOUT, || seen.iter().all(|seen| seen.ready.get().is_some())).await,
+            shared.until(TIMEOUT, || running.iter().all(|node| node.seen.ready.get().is_some())).await,
             "the nodes do not join"
         );
         backend.sleep(QUIESCES_AFTER).await;
@@ -57,27 +69,36 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
                 _ => {}
             }
         }
-        until_led(&backend, &handles, partitions).await;
+        until_led(&backend, &running, partitions).await;
         report(format!("{partitions} partitions have a leader"));
-        count_heartbeats(&backend, &handles, "idle", &report).await;
+        count_heartbeats(&backend, &running, "idle", &report).await;
+        backend.sleep(Duration::from_millis(PEER_IDLE_MS_MAX)).await;
+        count_heartbeats(&backend, &running, "idle for a minute", &report).await;
         machines[nodes - 1].cut_power();
-        handles.pop();
+        running.pop();
         report(format!(
             "a machine failed: all partitions have a leader again after {:.1?}",
-            until_led(&backend, &handles, partitions).await
+            until_led(&backend, &running, partitions).await
         ));
-        count_heartbeats(&backend, &handles, "with one node offline", &report).await;
+        count_heartbeats(&backend, &running, "with one node offline", &report).await;
     };
     cluster.run(1, script).map(drop)
 }
 
-fn start((number, machine): (usize, &ClusterMachine)) -> (Arc<NodeObserver>, Arc<Handle>) {
-    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(1)));
-    let limits =
-        Limits { scrub_interval_ms: 0, auto_balance: false, disk_reserve_bytes: 1 << 20, ..Limits::small() };
-    let config = NodeConfig { limits, ..sim_node::config(number, REPLICAS, 1) };
-    machine.start(|machine| mains(machine, 1, config, seen.clone(), handle.clone()));
-    (seen, handle)
+fn start(number: usize, machine: &ClusterMachine, shards: usize) -> Node {
+    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(shards)));
+    let config = sim_node::config(number, REPLICAS, shards);
+    let journal_bytes = config.limits.journal_bytes;
+    let limits = Limits {
+        journal_bytes,
+        scrub_interval_ms: 0,
+        auto_balance: false,
+        disk_reserve_bytes: 1 << 20,
+        ..Limits::small()
+    };
+    let config = NodeConfig { limits, ..config };
+    let process = machine.start(|machine| mains(machine, shards, config, seen.clone(), handle.clone()));
+    Node { seen, handle, process, shards }
 }
 
 fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
@@ -87,35 +108,34 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
 }
 
 /// The number of partitions with a leader, and of heartbeats sent so far.
-async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
-    handles.iter().for_each(|handle| handle.request_reports());
+async fn look(backend: &MemBackend, nodes: &[Node]) -> (usize, u64) {
+    nodes.iter().for_each(|node| node.handle.request_reports());
     backend.sleep(POLL_INTERVAL).await;
-    let statuses = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.status);
+    let reports = nodes.iter().flat_map(|node| (0..node.shards).map(|core| node.handle.take_report(core)));
+    let statuses = reports.filter_map(|report| report?.shards.pop()?.status);
     statuses.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
 }
 
-async fn until_led(backend: &MemBackend, handles: &[Arc<Handle>], partitions: usize) -> Duration {
+async fn until_led(backend: &MemBackend, nodes: &[Node], partitions: usize) -> Duration {
     let began = backend.now();
-    while look(backend, handles).await.0 < partitions {
+    while look(backend, nodes).await.0 < partitions {
         assert!(backend.now().since(began) < TIMEOUT, "some partitions get no leader");
     }
     backend.now().since(began)
 }
 
-async fn count_heartbeats(
-    backend: &MemBackend,
-    handles: &[Arc<Handle>],
-    when: &str,
-    report: &impl Fn(String),
-) {
+async fn count_heartbeats(backend: &MemBackend, nodes: &[Node], when: &str, report: &impl Fn(String)) {
     backend.sleep(QUIESCES_AFTER).await;
-    let (_, before) = look(backend, handles).await;
-    report("counting for a second".to_owned());
+    let (_, before) = look(backend, nodes).await;
+    let writes = || nodes.iter().map(|node| node.process.socket_writes()).sum::<u64>();
+    let writes_before = writes();
     backend.sleep(Duration::from_secs(1) - POLL_INTERVAL).await;
-    let sent = look(backend, handles).await.1 - before;
+    let sent = look(backend, nodes).await.1 - before;
     report(format!(
-        "{when}: {} heartbeats and responses per second from each node",
-        sent / handles.len() as u64
+        "{when}: each node has {} connections, and sends {} frames per second with {} Raft heartbeats and responses",
+        nodes.iter().map(|node| node.process.connections()).sum::<usize>() / nodes.len(),
+        (writes() - writes_before) / nodes.len() as u64,
+        sent / nodes.len() as u64
     ));
 }
 

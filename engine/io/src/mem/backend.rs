@@ -58,6 +58,11 @@ impl MemBackend {
         self.0.process.kill_after(polls);
     }
 
+    /// The messages between the cores of this process, and the wake-ups of its tasks, so far.
+    pub fn messages_and_wake_ups(&self) -> [u64; 2] {
+        [self.0.process.messages.get(), self.0.process.polls.get()]
+    }
+
     /// This core's world, for changing its faults during a run.
     pub fn world(&self) -> MemWorld {
         self.0.world.clone()
@@ -295,7 +300,12 @@ impl IoBackend for MemBackend {
     }
 
     fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
-        self.name_op("space of", path, |disk, path| disk.tree().find(path).map(|_| ()).map(|()| disk.space()))
+        self.name_op("space of", path, |disk, path| {
+            disk.tree()
+                .find(path)
+                .map(|_| ())
+                .map(|()| disk.mount_space(path).unwrap_or_else(|| disk.space()))
+        })
     }
 
     fn lock(&self, path: &Path) -> impl Future<Output = io::Result<Lock>> + 'static {

@@ -161,6 +161,7 @@ fn lateness(process: &Process) -> u64 {
 
 impl<T: Send + 'static> MemSender<T> {
     fn push(&self, value: T) {
+        self.process.messages.update(|count| count + 1);
         let now = self.process.now().0;
         let late = lateness(&self.process);
         let arrives = {

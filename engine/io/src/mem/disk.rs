@@ -92,6 +92,8 @@ pub(super) struct Disk {
     pub(super) hangs_until: u64,
     scripted: Vec<ScriptedFailure>,
     space_limit: Option<u64>,
+    /// The directories that are filesystems of their own, with their sizes.
+    pub(super) mounts: BTreeMap<PathBuf, u64>,
     /// A temporarily lower space limit, drawn as a fault.
     pub(super) squeeze: Option<u64>,
     pub(super) versions_max: usize,
@@ -122,6 +124,7 @@ impl Disk {
             hangs_until: 0,
             scripted: Vec::new(),
             space_limit: None,
+            mounts: BTreeMap::new(),
             squeeze: None,
             versions_max: 0,
             seq: 0,
@@ -216,7 +219,21 @@ impl Disk {
         self.files.iter().filter(|(i, _)| counts(i)).map(|(_, f)| f.allocated_bytes()).sum()
     }
 
-    fn check_space(&self, missing: u64) -> io::Result<()> {
+    /// The space of the mount that a path is on. Deleted files do not count, even while they are open.
+    pub(super) fn mount_space(&self, path: &Path) -> Option<Space> {
+        let (mount, &total) = self.mounts.iter().find(|(mount, _)| path.starts_with(mount))?;
+        let files = self
+            .files
+            .iter()
+            .filter(|(inode, _)| self.tree.path_of(**inode).is_some_and(|path| path.starts_with(mount)));
+        Some(Space { free: total.saturating_sub(files.map(|(_, file)| file.allocated_bytes()).sum()), total })
+    }
+
+    fn check_space(&self, inode: Inode, missing: u64) -> io::Result<()> {
+        let mount = || self.mount_space(&self.tree.path_of(inode)?);
+        if missing > 0 && !self.mounts.is_empty() && mount().is_some_and(|space| missing > space.free) {
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
         let is_limited = self.space_limit.is_some() || self.squeeze.is_some();
         if is_limited && missing > 0 && missing > self.space().free {
             if self.squeeze.is_some() {
@@ -285,7 +302,7 @@ impl Disk {
 
     fn carry_out(&mut self, write: InFlight) -> (io::Result<()>, Vec<u8>) {
         let missing = self.content(write.inode).missing_bytes(write.position, write.bytes.len() as u64);
-        if let Err(e) = self.check_space(missing) {
+        if let Err(e) = self.check_space(write.inode, missing) {
             return (Err(e), write.bytes);
         }
         if self.take_scripted(DiskOp::Write, |tree| tree.path_of(write.inode)) || self.write_fails(&write) {
@@ -386,7 +403,7 @@ impl Disk {
 
     pub(super) fn allocate(&mut self, inode: Inode, position: u64, len: u64) -> io::Result<()> {
         let missing = self.content(inode).missing_bytes(position, len);
-        self.check_space(missing)?;
+        self.check_space(inode, missing)?;
         self.log_event(inode, || format!("reserve {len} at {position}"));
         self.content(inode).allocate(position, len);
         Ok(())

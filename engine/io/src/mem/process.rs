@@ -40,7 +40,13 @@ pub(super) struct Process {
     pub(super) id: ProcessId,
     /// The name in the event log; empty for the only process of a single machine.
     name: Rc<str>,
-    polls: Cell<u64>,
+    pub(super) polls: Cell<u64>,
+    /// The number of messages between its cores.
+    pub(super) messages: Cell<u64>,
+    /// The number of writes to sockets.
+    pub(super) socket_writes: Cell<u64>,
+    /// Each open stream holds a clone.
+    pub(super) streams: Rc<()>,
     mains_left: Cell<usize>,
     /// The process is killed when its poll count reaches this.
     killed_at: Cell<Option<u64>>,
@@ -67,6 +73,9 @@ impl Process {
             id: exec.next_process(),
             name: Rc::from(name),
             polls: Cell::new(0),
+            messages: Cell::new(0),
+            socket_writes: Cell::new(0),
+            streams: Rc::new(()),
             mains_left: Cell::new(0),
             killed_at: Cell::new(None),
             triggers: RefCell::default(),

@@ -64,11 +64,18 @@ pub struct MemStream {
     end: End,
     reading: Cell<bool>,
     writing: Cell<bool>,
+    _counted: Rc<()>,
 }
 
 impl MemStream {
     pub(super) fn new(backend: MemBackend, end: End) -> MemStream {
-        MemStream { backend, end, reading: Cell::new(false), writing: Cell::new(false) }
+        MemStream {
+            _counted: backend.0.process.streams.clone(),
+            backend,
+            end,
+            reading: Cell::new(false),
+            writing: Cell::new(false),
+        }
     }
 
     fn process(&self) -> &Rc<Process> {
@@ -130,6 +137,7 @@ impl Stream for MemStream {
     async fn write(&self, mut slices: Vec<Bytes>) -> (io::Result<()>, Vec<Bytes>) {
         let _only = crate::check::ExclusiveUse::acquire(&self.writing, "two writes at once on one stream");
         let unfinished = crate::check::OnDrop::new(|| self.end.shutdown(Shutdown::Both));
+        self.process().socket_writes.update(|count| count + 1);
         let result = self.send_all(&slices).await;
         unfinished.disarm();
         if let Err(e) = &result {

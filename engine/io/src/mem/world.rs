@@ -184,6 +184,11 @@ impl MemWorld {
         self.0.disk.borrow_mut().set_space_limit(bytes);
     }
 
+    /// Makes a directory a filesystem of this size, or resizes it.
+    pub fn mount(&self, path: impl Into<PathBuf>, bytes: u64) {
+        self.0.disk.borrow_mut().mounts.insert(path.into(), bytes);
+    }
+
     /// Leaves this many bytes free; beyond them, writes fail with `ENOSPC`. `None` removes the limit.
     pub fn set_free_space(&self, free: Option<u64>) {
         let mut disk = self.0.disk.borrow_mut();

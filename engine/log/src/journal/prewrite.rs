@@ -7,6 +7,7 @@ use flumen_io::{Access, Buf, Durability, File, IoBackend, PathKind};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -51,10 +52,14 @@ pub async fn format_all<B: IoBackend>(
         }
     }
     let total = files.iter().map(|(spec, ..)| spec.file_bytes).sum();
-    let missing =
-        files.iter().map(|(spec, _, existing_bytes)| spec.file_bytes.saturating_sub(*existing_bytes)).sum();
-    if let Some(spec) = specs.first() {
-        ensure_free_space(backend, &spec.dir, missing).await?;
+    let mut missing = BTreeMap::<&Path, u64>::new();
+    for (spec, _, existing_bytes) in &files {
+        let data_dir =
+            spec.dir.ancestors().nth(2).filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(&spec.dir);
+        *missing.entry(data_dir).or_default() += spec.file_bytes.saturating_sub(*existing_bytes);
+    }
+    for (dir, bytes) in missing {
+        ensure_free_space(backend, dir, bytes).await?;
     }
     let (files, mut done) = (RefCell::new(files.into_iter()), 0);
     let progress = RefCell::new(|bytes| {

@@ -32,6 +32,7 @@ const TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(5));
 fn spec() -> ShardLogSpec {
     ShardLogSpec {
         dir: "/data/0".into(),
+        superblock_dir: "/data".into(),
         directory_id: uuid::Uuid::from_u128(1),
         shard: ShardId(0),
         journal_file_bytes: JOURNAL_BYTES_MIN / JOURNAL_FILES as u64,
@@ -137,6 +138,7 @@ async fn formatted_as(backend: &MemBackend, spec: &ShardLogSpec) {
         cluster_id: uuid::Uuid::nil(),
         node_name: String::new(),
         shards: 1,
+        layout: Default::default(),
         journal_files: JOURNAL_FILES as u32,
         journal_file_bytes: spec.journal_file_bytes,
         created_ms: 0,

@@ -44,6 +44,9 @@ pub enum Feature {
     Transactions = 8192,
     /// Overrides of live settings in the metadata. Finalized like queues.
     LiveSettings = 16384,
+    /// Several data directories, and shards that were added later. A directory enables it when it gets either, and
+    /// a cluster finalizes it before its metadata records either.
+    ShardLayout = 32768,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -69,7 +72,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::Security as u64
     | Feature::Compaction as u64
     | Feature::Transactions as u64
-    | Feature::LiveSettings as u64;
+    | Feature::LiveSettings as u64
+    | Feature::ShardLayout as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -89,6 +93,7 @@ impl Feature {
             Feature::Compaction,
             Feature::Transactions,
             Feature::LiveSettings,
+            Feature::ShardLayout,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -112,6 +117,7 @@ impl Feature {
             Feature::Compaction => "compacted topics",
             Feature::Transactions => "transactions",
             Feature::LiveSettings => "live settings",
+            Feature::ShardLayout => "added shards and data directories",
         }
     }
 }
@@ -190,8 +196,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// # Errors
     /// As [`Superblock::enable_feature`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
-        let dir = self.spec.dir.parent().expect("a shard directory has a parent");
-        Superblock::enable_feature(&self.backend, dir, feature).await?;
+        Superblock::enable_feature(&self.backend, &self.spec.superblock_dir, feature).await?;
         self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
         if feature == Feature::JournalBypass {
             self.enable_bypass();

@@ -21,6 +21,7 @@ fn sample() -> Superblock {
         cluster_id: Uuid::nil(),
         node_name: "node-ä".into(),
         shards: 0x0203,
+        layout: Default::default(),
         journal_files: 8,
         journal_file_bytes: 128 << 20,
         created_ms: 0x1112_1314_1516_1718,

@@ -28,6 +28,8 @@ pub const JOURNAL_BYTES_MAX: u64 =
 /// The most shards that a new data directory gets by default. The count never changes, and each shard
 /// preallocates a journal at the first start.
 pub const DEFAULT_SHARDS_MAX: u16 = 8;
+/// The most data directories of a node.
+pub const DATA_DIRECTORIES_MAX: usize = 64;
 /// The default cap on the total journal size of a new data directory. A desktop disk writes this much in a
 /// few seconds.
 pub const DEFAULT_JOURNALS_BYTES_MAX: u64 = 4 << 30;

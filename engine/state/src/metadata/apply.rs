@@ -50,6 +50,7 @@ impl Metadata {
             Command::Topology(change) => self.change_topology(change),
             Command::Security(change) => self.change_security(change),
             Command::Settings(change) => self.change_settings(change),
+            Command::Shards(change) => self.change_shards(change),
         }
     }
 
@@ -157,6 +158,7 @@ impl Metadata {
             old,
             per_shard_max,
             is_rack_aware: self.tables.has_reassignments(),
+            low_on_space: &self.tables.low_on_space,
         };
         let places = self.loads.place(&self.tables.nodes, &wanted)?;
         let mut ids = (self.next_replica..).map(ReplicaId);

@@ -7,6 +7,7 @@ use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_member};
 use super::settings::SettingsChange;
+use super::shards::ShardsChange;
 use super::topology::TopologyChange;
 use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -102,6 +103,8 @@ pub enum Command {
     Security(SecurityChange),
     /// Changes live settings.
     Settings(SettingsChange),
+    /// Records a node's added shards, and those that are low on space.
+    Shards(ShardsChange),
 }
 
 /// The initialization of the metadata.
@@ -270,6 +273,7 @@ impl Command {
             Command::Topology(change) => change.put(&mut out),
             Command::Security(change) => change.put(&mut out),
             Command::Settings(change) => change.put(&mut out),
+            Command::Shards(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -321,6 +325,7 @@ impl Command {
                 replica: ReplicaId(reader.u64()?),
             },
             (34, 1) => Command::Settings(SettingsChange::read(&mut reader)?),
+            (35, 1) => Command::Shards(ShardsChange::read(&mut reader)?),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)
             }
@@ -365,6 +370,7 @@ impl Command {
             Command::Topology(change) => change.kind(),
             Command::Security(change) => change.kind(),
             Command::Settings(_) => 34,
+            Command::Shards(_) => 35,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Replica placement for new partitions: replicas go to different nodes, preferred leaders are spread over
-//! all nodes, and each node uses its least loaded shard. Placement depends only on counts, so it is the same
+//! all nodes, and each node uses its least loaded shard. Placement depends only on the metadata, so it is the same
 //! on every replica of the metadata. Any change to it needs a new version of the commands that place
 //! replicas, or different builds would diverge.
 
@@ -8,7 +8,7 @@ use super::topic::{Partition, Places, Replica};
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// A request to place new partitions of one topic.
 pub(super) struct PlacementRequest<'a> {
@@ -24,6 +24,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) per_shard_max: u32,
     /// Whether to consider racks. Releases without reassignments ignore them.
     pub(super) is_rack_aware: bool,
+    /// The shards that a node uses last.
+    pub(super) low_on_space: &'a BTreeSet<(NodeId, ShardId)>,
 }
 
 /// The replica count of each shard, including deleted replicas that are not purged yet, and the preferred
@@ -76,7 +78,7 @@ impl Loads {
         let mut candidates: Vec<_> = nodes
             .iter()
             .filter(|node| node.is_eligible())
-            .map(|node| Candidate::new(self, node, request.old))
+            .map(|node| Candidate::new(self, node, request))
             .collect();
         candidates.sort_by_key(|candidate| !candidate.node.votes);
         let raft_groups = (request.first_raft_group..).take(request.partitions as usize);
@@ -89,7 +91,7 @@ impl Loads {
 
     fn full(&self, candidates: &[Candidate<'_>], request: &PlacementRequest<'_>) -> Error {
         let PlacementRequest { partitions, per_shard_max, .. } = request;
-        let full = candidates.iter().filter(|candidate| !candidate.has_capacity(*per_shard_max));
+        let full = candidates.iter().filter(|candidate| !candidate.has_capacity());
         let full = full.map(|Candidate { node, .. }| {
             let of = (0..node.shards).map(|shard| u64::from(self.of(node.id, ShardId(shard))));
             let (id, held, shards) = (node.id, of.sum::<u64>(), node.shards);
@@ -127,8 +129,7 @@ fn place_one(
         // node; otherwise the failure of either node would make some partitions unavailable.
         let choice = if is_first && candidates.len() < REPLICAS_MAX { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
-            candidate.has_capacity(request.per_shard_max)
-                && places.iter().all(|(node, _)| *node != candidate.node.id)
+            candidate.has_capacity() && places.iter().all(|(node, _)| *node != candidate.node.id)
         });
         let best = free.min_by_key(|candidate| {
             let beside = taken
@@ -142,7 +143,7 @@ fn place_one(
             (candidate.unwanted, beside.count(), rank)
         })?;
         taken.push(best.node);
-        places.push(best.add_replica(is_first));
+        places.push(best.add_replica(is_first, request.per_shard_max));
     }
     Some(places)
 }
@@ -157,17 +158,19 @@ struct Candidate<'a> {
     leads: u32,
     topic_held: u32,
     held: u32,
-    by_load: BinaryHeap<Reverse<(u32, u16)>>,
+    /// The shards with capacity: whether each is low on space, and its replica count.
+    by_load: BinaryHeap<Reverse<(bool, u32, ShardId)>>,
 }
 
 /// Lower is better.
 type Rank = (u32, u32, u32, u32, u64);
 
 impl<'a> Candidate<'a> {
-    fn new(loads: &Loads, node: &'a Node, topic: &[Partition]) -> Candidate<'a> {
-        let id = node.id;
-        let by_load: BinaryHeap<_> =
-            (0..node.shards).map(|shard| Reverse((loads.of(id, ShardId(shard)), shard))).collect();
+    fn new(loads: &Loads, node: &'a Node, request: &PlacementRequest<'_>) -> Candidate<'a> {
+        let (id, topic) = (node.id, request.old);
+        let shards = (0..node.shards)
+            .map(ShardId)
+            .map(|shard| (request.low_on_space.contains(&(id, shard)), loads.of(id, shard), shard));
         let is_here = |replica: &Replica| replica.node == id;
         Candidate {
             node,
@@ -175,13 +178,13 @@ impl<'a> Candidate<'a> {
             topic_leads: topic.iter().filter(|partition| is_here(&partition.replicas[0])).count() as u32,
             leads: loads.leads.get(&id).copied().unwrap_or(0),
             topic_held: topic.iter().filter(|partition| partition.on(id).is_some()).count() as u32,
-            held: by_load.iter().fold(0, |sum: u32, Reverse((held, _))| sum.saturating_add(*held)),
-            by_load,
+            held: shards.clone().fold(0, |sum: u32, (_, held, _)| sum.saturating_add(held)),
+            by_load: shards.filter(|(_, held, _)| *held < request.per_shard_max).map(Reverse).collect(),
         }
     }
 
-    fn has_capacity(&self, per_shard_max: u32) -> bool {
-        self.by_load.peek().is_some_and(|Reverse((held, _))| *held < per_shard_max)
+    fn has_capacity(&self) -> bool {
+        !self.by_load.is_empty()
     }
 
     /// Balances the topic first and the total second, so that a busy topic is not concentrated on one node.
@@ -205,14 +208,15 @@ impl<'a> Candidate<'a> {
     }
 
     /// Places a replica on the least loaded shard; ties go to the lowest shard.
-    fn add_replica(&mut self, leads: bool) -> (NodeId, ShardId) {
+    fn add_replica(&mut self, leads: bool, per_shard_max: u32) -> (NodeId, ShardId) {
         self.topic_leads += u32::from(leads);
         self.leads += u32::from(leads);
         self.topic_held += 1;
         self.held += 1;
-        let mut least = self.by_load.peek_mut().expect("the node has capacity");
-        let Reverse((held, shard)) = *least;
-        *least = Reverse((held + 1, shard));
-        (self.node.id, ShardId(shard))
+        let Reverse((is_low, held, shard)) = self.by_load.pop().expect("the node has capacity");
+        if held + 1 < per_shard_max {
+            self.by_load.push(Reverse((is_low, held + 1, shard)));
+        }
+        (self.node.id, shard)
     }
 }

@@ -6,10 +6,10 @@ mod rows;
 
 use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
-use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Metadata, SettingOverrides};
+use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, FEATURE_SHARD_LAYOUT, Metadata, SettingOverrides};
 use crate::security::SecurityTables;
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{Code, Error, NodeId, Result};
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use restore::Restorer;
 use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_tombstone, read_topic};
 use zerocopy::little_endian::{I64, U16, U32, U64};
@@ -18,7 +18,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The version that is written once security is initialized: one of the earlier versions, which the features
 /// select, followed by the security tables.
 const WITH_SECURITY: u16 = 4;
-/// The version that is written while a live setting is overridden. The overrides precede the optional security tables.
+/// The version that is written while a live setting is overridden or a shard is low on space. Both lists precede
+/// the optional security tables.
 const VERSION: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
@@ -73,8 +74,15 @@ impl Metadata {
         tables.topics.iter().for_each(|(_, topic)| put_topic(&mut out, topic, version));
         put_count(&mut out, tables.tombstones.len());
         tables.tombstones.iter().for_each(|(_, tombstone)| put_tombstone(&mut out, tombstone, version));
-        if !tables.settings.is_empty() {
+        if self.format() == VERSION {
             tables.settings.put(&mut out);
+            if tables.features & FEATURE_SHARD_LAYOUT != 0 {
+                put_count(&mut out, tables.low_on_space.len());
+                for (node, shard) in tables.low_on_space.iter() {
+                    out.put_u32_le(node.0);
+                    out.put_u16_le(shard.0);
+                }
+            }
             out.put_u8(tables.security.mode().is_some().into());
         }
         tables.security.put(&mut out);
@@ -118,6 +126,14 @@ impl Metadata {
         if format == VERSION {
             let settings = SettingOverrides::read(&mut reader)?;
             restoring.settings(settings).map_err(|why| reader.malformed(why))?;
+            if head.features.get() & FEATURE_SHARD_LAYOUT != 0 {
+                restoring.low_on_space(
+                    reader.sorted(
+                        |reader| Ok((NodeId(reader.u32()?), ShardId(reader.u16()?))),
+                        |shard| shard,
+                    )?,
+                );
+            }
         }
         if format == WITH_SECURITY || (format == VERSION && reader.flag()?) {
             let security = SecurityTables::read(&mut reader)?;
@@ -132,7 +148,7 @@ impl Metadata {
 
     fn format(&self) -> u16 {
         match self.tables.security.mode() {
-            _ if !self.tables.settings.is_empty() => VERSION,
+            _ if !self.tables.settings.is_empty() || !self.tables.low_on_space.is_empty() => VERSION,
             Some(_) => WITH_SECURITY,
             None => layout(self.tables.features),
         }

@@ -13,6 +13,7 @@ mod histories;
 mod placement;
 mod reassignments;
 mod replace;
+mod shards;
 
 const NODE: Uuid = Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 const DIRECTORY: Uuid = Uuid::from_u128(0xd1);
@@ -113,7 +114,8 @@ fn initialization_may_be_repeated_but_not_changed() {
     let mut fixture = Fixture::standalone(2);
     let later = Init { time: UnixMillis(5), ..init(2) };
     assert_eq!(fixture.run(Command::Init(later)), Outcome::Unchanged);
-    assert_eq!(fixture.refused(Command::Init(init(3))).code, Code::InvalidRequest);
+    assert_eq!(fixture.run(Command::Init(init(3))), Outcome::Unchanged, "the start after `flumen expand`");
+    assert_eq!(fixture.refused(Command::Init(init(1))).code, Code::InvalidRequest);
     let view = fixture.machine.view();
     assert_eq!(view.identity().map(|identity| identity.cluster), Some(NODE));
     assert_eq!((view.version(), view.features()), (1, 1));

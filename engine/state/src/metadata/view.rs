@@ -10,6 +10,7 @@ use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS};
 use crate::security::SecurityTables;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -42,6 +43,7 @@ pub(super) struct Tables {
     pub(super) tombstones: Paged<TopicId, Arc<Tombstone>>,
     pub(super) security: Arc<SecurityTables>,
     pub(super) settings: Arc<SettingOverrides>,
+    pub(super) low_on_space: Arc<BTreeSet<ShardAddress>>,
 }
 
 impl Tables {
@@ -122,6 +124,11 @@ impl MetadataView {
     /// The security mode, users, ACLs and quotas.
     pub fn security(&self) -> &Arc<SecurityTables> {
         &self.tables.security
+    }
+
+    /// Whether a shard's drive is nearly full while another drive of its node is not.
+    pub fn is_low_on_space(&self, shard: ShardAddress) -> bool {
+        self.tables.low_on_space.contains(&shard)
     }
 
     /// The overrides of live settings.

@@ -100,7 +100,7 @@ impl Balancer<'_, '_> {
         let index = |node| part.places.iter().position(|(other, _)| *other == node);
         let at = index(from.0)?;
         match self.level {
-            Level::Cores(_) => places[at] = to,
+            Level::Cores(_) if !layout.view.is_low_on_space(to) => places[at] = to,
             Level::Leaders if places.len() == REPLICAS_MAX => places.swap(0, index(to.0)?),
             Level::Replicas if !part.is_on(to.0) => {
                 let in_same_rack = |node| layout.in_same_rack(&part.places, at, layout.node(node));

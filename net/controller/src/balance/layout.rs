@@ -116,7 +116,10 @@ impl<'a> Layout<'a> {
     pub(super) fn place_on(&self, part: &PlannedPartition<'_>, node: &Node) -> Option<ShardAddress> {
         part.partition.on(node.id).map(|replica| replica.place()).or_else(|| {
             let places = (0..node.shards).map(|shard| (node.id, ShardId(shard)));
-            let (held, place) = places.map(|place| (self.by_core.of(place).replicas, place)).min()?;
+            let (held, place) = places
+                .filter(|place| !self.view.is_low_on_space(*place))
+                .map(|place| (self.by_core.of(place).replicas, place))
+                .min()?;
             ((held as usize) < self.input.per_shard_max).then_some(place)
         })
     }

@@ -1,9 +1,9 @@
 //! Arguments of the subcommands that run on a node's own machine: start, quickstart, config, backup, check,
-//! repair, finalize.
+//! repair, finalize, expand.
 
 use super::values::{KeyValue, TopicPartition, existing_path, rate};
-use crate::config::Override;
 use crate::config::units::{address, path};
+use crate::config::{Override, PATH_SEPARATOR, unquoted};
 use clap::Args;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,9 +14,9 @@ pub(crate) struct ConfigArgs {
     /// The configuration file. Without one, the defaults apply.
     #[arg(long, value_name = "FILE", value_parser = existing_path())]
     pub(crate) config: Option<PathBuf>,
-    /// The data directory [key: data].
+    /// The data directory. Repeat it for several drives [key: data].
     #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<String>,
+    pub(crate) data: Vec<String>,
     /// Listen address for the native protocol [key: native].
     #[arg(long, value_name = "ADDR")]
     pub(crate) native: Option<String>,
@@ -64,7 +64,7 @@ pub(crate) struct ConfigArgs {
     /// The CPUs that run the shards, such as 0-3,6, or auto [key: cores].
     #[arg(long, value_name = "LIST")]
     pub(crate) cores: Option<String>,
-    /// Number of shards in a new data directory, or auto [key: shards].
+    /// Number of shards of a new or expanded node, or auto [key: shards].
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
     /// The I/O backend for disk and network: auto, ring, glommio or plain [key: io_backend].
@@ -111,7 +111,8 @@ impl ConfigArgs {
                 all.push(Override { path: path.to_owned(), text: text.to_owned(), flag });
             }
         };
-        add("data", self.data.as_deref());
+        let data = Vec::from_iter(self.data.iter().map(|path| unquoted(path))).join(PATH_SEPARATOR);
+        add("data", (!self.data.is_empty()).then_some(&data));
         add("native", self.native.as_deref());
         add("kafka", self.kafka.as_deref());
         add("http", self.http.as_deref());
@@ -237,9 +238,9 @@ acknowledged data is corrupt or a backup is incomplete.
 Examples:
   flumen check /var/lib/flumen")]
 pub(crate) struct CheckArgs {
-    /// The data directory.
-    #[arg(value_name = "DIR", value_parser = existing_path())]
-    pub(crate) directory: PathBuf,
+    /// The node's data directories, in their configured order.
+    #[arg(value_name = "DIR", required = true, value_parser = existing_path())]
+    pub(crate) directories: Vec<PathBuf>,
 }
 
 /// `flumen repair`
@@ -253,9 +254,9 @@ Examples:
   flumen check /var/lib/flumen
   flumen repair /var/lib/flumen --accept-loss orders/0")]
 pub(crate) struct RepairArgs {
-    /// The data directory.
-    #[arg(value_name = "DIR", value_parser = existing_path())]
-    pub(crate) directory: PathBuf,
+    /// The node's data directories, in their configured order.
+    #[arg(value_name = "DIR", required = true, value_parser = existing_path())]
+    pub(crate) directories: Vec<PathBuf>,
     /// A partition whose corrupt records are discarded. Can be repeated.
     #[arg(long, value_name = "TOPIC/PARTITION", required = true)]
     pub(crate) accept_loss: Vec<TopicPartition>,
@@ -272,7 +273,24 @@ does the same for all nodes of a running cluster.
 Examples:
   flumen finalize /var/lib/flumen")]
 pub(crate) struct FinalizeArgs {
-    /// The data directory.
+    /// The node's first data directory.
     #[arg(value_name = "DIR", value_parser = existing_path())]
     pub(crate) directory: PathBuf,
+}
+
+/// `flumen expand`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Takes the configuration of `flumen start`, with a higher --shards, or with new directories at the end of the list. Without
+--shards, the shard count grows in proportion to the directories. The node must be stopped. In a cluster, partitions move to
+the new shards after the next start. Irreversible: shards cannot be removed, and earlier versions cannot open the directory.
+
+Examples:
+  flumen expand --data /var/lib/flumen --shards 16
+  flumen expand --data /mnt/nvme0/flumen --data /mnt/nvme1/flumen
+  flumen expand --config /etc/flumen/flumen.toml")]
+pub(crate) struct ExpandArgs {
+    /// The configuration.
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs,
 }

@@ -199,7 +199,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         let _ = crate::start::create_directory(&args.directory, true);
     }
     let config = NodeConfig {
-        data: args.directory.clone(),
+        data: args.directory.clone().into(),
         require_existing: false,
         native: ([127, 0, 0, 1], 0).into(),
         kafka: None,

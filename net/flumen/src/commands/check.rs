@@ -8,6 +8,7 @@ use crate::print::{OutputFormat, json_keys, label, note, units};
 use crate::{logging, machine};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
+use flumen_node::DataPaths;
 use flumen_node::check::{CorruptionReport, PartitionReport, Report};
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -262,11 +263,14 @@ fn directory(path: &Path) -> Result<&Path> {
     }
 }
 
+fn directories(paths: &[PathBuf]) -> Result<DataPaths> {
+    DataPaths::new(paths.iter().map(|path| directory(path).map(Path::to_path_buf)).collect::<Result<_>>()?)
+}
+
 /// `flumen check`
 pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
-    let path = directory(&args.directory)?;
-    let report =
-        flumen_node::check::check(machine::for_tool(true)?, path.to_path_buf(), Limits::production())?;
+    let path = &directories(&args.directories)?;
+    let report = flumen_node::check::check(machine::for_tool(true)?, path.clone(), Limits::production())?;
     if report.unlocked {
         note(&format!(
             "failed to lock {} because its filesystem is read-only; the results may be wrong if a node \
@@ -310,16 +314,15 @@ impl RepairResult {
 
 /// `flumen repair`
 pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
-    let path = directory(&args.directory)?;
+    let path = &directories(&args.directories)?;
     logging::start_default()?;
     let (mut accepted, mut all_lost) = (Vec::new(), Vec::new());
     for lost in &args.accept_loss {
         let name = format!("{}/{}", lost.topic, lost.partition);
         let machine = machine::for_tool(false)?;
         let (topic, limits) = (lost.topic.clone(), Limits::production());
-        let ranges =
-            flumen_node::repair::accept_loss(machine, path.to_path_buf(), limits, topic, lost.partition)
-                .inspect_err(|_| note(&format!("failed to repair {name}")))?;
+        let ranges = flumen_node::repair::accept_loss(machine, path.clone(), limits, topic, lost.partition)
+            .inspect_err(|_| note(&format!("failed to repair {name}")))?;
         accepted.push(name);
         let ranges = Range::all_of(&ranges).into_iter();
         all_lost.extend(ranges.map(|range| LostRange {

@@ -130,12 +130,32 @@ impl Status {
             }
         };
         format!(
-            "node {name} on {}, version {}\n{}, {}\n{}\n{table}",
+            "node {name} on {}, version {}\n{}, {}\n{}\n{table}{}",
             self.server,
             self.version,
             units::counted(self.topics as u64, "topic"),
             units::counted(self.partitions as u64, "partition"),
             findings(&self.problems, &self.warnings),
+            self.directories()
         )
+    }
+
+    /// The table of the data directories, if there are several.
+    fn directories(&self) -> String {
+        let mut directories = std::collections::BTreeMap::<&str, Vec<&Value>>::new();
+        for shard in &self.shards {
+            directories.entry(shard["directory"].as_str().unwrap_or_default()).or_default().push(shard);
+        }
+        let mut table =
+            Table::new(&[("DIRECTORY", Align::Left), ("FREE", Align::Right), ("SHARDS", Align::Left)]);
+        for (path, shards) in &directories {
+            let free = number(shards[0], "/disk_free_bytes").map_or(units::UNKNOWN.to_owned(), units::bytes);
+            table.row([
+                (*path).to_owned(),
+                free,
+                Vec::from_iter(shards.iter().map(|shard| shard["shard"].to_string())).join(","),
+            ]);
+        }
+        if directories.len() > 1 { format!("\n{table}") } else { String::new() }
     }
 }

@@ -6,12 +6,20 @@ use std::borrow::Cow;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+/// The separator of data directories, whose names may contain commas.
+pub(crate) const PATH_SEPARATOR: &str = "\0";
+
+/// The text between the elements of a key's list.
+fn separator(key: &str) -> &'static str {
+    if key == "data" { PATH_SEPARATOR } else { "," }
+}
+
 /// One value in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     /// The dotted key, such as `topic.retention.ms`.
     pub(super) path: String,
-    /// The value as text. List elements are separated by commas.
+    /// The value as text. List elements are joined by [`separator`].
     pub(super) text: String,
     /// The key's line number, starting at 1.
     pub(super) line: usize,
@@ -60,12 +68,17 @@ pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
 /// Removes TOML quotes and brackets that a shell, unit file or other file left on a value: `"0s"` becomes 0s,
 /// and `["a", 'b']` becomes a,b. Other text is unchanged.
 pub(crate) fn unquoted(text: &str) -> Cow<'_, str> {
+    unquoted_for("", text)
+}
+
+/// [`unquoted`] for the value of a configuration key.
+pub(super) fn unquoted_for<'a>(key: &str, text: &'a str) -> Cow<'a, str> {
     if !text.trim_start().starts_with(['"', '\'', '[']) {
         return text.into();
     }
     // Parse it as a list, since it may be several comma-separated values.
     let list = format!("[{text}]");
-    let value = DeValue::parse(&list).ok().and_then(|value| scalar(value.get_ref()));
+    let value = DeValue::parse(&list).ok().and_then(|value| scalar(value.get_ref(), separator(key)));
     value.map_or(text.into(), Cow::Owned)
 }
 
@@ -83,7 +96,7 @@ fn flatten(
             continue;
         }
         let line = line_of(text, name);
-        let value = scalar(value.get_ref()).ok_or_else(|| {
+        let value = scalar(value.get_ref(), separator(&path)).ok_or_else(|| {
             format!("line {line}: {path} must be text, a number, true or false, or a list of them")
         })?;
         entries.push(Entry { path, text: value, line });
@@ -95,7 +108,7 @@ fn line_of<T>(text: &str, spanned: &Spanned<T>) -> usize {
     1 + text.as_bytes()[..spanned.span().start.min(text.len())].iter().filter(|&&byte| byte == b'\n').count()
 }
 
-fn scalar(value: &DeValue<'_>) -> Option<String> {
+fn scalar(value: &DeValue<'_>, separator: &str) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
         DeValue::Integer(number) if number.radix() == 10 => Some(number.as_str().to_owned()),
@@ -104,8 +117,9 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
         }
         DeValue::Boolean(switch) => Some(switch.to_string()),
         DeValue::Array(list) => {
-            let parts: Option<Vec<String>> = list.iter().map(|part| scalar(part.get_ref())).collect();
-            parts.map(|parts| parts.join(","))
+            let parts: Option<Vec<String>> =
+                list.iter().map(|part| scalar(part.get_ref(), separator)).collect();
+            parts.map(|parts| parts.join(separator))
         }
         DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Table(_) => None,
     }

@@ -5,8 +5,8 @@
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
 use super::security::{LocationOrOff, PathOrOff, Text};
 use super::units::{
-    Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directory, Duration,
-    Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
+    Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directories,
+    Duration, Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::config::Config;
 use flumen_model::node::topic::{
@@ -152,8 +152,9 @@ pub(crate) fn keys() -> Vec<Key> {
 
 fn node() -> Vec<Key> {
     vec![
-        key!("" "data", Directory, data,
-            "The data directory. An empty or missing one is formatted at the first start."),
+        key!("" "data", Directories, data,
+            "The data directory, or one for each drive, always in the same order. If all are empty or \
+             missing, they are formatted at the first start. `flumen expand` adds more."),
         key!("" "require_existing", Switch, require_existing,
             "Refuse to start on an empty or missing data directory, which is what a missing mount \
              looks like. Set it after the first start."),
@@ -252,8 +253,8 @@ fn machine() -> Vec<Key> {
             "The CPUs that run the shards, such as [2, 3] or \"0-3,6\". auto uses the CPUs that this \
              process is allowed to run on, up to its cgroup's CPU quota."),
         key!("" "shards", Shards, shards,
-            "Number of shards in a new data directory; it cannot be changed later. auto creates one \
-             per core, up to 8."),
+            "Number of shards of a new node; `flumen expand` raises it later. auto creates one per core, \
+             up to 8 per data directory."),
         key!("" "spin_us", Micros, spin_us,
             "How long an idle core spins before it sleeps. Spinning avoids 10 to 40 us of wake-up \
              latency and costs power. At most 100, because a core that keeps spinning starves the \
@@ -369,7 +370,7 @@ fn limits() -> Vec<Key> {
             "Maximum size of the expired segment files that a shard keeps for two minutes, to reuse for \
              new segments. None are kept while the shard is idle or disk space is low."),
         key!("limits" "deletion_bytes_per_second", Size, limits.deletion_bytes_per_second,
-            "Rate limit for the deletion of segment files by all shards together, while producers write \
+            "Rate limit for the deletion of segment files by all shards of a drive, while producers write \
              to the node. It rises by twice their rate, and does not apply while disk space is low. A \
              higher limit frees space sooner and raises produce latency. 0 is unlimited."),
         key!("limits" "read_bytes_per_second_min", Size, limits.read_bytes_per_second_min,
@@ -420,7 +421,7 @@ fn disk_limits() -> Vec<Key> {
             "The node rejects produce requests when free disk space falls below this. Consuming and \
              deleting still work."),
         key!("limits" "disk_reserve_bytes", Size, limits.disk_reserve_bytes,
-            "Disk space that the shards reserve in files and release when the disk is full, so that \
+            "Space on each drive that its shards reserve in files and release when the disk is full, so that \
              acknowledged records can be flushed to segments and deletions can finish. Produce requests \
              are rejected until the reserve is restored."),
     ]

@@ -4,7 +4,7 @@
 use super::ConsoleChoice;
 use crate::config::{BackendChoice, Cores, CpuProfile, DurableChoice, LogFormat};
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
-use flumen_node::Advertised;
+use flumen_node::{Advertised, DataPaths};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -169,6 +169,23 @@ impl ValueType<PathBuf> for Directory {
     }
     fn literal(value: &PathBuf) -> String {
         quoted(&value.display().to_string())
+    }
+}
+
+/// A path, or a list of them.
+pub(super) struct Directories;
+
+impl ValueType<DataPaths> for Directories {
+    const NAME: &'static str = "path or list of paths";
+    fn parse(text: &str) -> Result<DataPaths, String> {
+        let paths = text.split(super::PATH_SEPARATOR).map(path).collect::<Result<_, _>>()?;
+        DataPaths::new(paths).map_err(|error| format!("is invalid: {}", error.message))
+    }
+    fn literal(value: &DataPaths) -> String {
+        match value.all() {
+            [only] => Directory::literal(only),
+            all => format!("[{}]", Vec::from_iter(all.iter().map(Directory::literal)).join(", ")),
+        }
     }
 }
 

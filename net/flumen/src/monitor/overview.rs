@@ -182,7 +182,10 @@ fn node_row(node: u64, intervals: &[Interval<'_>]) -> NodeRow {
                 .zip(now.cpu_us)
                 .map(|(before, now)| (interval.rate(before, now) / 10_000).min(100));
             row.per_second += per_second;
-            row.disk = row.disk.into_iter().chain(now.disk).min_by_key(|disk| disk.free_bytes);
+            let disks = row.disk.into_iter().chain(now.disk);
+            let full_in_seconds = disks.clone().filter_map(|disk| disk.full_in_seconds).min();
+            row.disk =
+                disks.min_by_key(|disk| disk.free_bytes).map(|disk| DiskSpace { full_in_seconds, ..disk });
             row.shards.push(ShardRow { cpu_percent, per_second });
         }
     }

@@ -53,7 +53,7 @@ impl Node {
             ));
         }
         let mut config = Config {
-            data,
+            data: data.into(),
             native: native.unwrap_or_else(address),
             kafka: Vec::new(),
             // Not marked as explicitly set, so sizing lowers it to the number of cores.
@@ -71,7 +71,13 @@ impl Node {
             served => served?,
         };
         let shards = NodeClient::connect(&address.into())?.hello().shards;
-        Ok(Node { running, address, data: config.data, journal_bytes: config.limits.journal_bytes, shards })
+        Ok(Node {
+            running,
+            address,
+            data: config.data.to_path_buf(),
+            journal_bytes: config.limits.journal_bytes,
+            shards,
+        })
     }
 
     /// Serves the web console at the usual address or on a free port, and returns that address.

@@ -19,8 +19,11 @@ use flumen_tuning::Space;
 /// A new directory's disk is too small, or too full now. No data depends on that node yet.
 pub(super) fn fit(config: &mut Config, resources: &Resources, shards: u64) -> Result<Option<String>> {
     let space = resources.space.unwrap_or(Space { free: u64::MAX, total: u64::MAX });
+    // The smallest drive gets at most an equal share.
+    let drives = config.data.all().len() as u64;
+    let shards = shards.div_ceil(drives);
     let journals = match resources.directory {
-        Directory::Formatted { journals_bytes, .. } => journals_bytes,
+        Directory::Formatted { journals_bytes, .. } => journals_bytes / drives,
         _ => {
             config.limits.journal_bytes = journal_bytes(config, space, shards);
             config.limits.journal_bytes.saturating_mul(shards)
@@ -105,7 +108,7 @@ impl SpaceRequirement<'_> {
              records: {} for the journals of {} (journal_bytes), {} kept free \
              (limits.disk_refuse_bytes), a reserve of {} (limits.disk_reserve_bytes) and {} for \
              records; free some space, or lower {largest}",
-            self.config.data.display(),
+            self.config.data.texts().join(" or "),
             bytes(total),
             bytes(free),
             bytes(self.all()),

@@ -8,10 +8,12 @@ use crate::print::units::{bytes, count, counted};
 use flumen_model::Result;
 use flumen_model::node::limits::{
     CACHES_MEMORY_DIVISOR, DEFAULT_SHARDS_MAX, DESCRIPTORS_OF_NODE, DESCRIPTORS_OF_SHARD,
-    DESCRIPTORS_SHARE_MIN, JOURNAL_BYTES_MIN, JOURNALS_DISK_DIVISOR,
+    DESCRIPTORS_SHARE_MIN, JOURNAL_BYTES_MIN, JOURNALS_DISK_DIVISOR, NODES_MAX,
 };
 
 const MIB: u64 = 1 << 20;
+/// Links to other nodes get at most this part of the file descriptors.
+const LINKS_DIVISOR: u64 = 4;
 
 /// The effective configuration, and the log lines that explain it.
 #[derive(Debug)]
@@ -49,8 +51,9 @@ impl Plan {
         fit_caches(&mut fitted, resources, shards.into());
         fit_descriptors(&mut fitted, resources, shards.into());
         let mut warnings = Vec::from_iter(disk::fit(&mut fitted, resources, shards.into())?);
+        warnings.extend(unused_capacity(config, resources, shards));
         if let Some(name) = &resources.memory_disk {
-            let data = config.data.display();
+            let data = config.data.texts().join(" or ");
             warnings.push(format!(
                 "{data} is stored in memory ({name}): acknowledged records are not durable, and a \
                  reboot loses all of them"
@@ -64,6 +67,24 @@ impl Plan {
     }
 }
 
+/// The warning for a node that has fewer shards than it is configured for, or none on most cores.
+fn unused_capacity(config: &Config, resources: &Resources, shards: u16) -> Option<String> {
+    let (cores, has) = (cores(config, resources), counted(shards.into(), "shard"));
+    match config.shards {
+        Some(wanted) if wanted > shards && config.is_set("shards") => {
+            Some(format!("shards is {wanted}, but the node has {has}; stop it and run `flumen expand` with the same configuration"))
+        }
+        // `flumen quickstart` limits its shards without the setting.
+        Some(_) if !config.is_set("shards") => None,
+        _ => (cores > 2 * usize::from(shards)).then(|| {
+            format!(
+                "the node has {has}, so most of its {cores} cores are unused; if it is short of CPU, stop it and run \
+                 `flumen expand --shards N` with the same configuration (docs/hardware.md)"
+            )
+        }),
+    }
+}
+
 /// The number of CPUs that the CPU quota allows.
 fn cores(config: &Config, resources: &Resources) -> usize {
     let time = resources.cpu_milli.filter(|_| config.cores == Cores::Auto).map(|milli| milli.div_ceil(1000));
@@ -73,17 +94,21 @@ fn cores(config: &Config, resources: &Resources) -> usize {
 /// The number of shards. An existing directory keeps its own, even on fewer cores. A core without a shard
 /// would only spin.
 fn shards(config: &Config, resources: &Resources) -> u16 {
+    let drives = config.data.all().len() as u16;
     let most = match (resources.directory, config.shards) {
         (Directory::Formatted { shards, .. }, _) => return shards,
         (_, Some(shards)) if config.is_set("shards") => return shards,
         (_, Some(most)) => most,
-        (_, None) if config.cores == Cores::Auto => DEFAULT_SHARDS_MAX,
+        (_, None) if config.cores == Cores::Auto => DEFAULT_SHARDS_MAX * drives,
         (_, None) => u16::MAX,
     };
     let journal =
         if config.is_set("journal_bytes") { config.limits.journal_bytes } else { JOURNAL_BYTES_MIN };
     let on_disk = resources.space.map_or(u64::MAX, |space| space.free / JOURNALS_DISK_DIVISOR / journal);
-    u64::from(most).min(cores(config, resources) as u64).min(on_disk).max(1) as u16
+    u64::from(most)
+        .min(cores(config, resources) as u64)
+        .min(on_disk.saturating_mul(drives.into()))
+        .max(drives.into()) as u16
 }
 
 /// Picks adjacent CPUs around the one that this process is running on. If every container on a machine took
@@ -106,6 +131,10 @@ fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {
 fn fit_descriptors(config: &mut Config, resources: &Resources, shards: u64) {
     let (_, all) = resources.descriptors;
     let available = all.saturating_sub(DESCRIPTORS_OF_NODE + DESCRIPTORS_OF_SHARD * shards);
+    // A pair of shards on two nodes has up to four links: Raft and RPC, in each direction. The cluster may still grow.
+    let links =
+        config.peer.map_or(0, |_| (4 * shards * shards * NODES_MAX as u64).min(available / LINKS_DIVISOR));
+    let available = available - links;
     let lowered = |most: usize, part: u64| most.min(part.max(DESCRIPTORS_SHARE_MIN) as usize);
     if !config.is_set("limits.open_segments_max") {
         let part =
@@ -139,7 +168,7 @@ fn describe_plan(config: &Config, fitted: &Config, resources: &Resources) -> Str
     let keys = differences(config, fitted);
     let fixed = match resources.directory {
         Directory::Formatted { .. } => "",
-        _ => "; shards and journal_bytes are fixed once the data directory is formatted",
+        _ => "; journal_bytes is fixed once the data directory is formatted",
     };
     format!("sized unset settings for this machine: {keys}; caches use {caches} in total{fixed}")
 }

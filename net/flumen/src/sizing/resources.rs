@@ -32,7 +32,7 @@ pub(super) struct Resources {
     pub(super) memory_bytes: Option<u64>,
     /// The open file limit: at process start, and after raising it.
     pub(super) descriptors: (u64, u64),
-    /// Size and free space of the data disk.
+    /// The least size and the least free space of the data disks.
     pub(super) space: Option<Space>,
     /// The name of the filesystem or disk, if it is backed by memory.
     pub(super) memory_disk: Option<String>,
@@ -74,8 +74,21 @@ impl Resources {
             memory_bytes: memory.into_iter().chain(groups.memory_bytes).min(),
             descriptors: raise_descriptors(),
             // Some filesystems, such as the kernel's virtual ones, report a size of 0.
-            space: Space::of(&root.nearest_existing(&config.data)).ok().filter(|space| space.total > 0),
-            memory_disk: memory_disk(stored_on),
+            space: config
+                .data
+                .all()
+                .iter()
+                .filter_map(|path| Space::of(&root.nearest_existing(path)).ok())
+                .filter(|space| space.total > 0)
+                .reduce(|one, other| Space {
+                    free: one.free.min(other.free),
+                    total: one.total.min(other.total),
+                }),
+            memory_disk: config
+                .data
+                .all()
+                .iter()
+                .find_map(|path| memory_disk(Fingerprint::of_directory(path))),
             directory: directory(&config.data),
         })
     }

@@ -89,6 +89,18 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
             vec![],
             Resources { directory: old(1, GIB), ..machine(8) },
         ),
+        ("64 cores and four drives", vec![("data", "['/a', '/b', '/c', '/d']")], machine(64)),
+        ("more drives than cores", vec![("data", "['/a', '/b', '/c']")], machine(2)),
+        (
+            "an old directory with a higher shard count in the file",
+            vec![("shards", "4")],
+            Resources { directory: old(2, GIB), ..machine(4) },
+        ),
+        (
+            "a cluster member",
+            vec![("peer", "127.0.0.1:9300")],
+            Resources { descriptors: (1024, 65_536), ..machine(8) },
+        ),
         ("few descriptors", vec![], Resources { descriptors: (1024, 4096), ..machine(2) }),
         (
             "few descriptors, and an explicit connection limit",

@@ -3,16 +3,41 @@
 
 use crate::config::Config;
 use flumen_model::{Code, Error, Result};
-use flumen_node::code_of;
+use flumen_node::{DataPaths, code_of};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// Creates the data directory if allowed, and checks that it is writable.
-pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
-    let data = &config.data;
+/// Checks the data directories after the first, and returns a warning for each that shares a filesystem. The node detects a
+/// missing mount by itself, so a directory that is missing or empty is left to it.
+pub(crate) fn prepare_other_drives(config: &Config) -> Result<Vec<String>> {
+    let (all, mut warnings) = (config.data.all(), Vec::new());
+    DataPaths::new(all.iter().map(|path| path.canonicalize().unwrap_or(path.clone())).collect())?;
+    let device = |path: &Path| {
+        std::path::absolute(path).ok()?.ancestors().find_map(|dir| Some(dir.metadata().ok()?.dev()))
+    };
+    for (index, path) in all.iter().enumerate().skip(1) {
+        if !is_empty(path) {
+            prepare_data_directory(config, path, true)?;
+        } else if config.security.is_some() {
+            // The node would create it readable for all users. It reports a failure itself.
+            let _ = create_directory(path, true);
+        }
+        warnings.extend(all[..index].iter().find(|other| device(other) == device(path)).map(|other| {
+            format!(
+                "{} and {} are on the same filesystem, but each is treated as a drive; check the mounts",
+                other.display(),
+                path.display()
+            )
+        }));
+    }
+    Ok(warnings)
+}
+
+/// Creates a data directory if allowed, and checks that it is writable.
+pub(super) fn prepare_data_directory(config: &Config, data: &Path, must_exist: bool) -> Result<()> {
     if fs::symlink_metadata(data).is_ok() && !data.exists() {
         let message = format!(
             "{} is a symbolic link to a path that does not exist; check that its disk is mounted",
@@ -20,7 +45,7 @@ pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
         );
         return Err(Error::new(Code::NotReady, message));
     }
-    if !config.require_existing {
+    if !must_exist {
         create_directory(data, config.security.is_some())
             .map_err(|error| refused("failed to create", data, &error))?;
     } else if is_empty(data) {

@@ -19,6 +19,7 @@ mod compacted_reads;
 mod consume;
 mod corruption;
 mod descriptors;
+mod drives;
 mod golden;
 mod groups;
 mod http;

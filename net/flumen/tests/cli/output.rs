@@ -157,5 +157,5 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
         assert_eq!(documented.get(command), Some(keys), "{command}");
     }
     let unseen: Vec<&String> = documented.keys().filter(|command| !printed.contains_key(*command)).collect();
-    assert_eq!(unseen, ["config", "quickstart", "repair"], "tested elsewhere");
+    assert_eq!(unseen, ["config", "expand", "quickstart", "repair"], "tested elsewhere");
 }

@@ -14,7 +14,7 @@ use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, FetchT
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Offset, Result, ShardId};
-use flumen_rpc::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
+use flumen_rpc::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT, WatchedFetches};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -179,7 +179,11 @@ impl<B: IoBackend> Connection<B> {
             indexes.push(of_shard);
             plan.push((shard, parts));
         }
-        let found = self.router().fetch(bounds, plan).await;
+        let found = match &mut plan[..] {
+            [] => Vec::new(),
+            [(shard, parts)] => vec![self.router().fetch_from(*shard, bounds, std::mem::take(parts)).await],
+            _ => self.fetch_watched(bounds, plan).await,
+        };
         let brokers = OnceCell::new();
         for ((index, raft_group), part) in indexes.iter().flatten().zip(found.into_iter().flatten()) {
             let mut response = self.partition_response(part);
@@ -198,6 +202,23 @@ impl<B: IoBackend> Connection<B> {
         {
             self.traffic.sent(self.shard(), *raft_group, Traffic::fetched(&fetched[*index].records));
         }
+    }
+
+    /// Keeps the watches for the next request, unless memory is short or most are of deleted partitions.
+    async fn fetch_watched(
+        &self,
+        bounds: FetchBounds,
+        plan: Vec<(ShardId, Vec<FetchPart>)>,
+    ) -> Vec<Vec<Result<FetchedPart>>> {
+        let new = || (WatchedFetches::new(self.router()), self.server.budgets().watches.empty_reservation());
+        let (mut watched, mut memory) = self.watched_fetches.take().unwrap_or_else(new);
+        let found = watched.fetch(bounds, plan).await;
+        if watched.partitions() <= 2 * self.view().partition_count()
+            && memory.resize(watched.partitions() * WatchedFetches::<B>::PARTITION_BYTES)
+        {
+            self.watched_fetches.set(Some((watched, memory)));
+        }
+        found
     }
 
     /// Replaces the results of the topics whose right was revoked while the fetch waited.

@@ -92,14 +92,39 @@ impl<B: IoBackend> Connection<B> {
             wanted
         });
         let is_wanted = |raft_group| wanted.as_ref().is_none_or(|wanted| wanted.contains(&raft_group));
+        let mut results = Vec::new();
+        for (path, shards) in &self.setup.data {
+            let topics = self
+                .stored_topics(|shard, raft_group| shards.contains(&shard) && is_wanted(raft_group))
+                .await;
+            let mut result =
+                DescribeLogDirsResult::default().with_log_dir(text(path.as_str())).with_topics(topics);
+            if version >= 4
+                && let Ok(space) = self.server.backend().space(path.as_ref()).await
+            {
+                (result.total_bytes, result.usable_bytes) = (signed(space.total), signed(space.free));
+            }
+            results.push(result);
+        }
+        DescribeLogDirsResponse::default().with_results(results)
+    }
+
+    async fn stored_topics(
+        self: &Rc<Self>,
+        is_wanted: impl Fn(flumen_model::ShardId, RaftGroupId) -> bool,
+    ) -> Vec<DescribeLogDirsTopic> {
+        let view = self.view();
         let mut requested = Vec::new();
         let mut topics = Vec::new();
         for topic in view.topics() {
             let name = name_of(topic);
             let mut partitions = Vec::new();
-            for part in topic.partitions.iter().filter(|part| is_wanted(part.raft_group)) {
+            for part in &topic.partitions {
                 // Each broker reports only its own replicas.
-                let Ok(shard) = self.shard_of(part) else { continue };
+                let Some(shard) = self.shard_of(part).ok().filter(|shard| is_wanted(*shard, part.raft_group))
+                else {
+                    continue;
+                };
                 requested.push((shard, part.raft_group));
                 let number = part.number.0 as i32;
                 partitions.push(DescribeLogDirsPartition::default().with_partition_index(number));
@@ -112,15 +137,7 @@ impl<B: IoBackend> Connection<B> {
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             part.partition_size = sizes.next().and_then(Result::ok).map_or(0, signed);
         }
-        let mut result =
-            DescribeLogDirsResult::default().with_log_dir(text(self.setup.data.as_str())).with_topics(topics);
-        if version >= 4 {
-            let data = std::path::PathBuf::from(&self.setup.data);
-            if let Ok(space) = self.server.backend().space(&data).await {
-                (result.total_bytes, result.usable_bytes) = (signed(space.total), signed(space.free));
-            }
-        }
-        DescribeLogDirsResponse::default().with_results(vec![result])
+        topics
     }
 
     pub(super) async fn describe_producers(

@@ -105,7 +105,7 @@ pub(crate) async fn restore<B: IoBackend>(
             );
         }
     }
-    sparse::preallocate(backend, &journal_specs(config, superblock), progress).await?;
+    sparse::preallocate(backend, &journal_specs(&config.data, superblock, &config.limits), progress).await?;
     RESTORED.clone_into(&mut superblock.node_name);
     Superblock::rename(backend, &config.data, RESTORED).await
 }

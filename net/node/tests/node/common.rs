@@ -20,7 +20,6 @@ use flumen_wire::*;
 use std::cell::RefCell;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -31,7 +30,7 @@ pub const NATIVE: &str = "127.0.0.1:9644";
 
 pub fn config(shards: u16) -> NodeConfig {
     NodeConfig {
-        data: PathBuf::from("/data"),
+        data: "/data".into(),
         require_existing: false,
         native: NATIVE.parse().unwrap(),
         kafka: None,

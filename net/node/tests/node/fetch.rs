@@ -6,6 +6,7 @@ mod errors;
 mod fairness;
 mod limits;
 mod pushes;
+mod shards;
 mod waits;
 
 use crate::common::kafka::{KAFKA, listening};

@@ -20,6 +20,7 @@ mod common;
 mod compaction;
 mod deletion;
 mod descriptors;
+mod drives;
 mod fetch;
 mod first_start;
 mod full_disk;

@@ -12,7 +12,6 @@ use flumen_model::{Code, Offset, RaftGroupId, UnixMillis};
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, Main, NodeConfig};
 use flumen_wire::*;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -530,7 +529,7 @@ fn a_second_node_on_a_directory_is_refused_and_the_first_keeps_running() {
         &world,
         9,
         1,
-        NodeConfig { data: PathBuf::from("/data"), ..config(1) },
+        NodeConfig { data: "/data".into(), ..config(1) },
         |machine| machine,
         |_| async {},
     );

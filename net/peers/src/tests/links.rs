@@ -2,6 +2,7 @@
 //! shutdown.
 
 use super::*;
+use crate::Heartbeat;
 use flumen_io::{Receiver, Sender};
 use flumen_model::node::limits::PEER_KEEPALIVE_MS;
 use std::pin::Pin;
@@ -199,5 +200,27 @@ fn closed_links_flush_their_queue_and_send_nothing_more() {
             "and nothing behind it"
         );
         assert_eq!(Rc::strong_count(&one.links), 2, "the listener's reference and this one: no task is left");
+    });
+}
+
+#[test]
+fn a_shard_with_few_links_keeps_an_idle_one_open() {
+    run(2, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
+        nodes[0].links.keep_idle_links_open();
+        nodes[0].send(&nodes[1], [heartbeat(1)]);
+        backend.sleep(Duration::from_secs(200)).await;
+        assert!(nodes[1].links.has_inbound_from(nodes[0].id));
+    });
+}
+
+#[test]
+fn a_node_of_an_earlier_release_gets_no_node_heartbeats() {
+    run(2, |backend| async move {
+        let (nodes, sent) = (cluster(&backend, 3).await, Heartbeat { token: 7, echo: 9 });
+        nodes[2].roster.set_me(Identity { features_known: Heartbeat::FEATURE, ..nodes[2].roster.me() });
+        nodes[1..].iter().for_each(|to| nodes[0].links.send_heartbeat(to.id, sent));
+        backend.sleep(Duration::from_secs(1)).await;
+        assert_eq!([1, 2].map(|at| nodes[at].recorder.heartbeat.get()), [None, Some(sent)]);
     });
 }

@@ -97,8 +97,16 @@ async fn fetch(
         was_refused: false,
         isolation: Default::default(),
     };
+    if let [(shard, raft_group)] = *homes {
+        return node.router.fetch_from(shard, bounds, vec![part(raft_group)]).await;
+    }
     let wanted = homes.iter().map(|(shard, raft_group)| (*shard, vec![part(*raft_group)]));
-    node.router.fetch(bounds, wanted.collect()).await.into_iter().flatten().collect()
+    flumen_rpc::WatchedFetches::new(&node.router)
+        .fetch(bounds, wanted.collect())
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 #[test]
@@ -173,14 +181,11 @@ fn calls_to_a_stopping_core_fail() {
                 node.backend.sleep(SECOND).await;
                 node.channels.send(1, CoreMessage::Stop);
             };
-            // The stopping core may still return an empty result; the other shards of the fetch do.
-            let waits = fetch(&node, 1, 60 * SECOND, &homes);
-            let (fetched, ()) = join2(waits, stop).await;
-            for (part, (shard, _)) in fetched.into_iter().zip(&homes) {
-                match part {
-                    Ok(part) => assert!(part.records.is_empty()),
-                    Err(error) => assert_eq!((error.code, shard.0), (Code::Closed, 1)),
-                }
+            // The stopping core may still return an empty result.
+            let (fetched, ()) = join2(fetch(&node, 1, 60 * SECOND, &homes[1..2]), stop).await;
+            match &fetched[0] {
+                Ok(part) => assert!(part.records.is_empty()),
+                Err(error) => assert_eq!(error.code, Code::Closed),
             }
             while append(&node, homes[1]).await.is_ok() {}
             assert_eq!(append(&node, homes[1]).await.unwrap_err().code, Code::Closed);

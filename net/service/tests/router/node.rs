@@ -55,6 +55,7 @@ impl Node {
         let (limits, core) = (Limits::simulation(), backend.core().0);
         let log = ShardLogSpec {
             dir: PathBuf::from(format!("/data/shard-{core:02}")),
+            superblock_dir: "/data".into(),
             directory_id: NODE,
             shard: ShardId(core as u16),
             journal_file_bytes: limits.journal_bytes / JOURNAL_FILES as u64,

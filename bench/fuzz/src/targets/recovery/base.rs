@@ -77,6 +77,7 @@ pub(super) fn written() -> Base {
     let world = MemWorld::new();
     let spec = ShardLogSpec {
         dir: "/data/0".into(),
+        superblock_dir: "/data".into(),
         directory_id: Uuid::from_bytes([7; 16]),
         shard: ShardId(0),
         journal_file_bytes: 2 << 20,

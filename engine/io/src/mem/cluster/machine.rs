@@ -143,6 +143,16 @@ impl MemProcess {
         self.0.resume();
     }
 
+    /// The number of its open connections.
+    pub fn connections(&self) -> usize {
+        Rc::strong_count(&self.0.streams) - 1
+    }
+
+    /// The number of its writes to sockets so far.
+    pub fn socket_writes(&self) -> u64 {
+        self.0.socket_writes.get()
+    }
+
     /// How the process ended; `None` while it runs.
     pub fn exit(&self) -> Option<Exit> {
         self.0.exit()

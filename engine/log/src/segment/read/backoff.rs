@@ -25,7 +25,7 @@ const BYTES_PER_APPENDED_BYTE: u64 = 4;
 /// One shard's part in the backoff of its device.
 #[derive(Default)]
 pub(crate) struct ReadBackoff {
-    device: RefCell<Arc<DeviceLoad>>,
+    pub(super) device: RefCell<Arc<DeviceLoad>>,
     /// Bytes per second; 0 disables the backoff.
     pub(crate) rate_min: Cell<u64>,
     /// It follows a faster write quickly, and slower ones over thousands of writes.

@@ -155,11 +155,12 @@ impl<B: IoBackend> VerifiedRead<B> {
         if !wait.is_zero() {
             self.backend.sleep(wait).await;
         }
+        let turn = self.budget.device_turn(&self.backend, self.len).await;
         let read = match self.budget.is_idle {
             true => self.file.read_at_idle_priority(self.start, self.len).await,
             false => self.file.read_at(self.start, self.len).await,
         };
-        drop(permit);
+        drop((turn, permit));
         // Let the reads that were waiting for the permit reach the device before verifying this one.
         self.backend.yield_now().await;
         match read {

@@ -43,7 +43,7 @@ impl Metadata {
         }
     }
 
-    fn request_balance(&mut self) -> Outcome {
+    pub(super) fn request_balance(&mut self) -> Outcome {
         let tables = self.tables_mut();
         tables.balance_ticket = tables.version;
         Outcome::TopologyChanged

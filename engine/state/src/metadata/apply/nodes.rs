@@ -4,8 +4,10 @@ use super::{Metadata, Outcome, invalid};
 use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
 use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_valid_announcement};
 use crate::metadata::view::ClusterIdentity;
+use crate::metadata::{FEATURE_SHARD_LAYOUT, ShardsChange};
 use flumen_model::node::limits::NODES_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Metadata {
@@ -13,7 +15,8 @@ impl Metadata {
         if let Some(identity) = self.tables.identity {
             let is_known = |&Member { id, directory, shards, .. }: &Member| {
                 let known = self.tables.node(id);
-                known.is_some_and(|known| (known.directory, known.shards) == (directory, shards))
+                // A node reports added shards after its start.
+                known.is_some_and(|known| known.directory == directory && known.shards <= shards)
             };
             let same = identity.cluster == init.cluster && init.members.iter().all(is_known);
             return if same { Ok(Outcome::Unchanged) } else { Err(self.already_initialized(&identity)) };
@@ -65,6 +68,35 @@ impl Metadata {
             joined_at: None,
             ..node.clone()
         }))
+    }
+
+    pub(super) fn change_shards(&mut self, change: &ShardsChange) -> Result<Outcome> {
+        let ShardsChange { node: id, directory, shards, .. } = *change;
+        let node = self.tables.node(id).filter(|node| node.directory == directory && node.shards <= shards);
+        let node = node.cloned().ok_or_else(|| {
+            invalid(format!(
+                "node {id} is not registered with data directory {directory} and at most {shards} shards"
+            ))
+        })?;
+        let others = self
+            .tables
+            .low_on_space
+            .iter()
+            .filter(|(node, _)| *node != id && self.tables.node(*node).is_some());
+        let low_on_space =
+            BTreeSet::from_iter(others.copied().chain(change.low_on_space.iter().map(|shard| (id, *shard))));
+        let has_grown = self.put_node(Node { shards, ..node }) != Outcome::Unchanged;
+        if !has_grown && low_on_space == *self.tables.low_on_space {
+            return Ok(Outcome::Unchanged);
+        }
+        let tables = self.tables_mut();
+        tables.low_on_space = Arc::new(low_on_space);
+        tables.features |= FEATURE_SHARD_LAYOUT;
+        Ok(if has_grown && change.rebalances && tables.has_reassignments() {
+            self.request_balance()
+        } else {
+            Outcome::Node
+        })
     }
 
     pub(super) fn set_node_state(&mut self, node: NodeId, state: NodeState) -> Result<Outcome> {

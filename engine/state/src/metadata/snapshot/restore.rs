@@ -162,11 +162,15 @@ impl Restorer {
     }
 
     pub(super) fn settings(&mut self, settings: SettingOverrides) -> Checked<()> {
-        if self.tables.features & FEATURE_LIVE_SETTINGS == 0 {
+        if self.tables.features & FEATURE_LIVE_SETTINGS == 0 && !settings.is_empty() {
             return Err("its live settings lack their feature");
         }
         self.tables.settings = Arc::new(settings);
         Ok(())
+    }
+
+    pub(super) fn low_on_space(&mut self, shards: Vec<(NodeId, ShardId)>) {
+        self.tables.low_on_space = Arc::new(shards.into_iter().collect());
     }
 
     pub(super) fn finish(self) -> Checked<Metadata> {

@@ -112,7 +112,7 @@ fn another_version_or_kind_is_refused_cleanly() {
         bytes[2] = 3;
         assert_eq!(Command::decode(&bytes).expect_err("version 3").code, Code::Unsupported);
     }
-    assert_eq!(Command::decode(&[35, 0, 1, 0]).expect_err("kind 35").code, Code::Unsupported);
+    assert_eq!(Command::decode(&[36, 0, 1, 0]).expect_err("kind 36").code, Code::Unsupported);
 }
 
 #[test]

@@ -90,7 +90,7 @@ async fn send_batches<B: IoBackend>(
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     let mut view = MetadataView::default();
     for shard in (0..superblock.shards).map(ShardId) {
-        let found = inspect(backend, shard_spec(data, &superblock, shard, &limits)).await?;
+        let found = inspect(backend, shard_spec(&data.into(), &superblock, shard, &limits)).await?;
         if shard.0 == 0 {
             view = found.view.clone();
         }

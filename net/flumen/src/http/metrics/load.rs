@@ -1,9 +1,10 @@
 //! The metrics of each shard's load and disk space, of the stages of acks, and of changes in the cluster.
 
 use super::{Family, Labels, Value, shards};
-use flumen_engine::activity::{Latencies, ShardActivity};
+use flumen_engine::activity::{DiskSpace, Latencies, ShardActivity};
 use flumen_model::node::latency::LatencyHistogram;
 use flumen_node::CoreReport;
+use std::collections::BTreeMap;
 
 pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
     let each = |name, help, value: fn(&ShardActivity) -> Option<Value>| {
@@ -13,6 +14,17 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             shards(cores).filter_map(|shard| {
                 Some((vec![("shard", shard.shard.to_string())], value(&shard.activity)?))
             }),
+        )
+    };
+    let disk = |name, help, value: fn(DiskSpace) -> Option<u64>| {
+        let rows =
+            shards(cores).filter_map(|shard| Some((&shard.activity.directory, value(shard.activity.disk?)?)));
+        Family::of(
+            name,
+            help,
+            BTreeMap::from_iter(rows)
+                .into_iter()
+                .map(|(path, value)| (vec![("directory", path.clone())], Value::Gauge(value))),
         )
     };
     let histogram = |labels, of: fn(&Latencies) -> &LatencyHistogram| {
@@ -49,14 +61,10 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
         each("shard_out_bytes", "Bytes of records that a shard sent to consumers", |of| {
             Some(Value::Counter(of.traffic.bytes_out))
         }),
-        each("disk_size_bytes", "Size of a shard's filesystem", |of| {
-            Some(Value::Gauge(of.disk?.total_bytes))
-        }),
-        each("disk_free_bytes", "Free space on a shard's filesystem", |of| {
-            Some(Value::Gauge(of.disk?.free_bytes))
-        }),
-        each("disk_time_until_full_seconds", "Forecast of when a shard rejects records", |of| {
-            of.disk?.full_in_seconds.map(Value::Gauge)
+        disk("disk_size_bytes", "Size of a data directory's filesystem", |of| Some(of.total_bytes)),
+        disk("disk_free_bytes", "Free space for a data directory", |of| Some(of.free_bytes)),
+        disk("disk_time_until_full_seconds", "Forecast of when a data directory rejects records", |of| {
+            of.full_in_seconds
         }),
         each("elections", "Elections and leadership transfers that a shard has won", |of| {
             Some(Value::Counter(of.elections))

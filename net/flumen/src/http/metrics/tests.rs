@@ -52,6 +52,7 @@ fn shard(number: u16) -> ShardReport {
             traffic,
             disk,
             elections: 42,
+            directory: "/mnt/\"a\"".to_owned(),
             ..ShardActivity::default()
         },
         topics: vec![

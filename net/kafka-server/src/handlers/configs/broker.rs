@@ -113,7 +113,13 @@ fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<ConfigEntry
             "",
             "Not set: consumers fetch from leaders regardless of client.rack.",
         ),
-        entry("log.dirs", String, &setup.data, "", "The data directory."),
+        entry(
+            "log.dirs",
+            String,
+            Vec::from_iter(setup.data.iter().map(|(path, _)| path.as_str())).join(","),
+            "",
+            "The data directories.",
+        ),
         entry(
             "auto.create.topics.enable",
             Boolean,

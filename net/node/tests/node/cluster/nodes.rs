@@ -257,7 +257,7 @@ impl Nodes {
     }
 
     /// A node's metrics report.
-    async fn report(&self, node: usize) -> CoreReport {
+    pub async fn report(&self, node: usize) -> CoreReport {
         let handle = self.incarnations.borrow()[node].as_ref().expect("it runs").handle.clone();
         handle.request_reports();
         loop {

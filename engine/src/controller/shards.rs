@@ -1,0 +1,28 @@
+//! Changes of a node's shards.
+
+use super::Controller;
+use crate::metadata::{Command, Outcome, ShardsChange};
+use flumen_io::IoBackend;
+use flumen_log::superblock::Feature;
+use flumen_model::Result;
+
+impl<B: IoBackend> Controller<B> {
+    /// Commits a node's report of its shards.
+    ///
+    /// # Errors
+    /// As [`Controller::enable_feature`] and [`Controller::commit`].
+    pub async fn change_shards(&self, change: ShardsChange) -> Result<()> {
+        let (rebalances, command) = (change.rebalances, Command::Shards(change));
+        if self.metadata.read(|metadata| metadata.validate(&command))?? == Outcome::Unchanged {
+            return Ok(());
+        }
+        if self.view().is_cluster() {
+            self.finalize_despite_outage(Feature::ShardLayout, false).await?;
+            if rebalances {
+                self.enable_reassignments(false).await?;
+            }
+            self.wait_until_applied().await?;
+        }
+        self.commit_and_wait(&command).await.map(drop)
+    }
+}

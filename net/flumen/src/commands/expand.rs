@@ -1,0 +1,84 @@
+//! `flumen expand`. The node crate does the work; this file reads the configuration and prints the result.
+
+use crate::cli::node::ConfigArgs;
+use crate::config::LoadedConfig;
+use crate::print::table::{Align, Table};
+use crate::print::{OutputFormat, note, progress, units};
+use crate::{machine, sizing, start};
+use flumen_model::{Code, Error, Result};
+use flumen_node::Expansion;
+use serde::Serialize;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+#[derive(Serialize)]
+struct ExpandResult {
+    shards: u16,
+    shards_added: u16,
+    directories: Vec<DirectoryResult>,
+}
+
+#[derive(Serialize)]
+struct DirectoryResult {
+    directory: String,
+    shards: Vec<u16>,
+}
+
+pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
+    let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
+    require_owner(&config.data)?;
+    start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
+    let (data, shards, limits) = (config.data.clone(), config.shards, sizing::limits(&config)?);
+    let Expansion { added, superblock } =
+        flumen_node::on_one_core(machine::for_tool(false)?, move |backend| async move {
+            let bar = progress::bytes("writing journals", 0);
+            let show = |done, total| {
+                bar.set_length(total);
+                bar.set_position(done);
+            };
+            let result = flumen_node::expand(&backend, &data, shards, &limits, show).await;
+            bar.finish_and_clear();
+            result
+        })?;
+    let directories = config.data.texts().into_iter().enumerate().map(|(index, directory)| DirectoryResult {
+        directory,
+        shards: superblock.shards_in(index).map(|shard| shard.0).collect(),
+    });
+    let next = match (added, &superblock.member) {
+        (0, _) => "To add some, raise --shards or list another --data directory.",
+        (_, Some(_)) if config.limits.auto_balance => {
+            "Start the node with these directories; partitions then move to the new shards."
+        }
+        (_, Some(_)) => "Start the node with these directories, and run `flumen cluster balance`.",
+        (_, None) => {
+            "Start the node with these directories; new partitions then use the new shards. To move existing ones too, add \
+            --peer 127.0.0.1:9300, which makes it a cluster of one node, and run `flumen cluster balance`."
+        }
+    };
+    let result =
+        ExpandResult { shards: superblock.shards, shards_added: added, directories: directories.collect() };
+    output.print(&result, |result| {
+        let mut table = Table::new(&[("DIRECTORY", Align::Left), ("SHARDS", Align::Left)]);
+        for DirectoryResult { directory, shards } in &result.directories {
+            table.row([directory.clone(), Vec::from_iter(shards.iter().map(u16::to_string)).join(",")]);
+        }
+        format!("{table}Added {}. {next}\n", units::counted(added.into(), "shard"))
+    });
+    Ok(())
+}
+
+/// The node could not open journals that another user, usually root, has created.
+fn require_owner(data: &Path) -> Result<()> {
+    let message = match data.join("shard-00").metadata().map(|metadata| metadata.uid()) {
+        Ok(owner) if owner == rustix::process::geteuid().as_raw() => return Ok(()),
+        Ok(owner) => format!(
+            "the node in {} runs as another user; run this command with sudo -u '#{owner}'",
+            data.display()
+        ),
+        Err(error) => format!(
+            "failed to find a node in {}: {error}; check its mount, and list new directories last",
+            data.display()
+        ),
+    };
+    Err(Error::new(Code::InvalidRequest, message))
+}

@@ -1,0 +1,131 @@
+//! The heartbeats between nodes, which let all idle partitions quiesce. The first core exchanges them, and reports the
+//! results to all cores. It sends none while a core is stalled; the shards then monitor each other.
+
+use crate::core_message::{Channels, CoreMessage};
+use flumen_engine::Shard;
+use flumen_engine::metadata::FEATURE_SHARD_LAYOUT;
+use flumen_io::{IoBackend, Mono};
+use flumen_model::NodeId;
+use flumen_peers::{Heartbeat, Links, Roster};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// An older echo proves nothing, and may be of an earlier process.
+const ECHO_AGE_MAX: Duration = Duration::from_secs(1);
+
+const _: () = assert!(Heartbeat::FEATURE == FEATURE_SHARD_LAYOUT, "one release introduced both");
+
+/// What the first core has learned about other nodes.
+#[derive(Clone)]
+pub(crate) enum LivenessUpdate {
+    Alive { nodes: Arc<[(NodeId, Mono)]>, cores_done: Arc<AtomicUsize> },
+    Disconnected(NodeId),
+    Exited(NodeId),
+}
+
+impl LivenessUpdate {
+    /// Informs all shards of one core.
+    pub(crate) fn apply<B: IoBackend>(&self, shards: &[Rc<Shard<B>>]) {
+        match self {
+            LivenessUpdate::Alive { nodes, cores_done } => {
+                for shard in shards {
+                    nodes.iter().for_each(|(node, at)| shard.on_node_alive(*node, *at));
+                }
+                cores_done.fetch_add(1, Ordering::Relaxed);
+            }
+            LivenessUpdate::Disconnected(node) => {
+                shards.iter().for_each(|shard| shard.on_heartbeat_link_down(*node))
+            }
+            LivenessUpdate::Exited(node) => shards.iter().for_each(|shard| shard.on_node_down(*node)),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Peer {
+    token: u64,
+    /// When it was last known to hear this node.
+    confirmed_at: Option<Mono>,
+}
+
+pub(crate) struct NodeHeartbeats<B: IoBackend> {
+    backend: B,
+    channels: Channels<B>,
+    cores: usize,
+    /// Added to the clock, so that the tokens of two processes differ.
+    token_offset: u64,
+    peers: RefCell<BTreeMap<NodeId, Peer>>,
+}
+
+impl<B: IoBackend> NodeHeartbeats<B> {
+    pub(crate) fn new(backend: &B, channels: &Channels<B>, cores: usize) -> Rc<NodeHeartbeats<B>> {
+        let (backend, channels) = (backend.clone(), channels.clone());
+        Rc::new(NodeHeartbeats {
+            token_offset: backend.entropy(),
+            backend,
+            channels,
+            cores,
+            peers: RefCell::default(),
+        })
+    }
+
+    pub(crate) async fn run(self: Rc<Self>, links: Rc<Links<B>>, roster: Rc<Roster>) {
+        loop {
+            let confirmed = |(node, peer): (&NodeId, &Peer)| Some((*node, peer.confirmed_at?));
+            let nodes = self.peers.borrow().iter().filter_map(confirmed).collect();
+            let cores_done = Arc::new(AtomicUsize::new(0));
+            self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone() });
+            loop {
+                self.backend.sleep(INTERVAL).await;
+                if links.is_closed() {
+                    return;
+                } else if cores_done.load(Ordering::Relaxed) == self.cores {
+                    break;
+                }
+            }
+            for node in roster.peers() {
+                let echo = self.peers.borrow().get(&node).map_or(0, |peer| peer.token);
+                links.send_heartbeat(node, Heartbeat { token: self.token(), echo });
+            }
+        }
+    }
+
+    pub(crate) fn on_heartbeat(&self, node: NodeId, heartbeat: Heartbeat) {
+        let mut peers = self.peers.borrow_mut();
+        let peer = peers.entry(node).or_default();
+        peer.token = heartbeat.token;
+        // Only the echo counts: a leader must notice that its followers no longer hear it before they elect another.
+        let age = Duration::from_nanos(self.token().wrapping_sub(heartbeat.echo));
+        if age <= ECHO_AGE_MAX {
+            // The peer holds a token for up to an interval.
+            let late_ns = age.saturating_sub(INTERVAL).as_nanos() as u64;
+            peer.confirmed_at = Some(Mono(self.backend.now().0.saturating_sub(late_ns)));
+        }
+    }
+
+    pub(crate) fn on_disconnect(&self, node: NodeId) {
+        if self.peers.borrow_mut().get_mut(&node).and_then(|peer| peer.confirmed_at.take()).is_some() {
+            self.publish(&LivenessUpdate::Disconnected(node));
+        }
+    }
+
+    pub(crate) fn on_process_exit(&self, node: NodeId) {
+        self.on_disconnect(node);
+        if self.peers.borrow_mut().remove(&node).is_some() {
+            self.publish(&LivenessUpdate::Exited(node));
+        }
+    }
+
+    fn token(&self) -> u64 {
+        self.backend.now().0.wrapping_add(self.token_offset)
+    }
+
+    fn publish(&self, update: &LivenessUpdate) {
+        (0..self.cores).for_each(|core| self.channels.send(core, CoreMessage::Liveness(update.clone())));
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests of a cluster member that gets another drive and more shards.
+
+use crate::cluster::nodes::{Nodes, ms};
+use crate::cluster::{each, each_unstarted};
+use crate::drives::paths;
+use flumen_io::IoBackend;
+use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
+use flumen_wire::ReplicasRequest;
+
+const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
+
+impl Nodes {
+    /// Gives the first node a second drive, with shards 2 and 3.
+    async fn expand(&self) {
+        self.kill(0);
+        let limits = self.config(0).limits;
+        let main = move |backend| async move {
+            flumen_node::expand(&backend, &paths("/data /more"), None, &limits, |_, _| {}).await.unwrap();
+        };
+        self.machine(0).start(|_| vec![main]).ended().await;
+    }
+
+    fn start_expanded(&self) {
+        self.start_with(0, |config| config.data = paths("/data /more"));
+    }
+
+    async fn create_topics(&self) {
+        for topic in TOPICS {
+            self.create_filled(topic, -1, 10).await;
+        }
+    }
+
+    async fn assert_one_partition_per_shard(&self, records: usize) {
+        self.backend.sleep(ms(30_000)).await;
+        // A replica on a full drive does not take its leadership back.
+        let progress = self.admin_operation(AdminOperation::Look).await.unwrap();
+        assert_eq!(ReassignmentProgress { leaders_astray: 0, ..progress }, ReassignmentProgress::default());
+        let mut shards = Vec::new();
+        for topic in TOPICS {
+            let placed = self.call_with_retry(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
+            shards.extend(
+                placed.partitions[0].wanted.iter().filter(|(node, _)| node.0 == 1).map(|(_, shard)| shard.0),
+            );
+            assert!(self.count(topic).await >= records);
+        }
+        shards.sort_unstable();
+        assert_eq!(shards, [0, 1, 2, 3]);
+    }
+}
+
+#[test]
+fn partitions_move_to_added_shards_while_clients_write_and_the_node_loses_power() {
+    each(4, |nodes| async move {
+        nodes.within.set(ms(10_000));
+        nodes.create_topics().await;
+        nodes.expand().await;
+        nodes.start_expanded();
+        for topic in TOPICS.repeat(20) {
+            nodes.produce(topic, 0, "meanwhile").await;
+            nodes.backend.sleep(ms(50)).await;
+            if nodes.backend.entropy().is_multiple_of(16) {
+                nodes.kill(0);
+                nodes.machine(0).cut_power();
+                nodes.start_expanded();
+            }
+        }
+        nodes.assert_one_partition_per_shard(30).await;
+        nodes.wait_equal().await;
+    });
+}
+
+#[test]
+fn a_new_drive_relieves_a_full_one() {
+    each(1, |nodes| async move {
+        nodes.create_topics().await;
+        nodes.machine(0).world().mount("/data", 131 << 20);
+        nodes.expand().await;
+        nodes.start_expanded();
+        nodes.assert_one_partition_per_shard(10).await;
+    });
+}
+
+#[test]
+fn a_full_standalone_node_moves_its_partitions_as_a_cluster_of_one() {
+    each_unstarted(1, |nodes| async move {
+        nodes.start_with(0, |config| config.cluster = None);
+        nodes.wait_ready().await;
+        nodes.create_topics().await;
+        nodes.machine(0).world().mount("/data", 131 << 20);
+        nodes.expand().await;
+        nodes.start_with(0, |config| {
+            config.data = paths("/data /more");
+            config.cluster.as_mut().unwrap().members.clear();
+        });
+        nodes.assert_one_partition_per_shard(10).await;
+    });
+}
