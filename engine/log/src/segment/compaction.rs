@@ -22,6 +22,8 @@ pub(super) struct CompactionState {
     pub(super) is_list_recent: bool,
     /// Orphans were found while `is_list_recent` was set.
     pub(super) has_orphans: bool,
+    /// Orphans are kept while this segment is listed, because its file is missing.
+    pub(super) orphans_kept_for: Option<SegmentId>,
     /// The replaced segments whose files still exist.
     replaced: Vec<SegmentId>,
     /// The output of aborted replacements, which no checkpoint lists.

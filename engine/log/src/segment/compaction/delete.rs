@@ -30,7 +30,7 @@ impl<B: IoBackend> Segments<B> {
                 && inner.bypass.last_into(|base| base == segment.base_offset) > Some(applied)
         };
         let segments: Vec<_> = state.replaced.iter().copied().filter(|one| !is_referenced(one)).collect();
-        (state.has_orphans || !segments.is_empty())
+        (self.has_orphans_to_delete() || !segments.is_empty())
             .then_some(Deletable { segments, replacements: state.replacements })
     }
 
@@ -40,8 +40,19 @@ impl<B: IoBackend> Segments<B> {
             self.inner_mut().compaction_mut().is_list_recent = false;
         }
         self.delete_unlisted(backend, deletable.segments).await?;
-        let has_orphans = std::mem::take(&mut self.inner_mut().compaction_mut().has_orphans);
-        if has_orphans { self.remove_orphans(backend).await } else { Ok(()) }
+        if !self.has_orphans_to_delete() {
+            return Ok(());
+        }
+        if let Some(state) = &mut self.inner_mut().compaction {
+            (state.has_orphans, state.orphans_kept_for) = (false, None);
+        }
+        self.remove_orphans(backend).await
+    }
+
+    pub(super) fn has_orphans_to_delete(&self) -> bool {
+        self.inner().compaction.as_ref().is_some_and(|state| {
+            state.has_orphans || state.orphans_kept_for.is_some_and(|missing| !self.is_listed(missing))
+        })
     }
 
     async fn delete_unlisted(&self, backend: &B, segments: Vec<SegmentId>) -> Result<()> {

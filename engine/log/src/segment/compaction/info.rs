@@ -108,6 +108,9 @@ impl<B: IoBackend> Segments<B> {
     /// Whether [`ShardLog::delete_replaced`](crate::ShardLog::delete_replaced) has files to delete.
     pub fn has_files_to_delete(&self) -> bool {
         let inner = self.inner();
-        inner.compaction.as_ref().is_some_and(|state| state.has_orphans || state.to_delete().next().is_some())
+        inner
+            .compaction
+            .as_ref()
+            .is_some_and(|state| self.has_orphans_to_delete() || state.to_delete().next().is_some())
     }
 }

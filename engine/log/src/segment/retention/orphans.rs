@@ -1,7 +1,7 @@
 //! Deletion of orphans: the files in a partition's directory that belong to no segment.
 
 use crate::partition_label::partition_event;
-use crate::segment::files::{FileKind, generation_of};
+use crate::segment::files::{FileKind, SegmentId, generation_of};
 use crate::segment::retention::delete::{Pace, list, remove_tree};
 use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
@@ -29,7 +29,9 @@ impl<B: IoBackend> Segments<B> {
             return Ok(());
         }
         if let Some(missing) = self.missing_after_compaction(&entries) {
-            partition_event!(warn, self.label(), path = %missing.display(), files = orphans.len(),
+            self.inner_mut().compaction_mut().orphans_kept_for = Some(missing);
+            let path = self.path_of(missing, FileKind::Log);
+            partition_event!(warn, self.label(), path = %path.display(), files = orphans.len(),
                 "a segment file is missing; keeping the unlisted files, which may have replaced it");
             return Ok(());
         }
@@ -61,15 +63,14 @@ impl<B: IoBackend> Segments<B> {
             .collect()
     }
 
-    /// The data file of a listed segment that is missing from a directory with files of a replacement. The
+    /// A listed segment whose data file is missing from a directory with files of a replacement. The
     /// newer checkpoints may be lost, and those files may then have the only copy of its records.
-    fn missing_after_compaction(&self, entries: &[PathBuf]) -> Option<PathBuf> {
+    fn missing_after_compaction(&self, entries: &[PathBuf]) -> Option<SegmentId> {
         entries.iter().find(|entry| generation_of(entry) > 0)?;
         let (inner, present) = (self.inner(), entries.iter().collect::<BTreeSet<_>>());
         let active = inner.active.iter().filter(|active| active.flushed_bytes > 0);
         (inner.sealed.iter().map(|segment| segment.id()))
             .chain(active.map(|active| self.id(active.base_offset)))
-            .map(|segment| self.path_of(segment, FileKind::Log))
-            .find(|path| !present.contains(path))
+            .find(|segment| !present.contains(&self.path_of(*segment, FileKind::Log)))
     }
 }

@@ -201,3 +201,22 @@ fn reads_cross_a_gap_that_is_followed_by_an_accepted_loss() {
         assert_eq!(fixture.offsets().await, [1, 6, 8, 9, 10, 11]);
     });
 }
+
+#[test]
+fn files_that_were_kept_for_a_missing_segment_are_deleted_once_it_is_trimmed() {
+    let world = with_three_segments(|fixture| async move {
+        fixture.checkpoint().await;
+        fixture.compact(0..4, &[1]).await;
+        corrupt_checkpoints(&fixture, 2);
+    });
+    after_restart(&world, |fixture| async move {
+        fixture.clean_up().await;
+        let is_kept = || fixture.files().contains(&"1.1.log".to_owned());
+        assert!(is_kept() && !fixture.segments().has_files_to_delete());
+        fixture.log.move_log_start(Offset(4));
+        fixture.shard.trim(&fixture.log, Offset(4)).await.expect("deletes");
+        assert!(fixture.segments().has_files_to_delete());
+        fixture.delete_replaced().await;
+        assert!(!is_kept() && !fixture.segments().has_files_to_delete());
+    });
+}
