@@ -61,6 +61,7 @@ impl<B: IoBackend> ControllerService<B> {
                 | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
         );
         self.controller()?.enable_reassignments(replaces).await?;
+        let _uncommitted = self.uncommitted_changes.clone();
         self.controller()?.commit(command).await.map(drop)
     }
 

@@ -257,6 +257,10 @@ impl<B: IoBackend> ReassignmentManager<B> {
         reassigning: &[&Partition],
         reports: &ReplicaReports,
     ) -> Result<()> {
+        // Steps are checked against committed metadata, so they could overwrite an operator's change that is in flight.
+        if Rc::strong_count(&self.service.uncommitted_changes) > 1 {
+            return Ok(());
+        }
         let (shard, PlanState { steps, full, shape, .. }) = (&self.service.shard, &mut self.state);
         let mut budget = Budget::new(view, shard.live().limits.reassignment_bytes_max);
         for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {

@@ -21,6 +21,8 @@ pub struct ControllerService<B: IoBackend> {
     /// manager.
     pub(crate) progress: RefCell<Option<(u64, ReassignmentProgress)>>,
     pub(crate) reassignment_log: RefCell<ReassignmentLog>,
+    /// Each requested topology change holds a clone until it is committed.
+    pub(crate) uncommitted_changes: Rc<()>,
 }
 
 impl<B: IoBackend> ControllerService<B> {
@@ -32,6 +34,7 @@ impl<B: IoBackend> ControllerService<B> {
             readers: RefCell::default(),
             progress: RefCell::default(),
             reassignment_log: RefCell::default(),
+            uncommitted_changes: Rc::new(()),
         })
     }
 

@@ -4,6 +4,8 @@ use crate::cluster::client::{describe, produce};
 use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, PEERS, ms};
 use flumen_io::IoBackend;
+use flumen_io::local::join2;
+use flumen_io::mem::Link;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataResponse, ProduceResponse};
 use flumen_model::cluster::AdminOperation;
@@ -160,6 +162,32 @@ fn two_replicas_on_one_node_are_one_disk_while_a_partition_moves_between_its_cor
                 response.is_none_or(|response| response.responses[0].partition_responses[0].error_code != 0)
             );
             nodes.backend.sleep(ms(30)).await;
+        }
+    });
+}
+
+#[test]
+fn a_planned_reassignment_does_not_overwrite_an_operators_that_is_being_committed() {
+    each(1, |nodes| async move {
+        for delay in (200..600).step_by(40) {
+            let topic = format!("after-{delay}");
+            nodes.create(&topic, 1, 1).await;
+            let request = ReplicasRequest { topic: topic.clone() };
+            let placed = async || nodes.call_with_retry(&request).await.unwrap().partitions[0].wanted.clone();
+            nodes.backend.sleep(ms(1_000)).await;
+            let target = placed().await[0].0.0 % 3 + 1;
+            let reassignment = nodes.reassignment_of(&topic, &[target]).await;
+            for node in 0..3 {
+                let slow = Link { delay: ms(60), ..Link::default() };
+                nodes.cluster.set_links(nodes.machine(node), nodes.machine((node + 1) % 3), slow);
+            }
+            let later = async {
+                nodes.backend.sleep(ms(delay)).await;
+                nodes.run_operation(reassignment).await;
+            };
+            join2(nodes.run_operation(AdminOperation::Replicate(topic, 3)), later).await;
+            assert_eq!(Vec::from_iter(placed().await.iter().map(|(node, _)| node.0)), [target], "{delay} ms");
+            nodes.cluster.heal_links();
         }
     });
 }
