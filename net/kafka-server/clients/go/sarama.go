@@ -4,9 +4,12 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"iter"
 	"maps"
+	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -63,6 +66,7 @@ func (one *Sarama) produce(to Place, how How, records iter.Seq[Record]) []int64 
 	// A node needs longer to start than the usual 3 times.
 	config.Producer.Retry.Max = int(patience / config.Producer.Retry.Backoff)
 	producer := must(sarama.NewAsyncProducer(one.addresses, config))
+	var unacked sync.WaitGroup
 	go func() {
 		for record := range records {
 			message := &sarama.ProducerMessage{Topic: to.topic, Partition: to.partition}
@@ -76,8 +80,11 @@ func (one *Sarama) produce(to Place, how How, records iter.Seq[Record]) []int64 
 			for _, header := range record.headers {
 				message.Headers = append(message.Headers, sarama.RecordHeader{Key: []byte(header.name), Value: header.value})
 			}
+			unacked.Add(1)
 			producer.Input() <- message
 		}
+		// Sarama may fail a retry once the producer is closing.
+		unacked.Wait()
 		producer.AsyncClose()
 	}()
 	go func() {
@@ -88,6 +95,7 @@ func (one *Sarama) produce(to Place, how How, records iter.Seq[Record]) []int64 
 	var offsets []int64
 	for sent := range producer.Successes() {
 		offsets = append(offsets, sent.Offset)
+		unacked.Done()
 	}
 	return offsets
 }
@@ -131,6 +139,11 @@ func (one *Sarama) join(group, topic string) {
 			err := one.group.Consume(context.Background(), []string{topic}, one)
 			if errors.Is(err, sarama.ErrClosedConsumerGroup) {
 				return
+			}
+			// Sarama leaves it to the application to join again after the coordinator's connection breaks.
+			if errors.Is(err, io.EOF) || errors.As(err, new(*net.OpError)) {
+				time.Sleep(config.Metadata.Retry.Backoff)
+				continue
 			}
 			check(err)
 		}
