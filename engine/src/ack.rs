@@ -15,6 +15,8 @@ pub enum Acks {
     /// The topic's durability is met: the batch is on a quorum's disks, or in its memory if the topic allows
     /// that.
     Quorum,
+    /// The batch is on a quorum's disks. It is appended only if the partition ends at this offset.
+    Conditional(Offset),
 }
 
 /// The result of a successful append.

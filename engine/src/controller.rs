@@ -262,6 +262,10 @@ impl<B: IoBackend> Controller<B> {
             self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::Compaction).await?;
         }
+        if command.settings().is_some_and(TopicSettings::is_replicated_memory) {
+            self.metadata.with(|metadata| metadata.validate(command))?;
+            self.enable_feature(Feature::ReplicatedMemory).await?;
+        }
         let outcome = self.commit(command).await?;
         self.wait_until_applied().await?;
         Ok(outcome)

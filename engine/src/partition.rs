@@ -3,8 +3,10 @@
 //! its Readys to the log.
 
 mod compaction;
+mod conditional;
 mod errors;
 mod load;
+mod memory_acks;
 mod offset_gap;
 mod reading;
 mod replica;
@@ -31,7 +33,7 @@ use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::keyless::KeylessRecords;
 use flumen_model::node::limits::Limits;
-use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
+use flumen_model::node::topic::{Timestamps, TopicSettings};
 use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
@@ -45,7 +47,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use transactions::TransactionState;
-use waiters::Waiters;
+use waiters::{Requirement, Waiters};
 
 /// Kind and version of the partition command that moves the log start offset. See `engine/state/FORMAT.md`.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
@@ -357,10 +359,8 @@ impl<B: IoBackend> Partition<B> {
             .map_err(|error| self.named(error))?;
         let (count, sequence, is_transactional) =
             (view.record_count(), BatchSequence::of(&view), view.is_transactional());
-        // A sole replica may acknowledge `Acks::Quorum` from memory, and a crash would then tear the transaction.
-        let ack = ack.map(|(acks, ack)| {
-            (if is_transactional && is_sole_replica(&self.log) { Acks::Leader } else { acks }, ack)
-        });
+        let expected = if let Some((Acks::Conditional(offset), _)) = ack { Some(offset) } else { None };
+        let ack = ack.map(|(acks, ack)| (Requirement::of(acks, is_transactional), ack));
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {
             return Err(self.backlogged());
         }
@@ -377,6 +377,12 @@ impl<B: IoBackend> Partition<B> {
             }
             return Ok(false);
         }
+        let base_offset = self.next_base_offset(term);
+        if let Some(expected) = expected.filter(|expected| *expected != base_offset)
+            && let Some((_, ack)) = ack
+        {
+            return self.refuse_at(expected, base_offset, ack).map(|()| false);
+        }
         // The keys of a compressed batch were checked on its connection's core.
         if settings.is_compacted() {
             KeylessRecords::of_uncompressed(&view).check().map_err(|error| self.named(error))?;
@@ -387,10 +393,10 @@ impl<B: IoBackend> Partition<B> {
         let mut driver = self.driver.borrow_mut();
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
-        if matches!(ack, Some((Acks::Quorum, _))) {
+        if ack.as_ref().is_some_and(|(requirement, _)| requirement.needs_min_insync()) {
             self.check_min_insync(driver, self.min_insync())?;
         }
-        let base_offset = self.next_base_offset(term);
+
         if let Some(BatchSequence { producer: id, epoch, .. }) = sequence {
             self.admit_to_transaction(driver, ProducerEpoch { id, epoch }, is_transactional, base_offset)?;
         }
@@ -415,13 +421,13 @@ impl<B: IoBackend> Partition<B> {
         &self,
         appended: Appended,
         pending: Option<(Index, Term)>,
-        (acks, ack): (Acks, Ack),
+        (requirement, ack): (Requirement, Ack),
     ) {
         // The ack of the original records the stall.
         let ack = Ack { timer: None, ..ack };
         match pending {
-            Some(entry) => self.waiters.duplicate(entry, appended, (acks, ack)),
-            None if acks == Acks::Quorum && self.wants_more_than_majority() => {
+            Some(entry) => self.waiters.duplicate(entry, appended, (requirement, ack)),
+            None if requirement.needs_min_insync() && self.wants_more_than_majority() => {
                 self.waiters.hold(self.log.state().start.index, appended, ack);
                 self.release_held();
             }
@@ -462,15 +468,6 @@ impl<B: IoBackend> Partition<B> {
             ProposeError::Full => Err(self.backlogged()),
             _ if is_sole_replica(&self.log) => Err(self.no_leader_yet()),
             _ => Err(self.not_leader()),
-        }
-    }
-
-    /// Acknowledges the appends that only need to be in memory. Their Ready is in the journal's queue.
-    pub(crate) fn ack_memory(&self) {
-        // With several replicas, followers respond only after their fsync, so a quorum in memory is not known
-        // any earlier.
-        if self.settings.borrow().durability() == Durability::QuorumMemory && is_sole_replica(&self.log) {
-            self.waiters.in_memory();
         }
     }
 

@@ -30,6 +30,10 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn awaits_compaction(&self) -> bool {
         false
     }
+    /// Whether its leader acknowledges appends that all replicas have in memory.
+    fn sends_receipts(&self) -> bool {
+        false
+    }
     /// Called before these entries are written to the journal.
     fn appending(&self, _: &[Entry]) {}
     /// Called when the log of a leader with followers has become durable up to an index.

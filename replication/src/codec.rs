@@ -13,7 +13,7 @@
 use crate::change;
 use crate::conf::{Conf, ConfError};
 use crate::entry::{EntryKind, kind_of, proposal};
-use crate::message::{ABSTAIN_CONTEXT, ENTRIES_MAX, Message, QUIESCE_CONTEXT};
+use crate::message::{ABSTAIN_CONTEXT, ENTRIES_MAX, Message, QUIESCE_CONTEXT, RECEIPT_CONTEXT};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, MessageType};
@@ -32,6 +32,8 @@ const TRANSFER: u8 = 2;
 const NEVER_LEADS: u8 = 4;
 /// The leader quiesces: it sends no heartbeats until something happens.
 const QUIESCE: u8 = 8;
+/// The sender has the entries only in memory.
+const RECEIPT: u8 = 16;
 
 /// The message types that replicas exchange, with their wire codes.
 const KINDS: [(u8, MessageType); 10] = [
@@ -79,6 +81,7 @@ impl Message {
             CAMPAIGN_TRANSFER => TRANSFER,
             ABSTAIN_CONTEXT => NEVER_LEADS,
             QUIESCE_CONTEXT => QUIESCE,
+            RECEIPT_CONTEXT => RECEIPT,
             _ => 0,
         };
         heads.reserve(HEAD_BYTES + ENTRY_BYTES * m.entries.len() + conf.len());
@@ -129,6 +132,9 @@ impl Message {
         }
         if flags & QUIESCE != 0 {
             m.context = Bytes::from_static(QUIESCE_CONTEXT);
+        }
+        if flags & RECEIPT != 0 {
+            m.context = Bytes::from_static(RECEIPT_CONTEXT);
         }
         match msg_type {
             MessageType::MsgSnapshot => {
@@ -186,6 +192,7 @@ fn entries(
 
 fn check_flags(kind: MessageType, flags: u8) -> Result<(), MessageError> {
     let known = match kind {
+        MessageType::MsgAppendResponse if flags & REJECT == 0 => RECEIPT,
         MessageType::MsgAppendResponse
         | MessageType::MsgRequestVoteResponse
         | MessageType::MsgRequestPreVoteResponse => REJECT,

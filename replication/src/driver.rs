@@ -7,6 +7,7 @@ mod members;
 mod output;
 mod propose;
 mod quiesce;
+mod receipts;
 
 use crate::cause::LeaderChangeCause;
 use crate::conf::Conf;
@@ -21,6 +22,7 @@ pub use members::Candidacy;
 use members::Responses;
 use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
+use receipts::Receipts;
 
 /// The static configuration of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +114,8 @@ pub struct Driver {
     /// Snapshots in flight: the receiver and the send time.
     snapshots: Vec<(ReplicaId, u64)>,
     responses: Responses,
+    sends_receipts: bool,
+    receipts: Receipts,
     quiesce: Option<Quiescence>,
     counters: Counters,
     leader_change_cause: LeaderChangeCause,
@@ -156,6 +160,8 @@ impl Driver {
             candidacy: Candidacy::default(),
             snapshots: Vec::new(),
             responses: Responses::default(),
+            sends_receipts: false,
+            receipts: Receipts::default(),
             quiesce: None,
             counters: Counters::default(),
             leader_change_cause: LeaderChangeCause::Startup,

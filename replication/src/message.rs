@@ -19,6 +19,9 @@ pub(crate) const ABSTAIN_CONTEXT: &[u8] = b"abstains";
 /// The context of the last heartbeat before quiescence.
 pub(crate) const QUIESCE_CONTEXT: &[u8] = b"rests";
 
+/// The context of an append response that is only a receipt.
+pub(crate) const RECEIPT_CONTEXT: &[u8] = b"receipt";
+
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
 /// driver times it out ([`crate::Driver::report_snapshot`]).
@@ -73,6 +76,18 @@ impl Message {
     /// Whether it is the last heartbeat before quiescence.
     pub(crate) fn is_quiesce(&self) -> bool {
         self.kind() == MessageType::MsgHeartbeat && self.0.context == QUIESCE_CONTEXT
+    }
+
+    /// The receipt that precedes this message, if it is a successful append response.
+    pub(crate) fn to_receipt(&self) -> Option<Message> {
+        let context = Bytes::from_static(RECEIPT_CONTEXT);
+        (self.kind() == MessageType::MsgAppendResponse && !self.0.reject)
+            .then(|| Message(eraftpb::Message { context, ..self.0.clone() }))
+    }
+
+    /// Whether it says that its sender has entries in memory, and nothing about the sender's disk.
+    pub(crate) fn is_receipt(&self) -> bool {
+        self.kind() == MessageType::MsgAppendResponse && self.0.context == RECEIPT_CONTEXT
     }
 
     /// Whether its sender declines leadership transfers; `None` unless it is a heartbeat response.

@@ -32,6 +32,7 @@ pub const CRATES: &[CrateEntry] = &[
     entry("flumen-tuning", 4, 0, "machine tuning"),
     entry("flumen-bench", 4, 0, "benchmarks"),
     entry("flumen-node", 3, 5, "a node on any I/O backend"),
+    entry("flumen-client-c", 3, 5, "the C library"),
     entry("flumen-native-server", 3, 4, "native server"),
     entry("flumen-client", 3, 4, "the native client"),
     entry("flumen-kafka-server", 3, 4, "Kafka server"),
@@ -95,7 +96,7 @@ pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen", &[]),
     ("flumen-bench", &["flumen"]),
     ("flumen-tuning", &["flumen"]),
-    ("flumen-client", &["flumen", "flumen-bench", "flumen-sim"]),
+    ("flumen-client", &["flumen", "flumen-client-c", "flumen-bench", "flumen-sim"]),
 ];
 
 /// External packages that only the listed crates may use, even in tests.

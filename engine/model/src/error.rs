@@ -3,6 +3,7 @@
 
 mod archive;
 mod kafka;
+mod offset_mismatch;
 
 pub use archive::{ArchivedCode, CodeResolver};
 
@@ -183,6 +184,8 @@ codes! {
     InvalidTransactionTimeout = 112, Invalid, kafka 50;
     /// The markers of the producer's previous transaction are still being written: retry.
     ConcurrentTransactions = 113, Retry, kafka 51;
+    /// A conditional append was refused, because the partition ends at another offset: see [`Error::end_offset`].
+    OffsetMismatch = 120, Invalid, kafka 42;
 }
 
 // These stay constants, because the variants' names are in `Debug` output and in released programs' imports.

@@ -47,8 +47,10 @@ impl<B: IoBackend> Partition<B> {
         }
         // A new leader does not know the previous high watermark yet, so its consumers wait instead of
         // getting an error.
-        let is_beyond =
-            from > end && !matches!(self.role.get(), Role::NewLeader(_)) && !self.is_in_pending_gap(from);
+        let is_beyond = from > end
+            && !matches!(self.role.get(), Role::NewLeader(_))
+            && !self.is_in_pending_gap(from)
+            && !self.may_be_acked_from_memory(from);
         if is_beyond && !is_sole_replica(&self.log) && !self.has_lease() {
             // Another replica may be the leader by now, and have more records.
             return Err(self.not_leader());

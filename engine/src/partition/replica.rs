@@ -106,6 +106,10 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.is_behind_horizon.get() && self.role.get() == Role::Follower
     }
 
+    fn sends_receipts(&self) -> bool {
+        self.settings.borrow().is_replicated_memory()
+    }
+
     fn appending(&self, entries: &[Entry]) {
         self.track_producers(entries);
     }
@@ -158,6 +162,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
             self.wake_watchers();
         }
         self.release_held();
+        self.ack_replicated_memory();
     }
 
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry> {

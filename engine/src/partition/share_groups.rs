@@ -2,7 +2,8 @@
 //! The leader also tracks which worker has acquired which records.
 
 use super::Partition;
-use crate::ack::{Ack, AckSink, Acks, Appended};
+use super::waiters::Requirement;
+use crate::ack::{Ack, AckSink, Appended};
 use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::raft_replica::Role;
@@ -255,7 +256,7 @@ impl<B: IoBackend> Partition<B> {
         let (sender, receiver) = oneshot();
         let ack = Ack::new(Rc::new(CommitNotifier(RefCell::new(Some(sender)))), 0);
         let nothing = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
-        self.waiters.append(place, nothing, (Acks::Leader, ack));
+        self.waiters.append(place, nothing, (Requirement::Commit, ack));
         receiver
     }
 }

@@ -8,14 +8,39 @@ use flumen_replication::{Entry, Index, Term};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+/// What an acknowledgement waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Requirement {
+    /// The commit.
+    Commit,
+    /// The commit, and the disks of `min.insync.replicas`.
+    InSync,
+    /// The same, or memory if the topic allows that.
+    InSyncOrMemory,
+}
+
+impl Requirement {
+    pub(super) fn of(acks: Acks, is_transactional: bool) -> Requirement {
+        match acks {
+            Acks::None | Acks::Leader => Requirement::Commit,
+            // The loss of an acknowledged batch would tear its transaction.
+            Acks::Quorum if !is_transactional => Requirement::InSyncOrMemory,
+            Acks::Quorum | Acks::Conditional(_) => Requirement::InSync,
+        }
+    }
+
+    pub(super) fn needs_min_insync(self) -> bool {
+        self != Requirement::Commit
+    }
+}
+
 /// An append that waits for its entry to commit.
 struct Waiter {
     index: Index,
     term: Term,
     appended: Appended,
     ack: Ack,
-    /// The append uses the topic's durability (`acks=all`), for which memory may be enough.
-    is_quorum_ack: bool,
+    requirement: Requirement,
 }
 
 impl Waiter {
@@ -35,13 +60,19 @@ pub(super) struct Waiters {
     duplicates: RefCell<Vec<Waiter>>,
     /// Committed appends that wait for more replicas than the commit needed.
     held: RefCell<VecDeque<(Index, Appended, Ack)>>,
+    /// Refusals of conditional appends, each after the last entry that it rests on. In log order.
+    refusals: RefCell<VecDeque<(Index, Term, Error, Ack)>>,
 }
 
 impl Waiters {
     /// Adds a batch that was proposed at this index and term.
-    pub(super) fn append(&self, (index, term): (Index, Term), appended: Appended, (acks, ack): (Acks, Ack)) {
-        let is_quorum_ack = acks == Acks::Quorum;
-        self.appends.borrow_mut().push_back(Waiter { index, term, appended, ack, is_quorum_ack });
+    pub(super) fn append(
+        &self,
+        (index, term): (Index, Term),
+        appended: Appended,
+        (requirement, ack): (Requirement, Ack),
+    ) {
+        self.appends.borrow_mut().push_back(Waiter { index, term, appended, ack, requirement });
     }
 
     /// Adds a duplicate of the batch that this leader proposed at this index.
@@ -49,10 +80,14 @@ impl Waiters {
         &self,
         (index, term): (Index, Term),
         appended: Appended,
-        (acks, ack): (Acks, Ack),
+        (requirement, ack): (Requirement, Ack),
     ) {
-        let is_quorum_ack = acks == Acks::Quorum;
-        self.duplicates.borrow_mut().push(Waiter { index, term, appended, ack, is_quorum_ack });
+        self.duplicates.borrow_mut().push(Waiter { index, term, appended, ack, requirement });
+    }
+
+    /// Sends a refusal once the entry at this index and term is committed.
+    pub(super) fn refuse_after(&self, (index, term): (Index, Term), refusal: Error, ack: Ack) {
+        self.refusals.borrow_mut().push_back((index, term, refusal, ack));
     }
 
     /// Notes when the appends up to an index became durable on this node.
@@ -76,12 +111,18 @@ impl Waiters {
         wants_more: impl Fn() -> bool,
         replaced: impl Fn() -> Error,
     ) {
-        let complete =
-            |waiter: Waiter| match waiter.is_quorum_ack && waiter.term == entry.term && wants_more() {
-                true => self.hold(waiter.index, waiter.appended, waiter.ack),
-                false => waiter.complete(entry, &replaced),
-            };
+        let complete = |waiter: Waiter| match waiter.requirement.needs_min_insync()
+            && waiter.term == entry.term
+            && wants_more()
+        {
+            true => self.hold(waiter.index, waiter.appended, waiter.ack),
+            false => waiter.complete(entry, &replaced),
+        };
         self.take_while(|waiter| waiter.index <= entry.index, complete);
+        let due = || self.refusals.borrow_mut().pop_front_if(|(index, ..)| *index <= entry.index);
+        while let Some((index, term, refusal, ack)) = due() {
+            ack.complete(Err(if (index, term) == (entry.index, entry.term) { refusal } else { replaced() }));
+        }
     }
 
     /// Holds a committed batch's acknowledgement until more replicas have the log up to `index`.
@@ -100,10 +141,12 @@ impl Waiters {
         }
     }
 
-    /// Completes the appends that need only memory, once all proposals are in the journal's queue. An append
-    /// that needs the leader's fsync delays those after it, which is late but never wrong.
-    pub(super) fn in_memory(&self) {
-        self.take_while(|waiter| waiter.is_quorum_ack, |waiter| waiter.ack.complete(Ok(waiter.appended)));
+    /// Completes the appends up to an index that need only memory. An append that needs an fsync delays those
+    /// after it, which is late but never wrong.
+    pub(super) fn in_memory(&self, index: Index) {
+        let is_due =
+            |waiter: &Waiter| waiter.requirement == Requirement::InSyncOrMemory && waiter.index <= index;
+        self.take_while(is_due, |waiter| waiter.ack.complete(Ok(waiter.appended)));
     }
 
     fn take_while(&self, is_due: impl Fn(&Waiter) -> bool, complete: impl Fn(Waiter)) {
@@ -122,13 +165,14 @@ impl Waiters {
     /// Fails all waiters, because this replica can no longer learn their outcome.
     pub(super) fn fail_all(&self, error: &Error) {
         self.release(|_| Some(Err(error.clone())));
+        self.refusals.take().into_iter().for_each(|(.., ack)| ack.complete(Err(error.clone())));
         let (appends, duplicates) = self.take();
         appends.into_iter().chain(duplicates).for_each(|waiter| waiter.ack.complete(Err(error.clone())));
     }
 
     /// Drops all waiters without completing them.
     pub(super) fn clear(&self) {
-        drop((self.take(), self.held.take()));
+        drop((self.take(), self.held.take(), self.refusals.take()));
     }
 
     fn take(&self) -> (VecDeque<Waiter>, Vec<Waiter>) {

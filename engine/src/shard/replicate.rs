@@ -40,6 +40,7 @@ impl<B: IoBackend> Shard<B> {
             }
             let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
+                driver.set_sends_receipts(bytes > 0 && replica.sends_receipts());
                 driver.step(message);
                 // A Ready is one journal append, whose size is limited.
                 if bytes > 0 {

@@ -1,9 +1,10 @@
-//! The client for Flumen's native protocol: producer, subscriber, queue worker and admin client. The async
-//! and the blocking API share one sans-I/O [`core`], which never reads a clock or a socket.
+//! The client for Flumen's native protocol: producer, subscriber, queue worker and admin client. Its three
+//! APIs share one sans-I/O [`core`], which never reads a clock or a socket.
 //!
-//! - Async, on tokio: [`Client`], [`Producer`], [`Subscriber`], [`Worker`], [`Admin`].
+//! - Async, with the default feature `tokio`: [`Client`], [`Producer`], [`Subscriber`], [`Worker`], [`Admin`].
 //! - Blocking, for the lowest latency: [`blocking::Client`] and the types that it creates.
 //!   [`blocking::RawConnection`] is for callers that do their own routing and retries.
+//! - Non-blocking, for the caller's own event loop: [`nonblocking::Client`]. It allocates nothing per record.
 //!
 //! **Producer guarantees**, with idempotence (the default): every acked record is in the log exactly once, at
 //! the offset in its ack, and in call order within its partition, across connection and node failures. A
@@ -44,15 +45,25 @@
 //! assert!(first.await?.offset < second.await?.offset);
 //! # Ok(()) }
 //! ```
+//!
+//! # Conditional appends
+//!
+//! A producer's `send_at` appends its records, all or none, only if their partition ends at the expected offset. The ack
+//! always waits for disks. `OffsetMismatch` means that they are not in the log, and [`model::Error::end_offset`] is the real
+//! end. Only `Timeout` leaves the outcome unknown. After any failure, all later records for that partition fail without
+//! being sent, until the application calls `resume`.
 #![forbid(unsafe_code)]
+#![cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "parts of the core serve only the async API"))]
 
 pub mod blocking;
 pub mod core;
+pub mod nonblocking;
 mod record;
 mod security;
 mod servers;
 mod settings;
 mod target;
+#[cfg(feature = "tokio")]
 mod tokio_api;
 mod transaction;
 
@@ -64,6 +75,7 @@ pub use record::{Header, NewRecord, Record, RecordMetadata};
 pub use security::{PasswordMechanism, Security};
 pub use servers::Servers;
 pub use settings::Settings;
+#[cfg(feature = "tokio")]
 pub use tokio_api::{Admin, Client, Delivery, Job, Producer, Subscriber, TransactionalProducer, Worker};
 pub use transaction::{CommitError, TransactionSettings};
 

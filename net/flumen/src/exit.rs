@@ -18,6 +18,8 @@ pub(crate) enum Exit {
     Unavailable = 69,
     /// A bug.
     Internal = 70,
+    /// A conditional append was refused.
+    OffsetMismatch = 73,
     /// A disk or network error.
     Io = 74,
     /// A temporary failure; a retry may succeed.
@@ -41,6 +43,7 @@ impl Exit {
             "the node is unreachable or shutting down: check that it is running, and check --server",
         ),
         (Exit::Internal, "internal error: please report it as a bug"),
+        (Exit::OffsetMismatch, "the partition does not end at --expect-offset: the message names its end"),
         (Exit::Io, "disk or network error: see the message"),
         (
             Exit::Retry,
@@ -55,6 +58,7 @@ impl Exit {
     pub(crate) fn of(error: &Error) -> Exit {
         match error.code {
             Code::Unsupported => Exit::Format,
+            Code::OffsetMismatch => Exit::OffsetMismatch,
             Code::AuthenticationFailed
             | Code::TopicAuthorizationFailed
             | Code::GroupAuthorizationFailed

@@ -11,8 +11,8 @@ use flumen_io::local::{Either, select2};
 use flumen_model::security::QuotaKind;
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::needs_validation;
-use flumen_wire::node::FrameKind;
-use flumen_wire::{FRAME_HEADER_BYTES, PRODUCE_HEAD_BYTES, ProduceHead};
+use flumen_wire::FRAME_HEADER_BYTES;
+use flumen_wire::node::{AnyProduceHead, FrameKind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,16 +20,15 @@ impl<B: IoBackend> Connection<B> {
     /// Authorizes and validates the batch in `body`, waits for its quota and for capacity, and appends or forwards it.
     /// An error closes the connection.
     pub(crate) async fn handle_produce(self: &Rc<Self>, correlation: u32, body: &mut BytesMut) -> Result<()> {
-        let head = ProduceHead::split(body).map(|(head, _)| (head.group(), head.acks()));
+        let head = AnyProduceHead::parse(body);
         let version = self.access.version();
-        let mut validated =
-            head.as_ref().map_or(Ok(()), |(raft_group, _)| self.authorize_produce(*raft_group));
-        if let (Ok((raft_group, acks)), Ok(())) = (&head, &validated) {
-            let (raft_group, batch) = (*raft_group, &body[PRODUCE_HEAD_BYTES..]);
+        let mut validated = head.as_ref().map_or(Ok(()), |head| self.authorize_produce(head.raft_group));
+        if let (Ok(head), Ok(())) = (&head, &validated) {
+            let (raft_group, batch) = (head.raft_group, &body[head.bytes()..]);
             self.traffic.received(&self.shard, raft_group, batch);
             let throttle_time = self.access.charge(QuotaKind::Produce, batch.len());
             if !throttle_time.is_zero() {
-                Box::pin(self.throttle(throttle_time, *acks)).await;
+                Box::pin(self.throttle(throttle_time, head.acks)).await;
                 if self.is_closed() {
                     return Ok(());
                 }
@@ -44,33 +43,31 @@ impl<B: IoBackend> Connection<B> {
         }
         // Wait after the validation, which may yield: the capacity must still be there when the batch is proposed.
         self.wait_for_capacity(FRAME_HEADER_BYTES + body.len()).await;
-        if let Ok((raft_group, _)) = head
+        if let Ok(AnyProduceHead { raft_group, .. }) = head
             && self.access.version() != version
         {
             validated = validated.and_then(|()| self.authorize_produce(raft_group));
         }
-        if let (Ok((raft_group, _)), Err(_)) = (&head, &validated) {
+        if let (Ok(AnyProduceHead { raft_group, .. }), Err(_)) = (&head, &validated) {
             self.traffic.sent(&self.shard, *raft_group, Traffic::ERROR);
         }
         match (head, validated) {
             // With acks=0 there is no response, so only closing the connection reports a denial, as in Kafka.
-            (Ok((_, flumen_wire::Acks::None)), Err(error)) if is_denial(&error) => {
+            (Ok(AnyProduceHead { acks: flumen_wire::Acks::None, .. }), Err(error)) if is_denial(&error) => {
                 self.shard.flush();
                 return Err(error);
             }
             // Other failures are not reported.
-            (Ok((_, flumen_wire::Acks::None)), Err(_)) => {}
-            (Ok((raft_group, flumen_wire::Acks::None)), Ok(())) => {
-                let batch = body.split_off(PRODUCE_HEAD_BYTES);
+            (Ok(AnyProduceHead { acks: flumen_wire::Acks::None, .. }), Err(_)) => {}
+            (Ok(head @ AnyProduceHead { raft_group, acks: flumen_wire::Acks::None, .. }), Ok(())) => {
+                let batch = body.split_off(head.bytes());
                 match self.remote_leader(raft_group) {
                     None => drop(self.shard.produce(raft_group, batch, Acks::None, None)),
                     Some(Ok(leader)) => self.forward_produce(leader, raft_group, batch, (Acks::None, None)),
                     Some(Err(_)) => {}
                 }
             }
-            (Ok((raft_group, acks)), Ok(())) => {
-                self.produce(correlation, raft_group, acks, body.split_off(PRODUCE_HEAD_BYTES));
-            }
+            (Ok(head), Ok(())) => self.produce(correlation, head, body),
             (Err(error), _) | (_, Err(error)) => {
                 let slot = self.reserve_response(FrameKind::Produce, correlation, None);
                 self.respond_error(slot, &error);
@@ -106,17 +103,12 @@ impl<B: IoBackend> Connection<B> {
             .map_err(|error| self.shard.partition_name(raft_group).error(error.code, &error.message))
     }
 
-    fn produce(
-        self: &Rc<Self>,
-        correlation: u32,
-        raft_group: RaftGroupId,
-        acks: flumen_wire::Acks,
-        batch: BytesMut,
-    ) {
-        let acks = match acks {
+    fn produce(self: &Rc<Self>, correlation: u32, head: AnyProduceHead, body: &mut BytesMut) {
+        let acks = match head.acks {
             flumen_wire::Acks::None | flumen_wire::Acks::Leader => Acks::Leader,
-            flumen_wire::Acks::Quorum => Acks::Quorum,
+            flumen_wire::Acks::Quorum => head.expected_offset(body).map_or(Acks::Quorum, Acks::Conditional),
         };
+        let (raft_group, batch) = (head.raft_group, body.split_off(head.bytes()));
         let slot = self.reserve_response(FrameKind::Produce, correlation, Some(raft_group));
         let submitted = match self.remote_leader_or_redirect(raft_group) {
             None => {

@@ -156,6 +156,11 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
         .into_iter()
         .chain(names_validation.then_some(Feature::CompressionValidation))
         .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
+        .chain(
+            view.topics()
+                .any(|topic| topic.settings.is_replicated_memory())
+                .then_some(Feature::ReplicatedMemory),
+        )
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(committed.transactions().is_used().then_some(Feature::Transactions))
         .chain(view.security().mode().map(|_| Feature::Security))

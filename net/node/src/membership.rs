@@ -255,9 +255,10 @@ async fn propose_bootstrap<B: IoBackend>(
         let was_empty = matches!(shard.require_controller()?.commit(&init).await?, Outcome::Initialized);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
-        // Nodes that join will store its compacted topics and transactions.
-        let features =
-            features | (superblock.features & (Feature::Compaction as u64 | Feature::Transactions as u64));
+        // Nodes that join will store its topics and transactions.
+        let in_use =
+            Feature::Compaction as u64 | Feature::Transactions as u64 | Feature::ReplicatedMemory as u64;
+        let features = features | (superblock.features & in_use);
         shard
             .require_controller()?
             .commit(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features })

@@ -3,7 +3,10 @@
 
 use crate::frame::{self, FRAME_HEADER_BYTES, Next};
 use crate::message::Body;
-use crate::node::{AnyRequest, Compacted, FrameKind, KINDS, Skip, echo_reply};
+use crate::node::{
+    AnyProduceHead, AnyRequest, Compacted, FrameKind, KINDS, Skip, echo_reply,
+    encode_conditional_produce_header,
+};
 use crate::{Led, Opening, Push, decode_push_end, read_opening};
 use bytes::{Bytes, BytesMut};
 use flumen_model::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
@@ -29,6 +32,13 @@ pub fn frame(data: &[u8]) {
 /// A request: the first byte picks the kind, the rest is the body. Every accepted body must be canonical.
 pub fn request(data: &[u8]) {
     let Some((kind, body)) = pick(data) else { return };
+    if let Ok(head) = AnyProduceHead::parse(&body)
+        && let Some(expected) = head.expected_offset(&body)
+    {
+        let mut again = BytesMut::new();
+        encode_conditional_produce_header(0, head.raft_group, expected, 0, &mut again);
+        assert_eq!(again[FRAME_HEADER_BYTES..], body[..head.bytes()]);
+    }
     if let Ok(request) = AnyRequest::decode(kind.number(), &body) {
         let mut again = BytesMut::new();
         request.put(&mut again);

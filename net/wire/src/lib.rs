@@ -6,6 +6,7 @@
 mod aliases;
 mod cluster;
 mod compaction;
+mod conditional;
 mod fetch;
 mod fields;
 pub mod frame;

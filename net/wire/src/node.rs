@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_model::{Error, Offset, RaftGroupId, Result};
 
 pub use crate::compaction::*;
+pub use crate::conditional::*;
 pub use crate::operations::*;
 pub use crate::security::*;
 pub use crate::transactions::*;
@@ -24,10 +25,16 @@ pub const FEATURE_COMPACTED: u64 = 4;
 pub const FEATURE_TRANSACTIONS: u64 = 8;
 /// The feature bit of a node that knows Activity and ChangeSettings.
 pub const FEATURE_OPERATIONS: u64 = 16;
+/// The feature bit of a node that accepts a Produce request with an expected offset.
+pub const FEATURE_CONDITIONAL_APPEND: u64 = 32;
 
 /// All feature bits of this release.
-pub const FEATURES: u64 =
-    FEATURE_SKIP | FEATURE_SECURITY | FEATURE_COMPACTED | FEATURE_TRANSACTIONS | FEATURE_OPERATIONS;
+pub const FEATURES: u64 = FEATURE_SKIP
+    | FEATURE_SECURITY
+    | FEATURE_COMPACTED
+    | FEATURE_TRANSACTIONS
+    | FEATURE_OPERATIONS
+    | FEATURE_CONDITIONAL_APPEND;
 
 kinds! {
     requests {

@@ -153,8 +153,20 @@ impl Body for TakeReply {
     }
 
     fn get(body: &Bytes) -> Result<TakeReply> {
+        TakeReply::decode_reusing(body, Vec::new())
+    }
+}
+
+impl TakeReply {
+    /// As [`Body::get`], with the memory of an earlier reply's ranges.
+    pub fn decode_reusing(body: &Bytes, mut lent: Vec<LentRecords>) -> Result<TakeReply> {
         let mut reader = Reader::new(body);
-        Ok(TakeReply { group: reader.read()?, lent: reader.read()?, batches: reader.tail() })
+        let group = reader.read()?;
+        lent.clear();
+        for _ in 0..reader.read::<u32>()? {
+            lent.push(reader.read()?);
+        }
+        Ok(TakeReply { group, lent, batches: reader.tail() })
     }
 }
 

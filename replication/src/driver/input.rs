@@ -120,6 +120,9 @@ impl Driver {
             self.counters.messages_dropped += 1;
             return;
         }
+        if message.is_receipt() {
+            return self.record_receipt(&message);
+        }
         let (leader, cause) = (self.leader(), self.cause_of(&message));
         match message.kind() {
             MessageType::MsgAppend
@@ -190,6 +193,7 @@ impl Driver {
     /// longer count.
     pub fn report_disconnected(&mut self, to: ReplicaId) {
         self.responses.forget(to);
+        self.receipts.forget(to);
         self.report_unreachable(to);
     }
 

@@ -98,6 +98,7 @@ impl Driver {
             let message = self.mark_if_quiesced(message);
             message.split(self.config.message_bytes_max, &mut parts);
         }
+        self.send_receipt(&parts);
         self.counters.messages_held += self.in_flight.send(parts, at_once);
     }
 

@@ -6,3 +6,4 @@ mod common;
 mod log;
 mod members;
 mod protocol;
+mod receipts;

@@ -11,6 +11,7 @@
 //! - `queue` adds a queue and its workers.
 //! - `compaction` adds a compacted topic, its clients and backups.
 //! - `transactions` adds a topic with transactional producers, and restores its backups. `backup` takes them.
+//! - `sequenced` adds a topic with memory acks or conditional appends, written through `native_client`.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
 //! - [`scale`] measures the cost of a very large cluster, without faults or seeds.
@@ -28,6 +29,7 @@ mod extra_topic;
 pub mod fault;
 mod group;
 mod member;
+mod native_client;
 mod operator;
 mod partition_client;
 pub mod plan;
@@ -38,6 +40,7 @@ mod resume_file;
 pub mod run;
 pub mod scale;
 mod security;
+mod sequenced;
 pub mod shrink;
 mod sim_node;
 mod targeted;
@@ -46,6 +49,7 @@ mod transactions;
 mod verify;
 
 pub use compaction::CompactionPlan;
+pub use sequenced::Writers;
 pub use transactions::TransactionPlan;
 
 use std::time::Duration;

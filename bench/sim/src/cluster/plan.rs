@@ -3,6 +3,7 @@
 
 use super::compaction::{self, CompactionPlan};
 use super::fault::{ClusterFault, FaultKind, Target};
+use super::sequenced::{self, Writers};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
 use super::transactions::{self, TransactionPlan};
@@ -14,7 +15,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The seeds that must find the injected bugs. They never draw a scenario with compaction or transactions.
+/// The seeds that must find the injected bugs. They never draw a scenario with an additional topic.
 const INJECTED_BUG_SEEDS: u64 = 1_000;
 /// The maximum number of faults per seed.
 const FAULTS_MAX: u64 = 8;
@@ -84,7 +85,10 @@ const MIXES: [ClusterScenario; 7] = [
 
 /// All scenarios, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
-    basic_scenarios().chain(&compaction::SCENARIOS).chain(&transactions::SCENARIOS)
+    basic_scenarios()
+        .chain(&compaction::SCENARIOS)
+        .chain(&transactions::SCENARIOS)
+        .chain(&sequenced::SCENARIOS)
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -100,6 +104,9 @@ impl ClusterScenario {
         }
         if seed > INJECTED_BUG_SEEDS && rng.one_in(4) {
             return &transactions::SCENARIOS[rng.index(transactions::SCENARIOS.len())];
+        }
+        if seed > INJECTED_BUG_SEEDS && rng.one_in(6) {
+            return &sequenced::SCENARIOS[rng.index(sequenced::SCENARIOS.len())];
         }
         let count = basic_scenarios().count() as u64;
         // The last scenario has a draw of its own, so that the seeds which do not get it keep their scenario.
@@ -203,6 +210,8 @@ pub struct ClusterPlan {
     pub compaction: Option<CompactionPlan>,
     /// The parameters of an additional topic with transactions.
     pub transactions: Option<TransactionPlan>,
+    /// The writers of an additional topic that allows memory acks.
+    pub sequenced: Option<Writers>,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,
     /// Invariants that are known to be violated, and are ignored.
@@ -250,6 +259,7 @@ impl ClusterPlan {
             has_security: false,
             compaction: None,
             transactions: None,
+            sequenced: None,
             faults,
             except: Vec::new(),
         };

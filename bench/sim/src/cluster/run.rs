@@ -10,6 +10,7 @@ use super::operator::Operator;
 use super::plan::ClusterPlan;
 use super::producer::{Producer, Progress};
 use super::queue::Queue;
+use super::sequenced::SequencedTopic;
 use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::transactions::TransactionalTopic;
@@ -181,6 +182,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let tenants = security::begin(context).await;
     let compacted = CompactedTopic::begin(context).await;
     let transactional = TransactionalTopic::begin(context).await;
+    let sequenced = SequencedTopic::begin(context).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }
@@ -190,6 +192,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let mut clients = begin_clients(context);
     let steady = clients.clone();
     clients.extend(tenants);
+    clients.extend(sequenced.iter().flat_map(|topic| topic.progress.clone()));
     clients.extend(transactional.iter().flat_map(|topic| topic.progress.clone()));
     clients.extend(compacted.as_ref().and_then(|topic| topic.progress()));
     if context.plan.has_operator {
@@ -230,6 +233,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
         topic.finish().await;
     }
     if let Some(topic) = transactional {
+        topic.finish().await;
+    }
+    if let Some(topic) = sequenced {
         topic.finish().await;
     }
     verify::all_replicas_caught_up(context).await;

@@ -6,7 +6,7 @@ use super::context::ClusterContext;
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
 use super::targeted::targeted;
-use super::{REPLICAS, TOPIC, compaction, sim_node, transactions};
+use super::{REPLICAS, TOPIC, compaction, sequenced, sim_node, transactions};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
 use crate::transport::{NativeClient, Response};
@@ -223,6 +223,7 @@ impl TopologyChanger {
         let topic = match (&self.context.plan.compaction, &self.context.plan.transactions) {
             (Some(_), _) => compaction::TOPIC,
             (_, Some(_)) => transactions::TOPIC,
+            _ if self.context.plan.sequenced.is_some() => sequenced::TOPIC,
             _ => TOPIC,
         };
         let metadata = self

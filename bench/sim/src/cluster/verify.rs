@@ -6,7 +6,7 @@ use super::partition_client::PartitionClient;
 use super::producer::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::sim_node::{self, SimNode};
-use super::{RECOVERY_TIMEOUT, REPLICAS, compaction, queue, security, transactions};
+use super::{RECOVERY_TIMEOUT, REPLICAS, compaction, queue, security, sequenced, transactions};
 use crate::oracle::{FullRead, Health, Invariant, Memory, PartitionKey};
 use crate::payload::FetchedBatches;
 use flumen_io::IoBackend;
@@ -205,7 +205,7 @@ pub(super) async fn topics(
         context.observed.oracle.borrow().topics.live().map(|run| run.name.clone()).collect();
     let is_tracked = |name: &str| {
         !queue::TOPICS.contains(&name)
-            && ![security::TOPIC, compaction::TOPIC, transactions::TOPIC].contains(&name)
+            && ![security::TOPIC, compaction::TOPIC, transactions::TOPIC, sequenced::TOPIC].contains(&name)
     };
     let count = known.keys().filter(|name| is_tracked(name)).count();
     match count == wanted.len() && wanted.iter().all(|name| known.contains_key(name)) {

@@ -111,6 +111,8 @@ pub enum Invariant {
     NoAbortedRead,
     /// The last stable offset never moves back, waits for no finished transaction, and reaches the end after faults end.
     LastStableOffsetAdvances,
+    /// A conditional append is stored at its offset if it was acked, and nowhere if it or one before it was refused.
+    OneWinnerPerOffset,
     /// The simulated process never panics.
     NoPanic,
     /// The same seed gives the same trace.

@@ -6,5 +6,6 @@ mod cluster;
 mod compaction;
 mod descriptors;
 mod oracle;
+mod sequenced;
 mod single_node;
 mod transactions;

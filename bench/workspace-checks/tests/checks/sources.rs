@@ -3,7 +3,10 @@
 use crate::{assert_no_findings, rust};
 use flumen_workspace_checks::rust_text::{functions, without_tests, words};
 
-/// Files outside `engine/io` that may use `unsafe`, each with its reason.
+/// The C library, which takes pointers from its callers. It is not part of a node.
+const C_LIBRARY: &str = "net/client-c/src/";
+
+/// Other files outside `engine/io` that may use `unsafe`, each with its reason.
 const UNSAFE: [(&str, &str); 3] = [
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
@@ -25,7 +28,7 @@ fn is_io_crate(path: &str) -> bool {
 }
 
 fn may_be_unsafe(path: &str) -> bool {
-    is_io_crate(path) || UNSAFE.iter().any(|(file, _)| *file == path)
+    is_io_crate(path) || path.starts_with(C_LIBRARY) || UNSAFE.iter().any(|(file, _)| *file == path)
 }
 
 #[test]
@@ -105,7 +108,8 @@ fn the_exceptions_for_unsafe_are_still_needed() {
 #[test]
 fn every_unsafe_says_why_it_is_sound() {
     let mut findings = Vec::new();
-    for (source, parts) in rust() {
+    // The C library's functions share the contract in its header, and Clippy checks its blocks.
+    for (source, parts) in rust().into_iter().filter(|(source, _)| !source.path.starts_with(C_LIBRARY)) {
         let comments: Vec<&str> = parts.comments.lines().collect();
         for (line, _) in words(&parts.code).filter(|(_, word)| *word == "unsafe") {
             let near = &comments[line.saturating_sub(7)..line];
@@ -122,7 +126,7 @@ fn every_crate_except_engine_io_forbids_unsafe() {
     let root = |path: &str| {
         path.ends_with("src/lib.rs") || path.ends_with("src/main.rs") || path.contains("src/bin/")
     };
-    let excused = |path: &str| path == "engine/io/src/lib.rs";
+    let excused = |path: &str| path == "engine/io/src/lib.rs" || path.starts_with(C_LIBRARY);
     // A crate with a listed exception uses `deny`, so that the one file can allow it.
     let denies = |path: &str| path == "bench/src/lib.rs";
     let mut findings = Vec::new();

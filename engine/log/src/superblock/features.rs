@@ -47,6 +47,8 @@ pub enum Feature {
     /// Several data directories, and shards that were added later. A directory enables it when it gets either, and
     /// a cluster finalizes it before its metadata records either.
     ShardLayout = 32768,
+    /// Topics with `durability=replicated-memory`, and the receipts between their replicas. Finalized like queues.
+    ReplicatedMemory = 65536,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -73,7 +75,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::Compaction as u64
     | Feature::Transactions as u64
     | Feature::LiveSettings as u64
-    | Feature::ShardLayout as u64;
+    | Feature::ShardLayout as u64
+    | Feature::ReplicatedMemory as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -94,6 +97,7 @@ impl Feature {
             Feature::Transactions,
             Feature::LiveSettings,
             Feature::ShardLayout,
+            Feature::ReplicatedMemory,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -118,6 +122,7 @@ impl Feature {
             Feature::Transactions => "transactions",
             Feature::LiveSettings => "live settings",
             Feature::ShardLayout => "added shards and data directories",
+            Feature::ReplicatedMemory => "durability=replicated-memory",
         }
     }
 }

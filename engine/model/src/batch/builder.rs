@@ -137,6 +137,13 @@ impl BatchBuilder {
         batch.freeze()
     }
 
+    /// Like [`BatchBuilder::finish`], and builds the next batch in `spare`. The returned buffer can be a spare once the
+    /// batch is dropped, so a caller with several batches in flight allocates nothing.
+    pub fn finish_and_swap(&mut self, mut spare: BytesMut) -> (Bytes, BytesMut) {
+        spare.clear();
+        (self.finish(), std::mem::replace(&mut self.open, spare))
+    }
+
     fn begin(&mut self, timestamp: UnixMillis) {
         if self.count > 0 {
             return;

@@ -95,6 +95,10 @@ pub fn check_name(noun: &str, name: &str) -> Result<()> {
     ))
 }
 
+/// The `durability` that acknowledges from the memory of all three replicas. [`Durability`] cannot get a variant
+/// for it, because released programs match on that type.
+pub const REPLICATED_MEMORY: &str = "replicated-memory";
+
 /// When an append to a topic is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Durability {
@@ -165,12 +169,17 @@ impl TopicSettings {
         self.value(Key::MaxMessageBytes, Some(limits)) as usize
     }
 
-    /// `durability`: when an append is acknowledged.
+    /// `durability`: when a sole replica acknowledges an append. It treats [`REPLICATED_MEMORY`] as the default.
     pub fn durability(&self) -> Durability {
         match self.value(Key::Durability, None) {
-            0 => Durability::QuorumDurable,
-            _ => Durability::QuorumMemory,
+            1 => Durability::QuorumMemory,
+            _ => Durability::QuorumDurable,
         }
+    }
+
+    /// Whether `durability` is [`REPLICATED_MEMORY`], which release 0.1.0 cannot read.
+    pub fn is_replicated_memory(&self) -> bool {
+        self.set[Key::Durability as usize] == Some(2)
     }
 
     /// `min.insync.replicas`: the in-sync replicas that an `acks=all` append requires.

@@ -1,8 +1,9 @@
 //! The blocking client, a factory for producers, subscribers and admin clients.
 
-use crate::blocking::{Admin, Producer, RawConnection, Subscriber, TransactionalProducer};
+use crate::blocking::{Admin, Producer, RawConnection, Subscriber, TransactionalProducer, Worker};
 use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
+use crate::core::worker::WorkerSettings;
 use crate::security::Security;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
@@ -100,6 +101,11 @@ impl Client {
     /// An earlier name of [`Client::consumer_group`].
     pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         self.consumer_group(name, topics, settings)
+    }
+
+    /// Creates a worker for a queue. It connects when it first acquires a record.
+    pub fn worker(&self, queue: &str, settings: WorkerSettings) -> Result<Worker> {
+        Worker::new(&self.target, self.settings.clone(), queue, settings)
     }
 
     /// Creates an admin client, which connects on its first request.

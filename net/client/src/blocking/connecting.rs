@@ -23,9 +23,13 @@ impl Connecting {
     /// retry starts with another address.
     pub(crate) fn begin(address: &str, silent: usize) -> Result<Connecting> {
         let found = address.to_socket_addrs().map_err(|error| failed("resolve the address for", &error))?;
+        Connecting::to_any(address, found.collect(), silent)
+    }
+
+    /// Like [`Connecting::begin`], for a name that is resolved already.
+    pub(crate) fn to_any(address: &str, mut found: Vec<SocketAddr>, silent: usize) -> Result<Connecting> {
         let none =
             Error::new(Code::InvalidRequest, format!("{address} resolves to no address; use host:port"));
-        let mut found: Vec<_> = found.collect();
         let first = silent % found.len().max(1);
         found.rotate_left(first);
         Connecting::first_of(found.into_iter(), none)

@@ -3,13 +3,14 @@
 
 mod admin;
 mod client;
-mod connecting;
+pub(crate) mod connecting;
 mod driver;
 mod producer;
 mod raw;
-mod socket;
+pub(crate) mod socket;
 mod subscriber;
 mod transactional;
+mod worker;
 
 pub use admin::Admin;
 pub use client::Client;
@@ -19,3 +20,4 @@ pub use raw::RawConnection;
 pub use subscriber::Subscriber;
 
 pub use transactional::TransactionalProducer;
+pub use worker::{Job, Worker};

@@ -1,7 +1,7 @@
 //! The blocking producer. It does all its work during calls, on the caller's thread.
 
 use crate::blocking::driver::Driver;
-use crate::core::producer::{Done, ProducerEngine, ProducerSettings, RecordRef};
+use crate::core::producer::{Done, ProducerEngine, ProducerSettings, RecordRef, borrow_all};
 use crate::record::{NewRecord, RecordMetadata};
 use crate::settings::Settings;
 use crate::target::Target;
@@ -72,6 +72,40 @@ impl Producer {
     /// serviced after about a batch of records, and during all other calls. Call [`Producer::next_completed`]
     /// regularly for the results: they accumulate until then.
     pub fn send(&mut self, record: &NewRecord) -> Result<Ticket> {
+        self.make_room(std::slice::from_ref(record));
+        Ok(Ticket(self.begin_owned(record)))
+    }
+
+    /// Like [`Producer::send`], for a [conditional append](crate#conditional-appends) of records of one partition. The
+    /// result is the location of the first.
+    pub fn send_at(&mut self, records: &[NewRecord], expected: Offset) -> Result<Ticket> {
+        self.make_room(records);
+        self.last_tag += 1;
+        let (tag, now) = (self.last_tag, self.driver.now());
+        borrow_all(records, wall_clock(), |records| {
+            self.driver.engine().send_at(records, expected, tag, now)
+        })?;
+        Ok(Ticket(tag))
+    }
+
+    /// Makes a [conditional append](crate#conditional-appends), and waits for its result. The caller sees a failure at
+    /// once, so it needs no [`Producer::resume`].
+    pub fn append_at(&mut self, records: &[NewRecord], expected: Offset) -> Result<RecordMetadata> {
+        let Ticket(tag) = self.send_at(records, expected)?;
+        let result = self.wait_for(tag);
+        if let Some(partition) = records[0].partition {
+            self.resume(&records[0].topic, partition.0);
+        }
+        result
+    }
+
+    /// Accepts records for a partition again after a conditional append has failed.
+    pub fn resume(&mut self, topic: &str, partition: u32) {
+        self.driver.engine().resume(topic, PartitionNumber(partition));
+    }
+
+    /// Services the sockets if that is due, and waits while the buffer is full.
+    fn make_room(&mut self, records: &[NewRecord]) {
         if self.gathered_bytes >= self.batch_bytes {
             self.gathered_bytes = 0;
             self.driver.turn();
@@ -84,8 +118,9 @@ impl Producer {
                 engine.has_room().then_some(())
             });
         }
-        self.gathered_bytes += RECORD_BYTES_MIN + record.value.as_ref().map_or(0, |value| value.len());
-        Ok(Ticket(self.begin_owned(record)))
+        for record in records {
+            self.gathered_bytes += RECORD_BYTES_MIN + record.value.as_ref().map_or(0, |value| value.len());
+        }
     }
 
     /// Sends all buffered records and waits until each is acked or has failed.
@@ -113,16 +148,7 @@ impl Producer {
     }
 
     fn begin_owned(&mut self, record: &NewRecord) -> u64 {
-        let headers: Vec<_> =
-            record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
-        self.begin(&RecordRef {
-            topic: &record.topic,
-            partition: record.partition,
-            timestamp: record.timestamp.unwrap_or_else(wall_clock),
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &headers,
-        })
+        self.begin(&record.borrow(&record.borrow_headers(), wall_clock))
     }
 
     fn begin(&mut self, record: &RecordRef<'_>) -> u64 {

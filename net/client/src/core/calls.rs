@@ -283,7 +283,7 @@ pub(crate) fn expired(what: &str, last: Option<&Error>) -> Error {
 }
 
 /// The error in the body of a response of any kind.
-fn refusal(body: &Bytes) -> Option<Error> {
+pub(crate) fn refusal(body: &Bytes) -> Option<Error> {
     match body.starts_with(&[0, 0]) {
         true => None,
         // Errors have the same encoding for all request kinds.

@@ -143,8 +143,13 @@ impl Connection {
         address: Option<&str>,
         now: Moment,
     ) -> Result<Connection> {
-        let hello =
-            HelloRequest { features: FEATURE_SKIP | FEATURE_COMPACTED | FEATURE_TRANSACTIONS, ..hello };
+        let hello = HelloRequest {
+            features: FEATURE_SKIP
+                | FEATURE_COMPACTED
+                | FEATURE_TRANSACTIONS
+                | node::FEATURE_CONDITIONAL_APPEND,
+            ..hello
+        };
         match security.is_enabled() {
             true => Connection::open_secure(&hello, security, address, now),
             false => Connection::greet(&hello),
@@ -280,6 +285,31 @@ impl Connection {
         encode_produce_header(correlation, raft_group, acks, batch.len(), self.outgoing.pack());
         self.outgoing.push(batch);
         correlation
+    }
+
+    /// Like [`Connection::send_batch`], for a conditional append.
+    pub(crate) fn send_batch_at(
+        &mut self,
+        raft_group: RaftGroupId,
+        expected: Offset,
+        batch: Bytes,
+    ) -> Result<u32> {
+        if self.hello.as_ref().is_none_or(|hello| hello.features & node::FEATURE_CONDITIONAL_APPEND == 0) {
+            return Err(Error::new(
+                Code::Unsupported,
+                "the node does not support conditional appends; upgrade all nodes",
+            ));
+        }
+        let correlation = self.note_batch(Acks::Quorum);
+        node::encode_conditional_produce_header(
+            correlation,
+            raft_group,
+            expected,
+            batch.len(),
+            self.outgoing.pack(),
+        );
+        self.outgoing.push(batch);
+        Ok(correlation)
     }
 
     /// Like [`Connection::send_batch`], for a caller that writes the batch itself: `header` is set to the

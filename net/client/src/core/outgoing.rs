@@ -7,6 +7,8 @@ use std::io::IoSlice;
 
 /// A smaller slice is cheaper to copy than to send separately.
 const COPY_BYTES_MAX: usize = 1024;
+/// Space for the frame headers of all large batches in one write.
+const HEADERS_BYTES: usize = 4096;
 
 /// A queue of bytes. Read it as a [`Buf`]; [`Buf::chunks_vectored`] returns all of it at once.
 #[derive(Debug, Default)]
@@ -72,6 +74,10 @@ impl Buf for Outgoing {
                 return;
             }
             self.slices.pop_front();
+            if self.slices.is_empty() {
+                // No slice refers to the buffer now, so this reuses it.
+                self.pack.reserve(HEADERS_BYTES);
+            }
         }
         self.pack.advance(bytes);
     }

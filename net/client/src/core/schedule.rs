@@ -1,51 +1,63 @@
 //! A schedule of keys by due time. Each key appears once, at the earliest time that was requested.
 
 use crate::core::moment::Moment;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 
-/// Keys ordered by due time.
+/// Keys ordered by due time. Scheduling a known key allocates nothing.
 #[derive(Debug)]
 pub(crate) struct Schedule<K> {
-    by_moment: BTreeSet<(Moment, K)>,
-    moments: BTreeMap<K, Moment>,
+    /// An entry that differs from `moments` is outdated. The first never is.
+    by_moment: BinaryHeap<Reverse<(Moment, K)>>,
+    moments: BTreeMap<K, Option<Moment>>,
 }
 
-impl<K> Default for Schedule<K> {
+impl<K: Ord> Default for Schedule<K> {
     fn default() -> Schedule<K> {
-        Schedule { by_moment: BTreeSet::new(), moments: BTreeMap::new() }
+        Schedule { by_moment: BinaryHeap::new(), moments: BTreeMap::new() }
     }
 }
 
 impl<K: Copy + Ord> Schedule<K> {
     pub(crate) fn schedule(&mut self, key: K, at: Moment) {
-        match self.moments.get(&key) {
-            Some(scheduled) if *scheduled <= at => return,
-            Some(scheduled) => self.by_moment.remove(&(*scheduled, key)),
-            None => false,
-        };
-        self.moments.insert(key, at);
-        self.by_moment.insert((at, key));
+        let scheduled = self.moments.entry(key).or_default();
+        if scheduled.is_some_and(|scheduled| scheduled <= at) {
+            return;
+        }
+        *scheduled = Some(at);
+        self.by_moment.push(Reverse((at, key)));
+        if self.by_moment.len() > 2 * self.moments.len() {
+            self.by_moment.clear();
+            self.by_moment.extend(self.moments.iter().filter_map(|(key, at)| Some(Reverse(((*at)?, *key)))));
+        }
     }
 
     pub(crate) fn remove(&mut self, key: K) {
-        if let Some(at) = self.moments.remove(&key) {
-            self.by_moment.remove(&(at, key));
-        }
+        self.moments.remove(&key);
+        self.drop_outdated();
     }
 
     /// Removes and returns a key that is due.
     pub(crate) fn take_due(&mut self, now: Moment) -> Option<K> {
-        let (at, key) = *self.by_moment.first()?;
-        if at > now {
-            return None;
-        }
-        self.remove(key);
+        let Reverse((_, key)) = *self.by_moment.peek().filter(|Reverse((at, _))| *at <= now)?;
+        self.moments.insert(key, None);
+        self.drop_outdated();
         Some(key)
     }
 
     /// The earliest due time.
     pub(crate) fn first(&self) -> Option<Moment> {
-        self.by_moment.first().map(|(at, _)| *at)
+        self.by_moment.peek().map(|Reverse((at, _))| *at)
+    }
+
+    fn drop_outdated(&mut self) {
+        while self
+            .by_moment
+            .peek()
+            .is_some_and(|Reverse((at, key))| self.moments.get(key) != Some(&Some(*at)))
+        {
+            self.by_moment.pop();
+        }
     }
 }
 

@@ -246,6 +246,22 @@ impl Session {
         link.for_request(now)
     }
 
+    /// Sends a request if its shard is connected, and returns its correlation id; `Reply` or `Down` follows. Unlike a
+    /// call it allocates nothing, and is not retried.
+    pub(crate) fn send_once<R: Request>(&mut self, request: &R, place: Endpoint, now: Moment) -> Option<u32> {
+        let connection = self.links.get_mut(&place)?.for_request(now)?;
+        connection.check_has(R::KIND).and_then(|()| connection.send(request)).ok()
+    }
+
+    pub(crate) fn has_unsent_bytes(&self) -> bool {
+        self.links.values().filter_map(Link::connection).any(|connection| connection.unsent_bytes() > 0)
+    }
+
+    /// What keeps requests from reaching their leaders, if anything.
+    pub(crate) fn connection_error(&self) -> Option<&Error> {
+        self.missing_leader().or_else(|| self.links.values().find_map(Link::blocking_error))
+    }
+
     /// Starts a call; `CallCompleted` follows.
     pub(crate) fn call<R: Request + Send + 'static>(
         &mut self,

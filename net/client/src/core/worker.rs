@@ -2,7 +2,7 @@
 //! leader of the queue's partitions. Acknowledgements use a separate connection, so they never wait behind a
 //! long poll. Records that the application does not fetch soon are returned to the queue for other workers.
 
-use crate::core::calls::{CallId, OnLoss, Route};
+use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::routes::Lookup;
@@ -11,9 +11,10 @@ use crate::core::subscriber::open;
 use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
+use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
-use flumen_wire::{SettleRequest, Settlement, TakeReply, TakeRequest, Verdict, decode_reply};
-use std::collections::{BTreeMap, VecDeque};
+use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +60,32 @@ enum Presence {
     MissingSince(Moment),
 }
 
+/// An acquire request without a response.
+#[derive(Debug)]
+struct InFlight {
+    id: RequestId,
+    place: Endpoint,
+    /// A response that is read after this time has waited in its socket for too long.
+    stale_at: Moment,
+}
+
+/// A request is a call, which allocates, only while its leader is not connected or has refused the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequestId {
+    Call(CallId),
+    Correlation(Endpoint, u32),
+}
+
+/// Memory that each request and response reuses.
+#[derive(Debug, Default)]
+struct Scratch {
+    /// Each partition's leader, position in the rotation and Raft group.
+    leaders: Vec<(Endpoint, usize, RaftGroupId)>,
+    raft_groups: Vec<RaftGroupId>,
+    ranges: Vec<LentRecords>,
+    records: VecDeque<Record>,
+}
+
 /// The sans-I/O engine of a queue worker.
 #[derive(Debug)]
 pub struct WorkerEngine {
@@ -66,8 +93,11 @@ pub struct WorkerEngine {
     queue: Arc<str>,
     worker: u64,
     settings: WorkerSettings,
-    /// Acquire requests without a response, with their endpoints.
-    in_flight: BTreeMap<CallId, Endpoint>,
+    in_flight: Vec<InFlight>,
+    /// The leaders whose last response was a retriable error.
+    refusing: BTreeSet<Endpoint>,
+    scratch: Scratch,
+    pub(crate) spare_headers: open::SpareHeaders,
     /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
     returning: BTreeMap<CallId, RaftGroupId>,
     acquired: VecDeque<Result<AcquiredRecord>>,
@@ -78,7 +108,7 @@ pub struct WorkerEngine {
     retry_at: Moment,
     presence: Presence,
     is_wanted: bool,
-    /// The partition that is scanned first; it rotates with each request.
+    /// Selects the partition that is scanned first. It changes with each request.
     turn: usize,
 }
 
@@ -90,7 +120,10 @@ impl WorkerEngine {
             queue: queue.into(),
             worker,
             settings: own,
-            in_flight: BTreeMap::new(),
+            in_flight: Vec::new(),
+            refusing: BTreeSet::new(),
+            scratch: Scratch::default(),
+            spare_headers: open::SpareHeaders::default(),
             returning: BTreeMap::new(),
             acquired: VecDeque::new(),
             return_at: None,
@@ -106,6 +139,9 @@ impl WorkerEngine {
     pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
         let next = self.acquired.pop_front();
         self.is_wanted = next.is_none();
+        if self.acquired.is_empty() {
+            self.return_at = None;
+        }
         next
     }
 
@@ -125,6 +161,12 @@ impl WorkerEngine {
         acquired.map(|acquired| (acquired.raft_group, acquired.record.offset)).collect()
     }
 
+    /// The next buffered record. No more are requested.
+    pub(crate) fn next_buffered(&mut self) -> Option<Result<AcquiredRecord>> {
+        self.is_wanted = false;
+        self.acquired.pop_front()
+    }
+
     /// Drops the buffered records, returns their offsets, and requests no more.
     pub(crate) fn drain_all(&mut self) -> Vec<(RaftGroupId, Offset)> {
         let all = self.buffered();
@@ -138,39 +180,57 @@ impl WorkerEngine {
             self.refresh_at = now.plus(REFRESH_INTERVAL);
             self.session.routes().invalidate();
         }
-        let queue = self.queue.clone();
-        let raft_groups = match self.session.routes().topic(&queue) {
-            Lookup::Known(topic) => topic.partitions.clone(),
+        let raft_groups = &mut self.scratch.raft_groups;
+        match self.session.routes().topic(&self.queue) {
+            Lookup::Known(topic) => raft_groups.clone_from(&topic.partitions),
             Lookup::Pending => return,
             Lookup::Absent => return self.note_missing(now),
-        };
+        }
         self.presence = Presence::Present;
-        self.turn = (self.turn + 1) % raft_groups.len().max(1);
-        let mut by_place: BTreeMap<Endpoint, Vec<RaftGroupId>> = BTreeMap::new();
-        for raft_group in raft_groups[self.turn..].iter().chain(&raft_groups[..self.turn]) {
+        let first = self.turn % raft_groups.len().max(1);
+        raft_groups.rotate_left(first);
+        let mut leaders = std::mem::take(&mut self.scratch.leaders);
+        leaders.clear();
+        for (position, raft_group) in raft_groups.iter().enumerate() {
             match self.session.routes().endpoint(*raft_group) {
-                Some(place) => by_place.entry(place).or_default().push(*raft_group),
+                Some(place) => leaders.push((place, position, *raft_group)),
                 None => self.session.routes().invalidate(),
             }
         }
+        leaders.sort_unstable();
+        for led in leaders.chunk_by(|one, next| one.0 == next.0) {
+            let (place, raft_groups) = (led[0].0, led.iter().map(|(.., raft_group)| *raft_group));
+            let is_returning =
+                self.returning.values().any(|returning| raft_groups.clone().any(|led| led == *returning));
+            if !is_returning && self.in_flight.iter().all(|request| request.place != place) {
+                self.send_request(place, raft_groups, now);
+            }
+        }
+        self.scratch.leaders = leaders;
+    }
+
+    fn send_request(&mut self, place: Endpoint, raft_groups: impl Iterator<Item = RaftGroupId>, now: Moment) {
         // Shorter than the request timeout of the connection.
         let wait = (self.session.settings().request_timeout / 2).min(REFRESH_INTERVAL);
-        for (place, raft_groups) in by_place {
-            let is_returning = self.returning.values().any(|raft_group| raft_groups.contains(raft_group));
-            if is_returning || self.in_flight.values().any(|in_flight| *in_flight == place) {
-                continue;
-            }
-            let route = Route::Leader { topic: queue.to_string(), raft_group: raft_groups[0] };
-            let request = TakeRequest {
-                groups: raft_groups,
-                worker: self.worker,
-                records_max: self.settings.records_max,
-                bytes_max: self.settings.bytes_max,
-                wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
-            };
-            let call = self.session.call(request, route, OnLoss::Retry, now);
-            self.in_flight.insert(call, place);
-        }
+        let mut request = TakeRequest {
+            groups: std::mem::take(&mut self.scratch.raft_groups),
+            worker: self.worker,
+            records_max: self.settings.records_max,
+            bytes_max: self.settings.bytes_max,
+            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+        };
+        request.groups.clear();
+        request.groups.extend(raft_groups);
+        let sent =
+            if self.refusing.remove(&place) { None } else { self.session.send_once(&request, place, now) };
+        let id = sent.map(|correlation| RequestId::Correlation(place, correlation)).unwrap_or_else(|| {
+            let route = Route::Leader { topic: self.queue.to_string(), raft_group: request.groups[0] };
+            RequestId::Call(self.session.call(request.clone(), route, OnLoss::Retry, now))
+        });
+        self.in_flight.push(InFlight { id, place, stale_at: now.plus(wait + BUFFER_TIMEOUT) });
+        // A fixed stride could always skip the same partitions of a leader.
+        self.turn = self.session.rng().next() as usize;
+        self.scratch.raft_groups = request.groups;
     }
 
     /// Waits for a deleted queue to be recreated, then reports it.
@@ -202,6 +262,11 @@ impl WorkerEngine {
         if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
             return;
         }
+        self.return_buffered(now);
+        self.is_wanted = false;
+    }
+
+    fn return_buffered(&mut self, now: Moment) {
         for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
             let route = Route::Leader { topic: self.queue.to_string(), raft_group };
             let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
@@ -209,12 +274,19 @@ impl WorkerEngine {
             self.returning.insert(self.session.call(request, route, OnLoss::Fail, now), raft_group);
         }
         self.acquired.retain(Result::is_err);
-        (self.return_at, self.is_wanted) = (None, false);
+        self.return_at = None;
     }
 
-    fn note_response(&mut self, result: Result<TakeReply>, now: Moment) {
-        match result.and_then(|reply| self.unpack(reply)) {
+    fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
+        let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
+        let InFlight { place, stale_at, .. } = self.in_flight.swap_remove(index);
+        match result.and_then(|body| self.unpack(&body)) {
+            // The locks may have expired, and other workers may have the records.
+            Ok(()) if now > stale_at => self.return_buffered(now),
             Ok(()) => {}
+            Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
+                self.refusing.insert(place);
+            }
             // The queue was deleted, and perhaps recreated; or the leader does not know of an added partition yet.
             Err(error) if error.code == Code::UnknownTopic => {
                 self.session.routes().invalidate();
@@ -225,28 +297,34 @@ impl WorkerEngine {
     }
 
     /// Decodes a response and buffers the acquired records among those in its batches.
-    fn unpack(&mut self, reply: TakeReply) -> Result<()> {
+    fn unpack(&mut self, body: &Bytes) -> Result<()> {
+        let after_code = body.slice(size_of::<u16>()..);
+        let reply = TakeReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
+        let Scratch { ranges, records, .. } = &mut self.scratch;
+        *ranges = reply.lent;
         let topic = self.session.routes().known(&self.queue);
         let number =
             topic.and_then(|topic| topic.partitions.iter().position(|raft_group| *raft_group == reply.group));
         let number = PartitionNumber(number.unwrap_or(0) as u32);
-        let (Some(first), mut run) = (reply.lent.first().map(|range| range.first), reply.batches) else {
+        let (Some(first), mut run) = (ranges.first().map(|range| range.first), reply.batches) else {
             return Ok(());
         };
         // Release 0.1.0 also hands out offsets that have no record.
         if !run.is_empty() {
             open::check(&run)?;
         }
-        let mut records = VecDeque::new();
+        records.clear();
         while !run.is_empty() {
-            open::open_first(&mut run, first, (&self.queue, number), &mut records)?;
+            open::open_first(&mut run, first, (&self.queue, number), records, &mut self.spare_headers)?;
         }
-        let mut ranges = reply.lent.iter().peekable();
-        for record in records {
+        let mut ranges = ranges.iter().peekable();
+        for record in records.drain(..) {
             while ranges.next_if(|range| range.end <= record.offset).is_some() {}
             if let Some(own) = ranges.peek().filter(|range| range.first <= record.offset) {
                 let deliveries = own.deliveries;
                 self.acquired.push_back(Ok(AcquiredRecord { raft_group: reply.group, record, deliveries }));
+            } else {
+                self.spare_headers.recycle(record);
             }
         }
         Ok(())
@@ -260,17 +338,25 @@ impl Engine for WorkerEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            let (call, result) = match notice {
-                Notice::CallCompleted { call, result } => (call, result),
-                Notice::Refused(error) if is_security_refusal(&error) && self.acquired.is_empty() => {
-                    self.acquired.push_back(Err(error));
-                    continue;
+            match notice {
+                Notice::CallCompleted { call, result } => {
+                    self.returning.remove(&call);
+                    self.note_response(RequestId::Call(call), result, now);
                 }
-                _ => continue,
-            };
-            self.returning.remove(&call);
-            if self.in_flight.remove(&call).is_some() {
-                self.note_response(result.and_then(|body| decode_reply::<TakeRequest>(&body)), now);
+                Notice::Reply { place, correlation, body } => {
+                    self.note_response(
+                        RequestId::Correlation(place, correlation),
+                        refusal(&body).map_or(Ok(body), Err),
+                        now,
+                    );
+                }
+                Notice::Down(place) => self
+                    .in_flight
+                    .retain(|request| request.place != place || matches!(request.id, RequestId::Call(_))),
+                Notice::Refused(error) if is_security_refusal(&error) && self.acquired.is_empty() => {
+                    self.acquired.push_back(Err(error))
+                }
+                _ => {}
             }
         }
         self.return_unfetched(now);

@@ -1,13 +1,13 @@
 //! The async producer. Clones share the records, connections and buffer.
 
 use crate::blocking::wall_clock;
-use crate::core::producer::{ProducerEngine, ProducerSettings, RecordRef};
+use crate::core::producer::{ProducerEngine, ProducerSettings, borrow_all};
 use crate::record::NewRecord;
 use crate::settings::Settings;
 use crate::target::Target;
 use crate::tokio_api::delivery::Delivery;
 use crate::tokio_api::shared::{Owner, Shared, closed};
-use flumen_model::Result;
+use flumen_model::{Offset, PartitionNumber, Result};
 use std::sync::Arc;
 
 /// Sends records. Created by [`Client::producer`](crate::Client::producer).
@@ -28,21 +28,30 @@ impl Producer {
     pub fn send(&self, record: NewRecord) -> Delivery {
         let shared = &self.owner.0;
         let place = shared.update(|engine, waiters, now| {
-            let headers: Vec<_> =
-                record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
-            let record = RecordRef {
-                topic: &record.topic,
-                partition: record.partition,
-                timestamp: record.timestamp.unwrap_or_else(wall_clock),
-                key: record.key.as_deref(),
-                value: record.value.as_deref(),
-                headers: &headers,
-            };
             let place = waiters.reserve();
-            engine.send(&record, place as u64, now);
+            engine.send(&record.borrow(&record.borrow_headers(), wall_clock), place as u64, now);
             place
         });
         Delivery::new(shared.clone(), place)
+    }
+
+    /// Sends records of one partition as a [conditional append](crate#conditional-appends). The future resolves to the
+    /// location of the first. Fails at once, and sends nothing, if they cannot form such an append.
+    pub fn send_at(&self, records: &[NewRecord], expected: Offset) -> Result<Delivery> {
+        let shared = &self.owner.0;
+        let place = borrow_all(records, wall_clock(), |records| {
+            shared.update(|engine, waiters, now| {
+                engine.check_conditional(records, expected)?;
+                let place = waiters.reserve();
+                engine.send_at(records, expected, place as u64, now).map(|()| place)
+            })
+        })?;
+        Ok(Delivery::new(shared.clone(), place))
+    }
+
+    /// Accepts records for a partition again after a conditional append has failed.
+    pub fn resume(&self, topic: &str, partition: u32) {
+        self.owner.0.lock().engine.resume(topic, PartitionNumber(partition));
     }
 
     /// Waits until the buffer has space. This is the backpressure for callers that do not await each record.

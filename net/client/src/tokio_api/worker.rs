@@ -1,6 +1,7 @@
 //! The async queue worker. It acquires records exclusively, and renews their locks automatically until they
 //! are acknowledged or dropped.
 
+use crate::core::acknowledger::{LOCK_MS_DEFAULT, LOCK_REFRESH_INTERVAL, RENEWALS, lock_ms_of};
 use crate::core::admin;
 use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
 use crate::record::Record;
@@ -19,13 +20,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-
-/// The default of `queue.lock.ms`.
-const LOCK_MS_DEFAULT: u64 = 30_000;
-/// The number of renewals per lock duration.
-const RENEWALS: u32 = 3;
-/// How often `queue.lock.ms` is read: the queue can be altered or recreated.
-const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The future that waits for records.
 #[derive(Default)]
@@ -280,9 +274,7 @@ impl LockRenewer {
     }
 
     async fn lock_ms(&self) -> Option<u64> {
-        let settings = self.acknowledger.topic(&self.queue).await.ok()?.settings;
-        let lock = settings.iter().find(|(key, _)| key == "queue.lock.ms");
-        lock.map_or(Some(LOCK_MS_DEFAULT), |(_, value)| value.parse().ok())
+        lock_ms_of(&self.acknowledger.topic(&self.queue).await.ok()?.settings)
     }
 
     /// Renews the locks of all acquired records periodically.

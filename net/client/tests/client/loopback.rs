@@ -2,6 +2,7 @@
 //! and a runtime.
 
 mod blocking;
+mod nonblocking;
 mod security;
 mod several;
 mod tokio_api;

@@ -52,6 +52,7 @@ Each line becomes a record, without its line break (LF or CR LF). Exits once eve
 
 Examples:
   echo hello | flumen produce greetings
+  echo opened | flumen produce ledger --partition 0 --expect-offset 42
   flumen produce orders --file orders.txt --key-separator : --compression zstd")]
 pub(crate) struct ProduceArgs {
     /// The topic.
@@ -62,6 +63,10 @@ pub(crate) struct ProduceArgs {
     /// Produce to this partition [default: chosen by key, or round-robin for records without a key].
     #[arg(short, long, value_name = "P", value_parser = partition)]
     pub(crate) partition: Option<PartitionNumber>,
+    /// Append only if the partition ends at this offset, and stop as soon as another producer writes to it. A
+    /// refusal names the real end, and exits with 73. A topic with several partitions needs --partition.
+    #[arg(long, alias = "expected-offset", value_name = "OFFSET", value_parser = clap::value_parser!(u64).range(..=i64::MAX as u64), conflicts_with_all = ["acks", "skip_too_large"])]
+    pub(crate) expect_offset: Option<u64>,
     /// Split each line into key and value at the first occurrence of this text. \t is a tab, and \x1f is that
     /// byte.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]

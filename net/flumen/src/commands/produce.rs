@@ -13,7 +13,7 @@ use crate::print::{self, OutputFormat, progress, units};
 use flumen_client::blocking::Producer;
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
 use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
-use flumen_model::{Code, Error, Result, ShardId};
+use flumen_model::{Code, Error, Offset, PartitionNumber, Result, ShardId};
 use flumen_wire::TopicMetadata;
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -40,6 +40,9 @@ struct ProduceSummary {
     failed: u64,
     skipped: u64,
     seconds: f64,
+    /// With `--expect-offset`: the end of the partition after the last record, or at the refusal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    end_offset: Option<u64>,
 }
 
 /// The input lines, and the state of the warnings about them.
@@ -140,6 +143,12 @@ impl LineProducer {
         let topic = node_client.topic(&args.topic)?;
         if let Some(number) = args.partition {
             NodeClient::partition(&topic, number)?;
+        } else if args.expect_offset.is_some() && topic.partitions.len() > 1 {
+            let message = format!(
+                "topic {} has several partitions; name the one for --expect-offset with --partition",
+                topic.name
+            );
+            return Err(Error::new(Code::InvalidRequest, message));
         }
         let client = client(servers);
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
@@ -152,7 +161,7 @@ impl LineProducer {
             HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
         };
         let pattern = NewRecord {
-            partition: args.partition,
+            partition: args.partition.or(args.expect_offset.map(|_| PartitionNumber(0))),
             key: args.key.clone().map(Into::into),
             headers: args.header.clone(),
             ..NewRecord::to(args.topic.as_str())
@@ -186,11 +195,12 @@ impl LineProducer {
         record.value =
             (args.null.as_deref().map(str::as_bytes) != Some(value)).then(|| value.to_vec().into());
         let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
-        if bytes > self.safe_record_bytes {
-            self.producer.send_record(&record)?;
-        } else {
-            self.producer.send(&record)?;
-        }
+        match (args.expect_offset.map(|first| Offset(first + self.sent)), bytes > self.safe_record_bytes) {
+            (None, true) => self.producer.send_record(&record).map(drop),
+            (None, false) => self.producer.send(&record).map(drop),
+            (Some(expected), true) => self.producer.append_at(&[record], expected).map(drop),
+            (Some(expected), false) => self.producer.send_at(&[record], expected).map(drop),
+        }?;
         self.sent_bytes += bytes as u64;
         self.sent += 1;
         Ok(())
@@ -272,7 +282,7 @@ impl LineProducer {
                     self.skipped += 1;
                     print::note(&format!("note: skipped {}", error.message));
                 }
-                Err(error) if error.code == Code::BatchTooLarge => {
+                Err(error) if error.code == Code::BatchTooLarge && args.expect_offset.is_none() => {
                     return Err(Error::new(
                         error.code,
                         format!("{}; use --skip-too-large to skip such lines", error.message),
@@ -340,6 +350,10 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -
         failed: producer.failed,
         skipped: producer.skipped,
         seconds: took.as_secs_f64(),
+        end_offset: match producer.first_error.as_ref().or(read.as_ref().err()) {
+            Some(error) => error.end_offset().map(|end| end.0),
+            None => args.expect_offset.filter(|_| producer.sent > 0).map(|first| first + producer.sent),
+        },
     };
     print::note(&summary(&written, args.acks, took));
     if output == OutputFormat::Json {

@@ -10,7 +10,7 @@ use super::units::{
 };
 use crate::config::Config;
 use flumen_model::node::topic::{
-    CLEANUP_POLICY, COMPACTION_KEYS, SETTINGS, Setting, SettingType, includes_compact,
+    CLEANUP_POLICY, COMPACTION_KEYS, REPLICATED_MEMORY, SETTINGS, Setting, SettingType, includes_compact,
 };
 
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
@@ -75,6 +75,9 @@ impl Key {
                 "cannot include compact; set that on each topic, as in `flumen topic create NAME --compact`"
                     .to_owned(),
             ),
+            Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
+                "cannot be {REPLICATED_MEMORY}; set that on each topic, with `--set durability={REPLICATED_MEMORY}`"
+            )),
             Storage::Topic(setting) => {
                 let text = to_plain_number(setting.key, text);
                 // The model's message starts with the setting's name, which the caller also prints.

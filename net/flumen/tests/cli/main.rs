@@ -14,8 +14,10 @@ mod common;
 
 mod audit;
 mod backup;
+mod blocking_worker;
 mod commands;
 mod compacted_reads;
+mod conditional;
 mod consume;
 mod corruption;
 mod descriptors;

@@ -15,6 +15,7 @@ mod growth;
 mod healing;
 mod heartbeats;
 mod lost_offsets;
+mod memory_acks;
 mod nodes;
 mod reassign;
 mod reassignment_log;

@@ -255,6 +255,27 @@ impl<B: IoBackend> NativeClient<B> {
         Ok(self.call(&request).await?.base_offset)
     }
 
+    pub async fn produce_at(
+        &self,
+        raft_group: RaftGroupId,
+        expected: u64,
+        values: &[&str],
+    ) -> Result<Offset> {
+        let batch = batch(values);
+        let body = self.exchange(|correlation, out| {
+            node::encode_conditional_produce_header(
+                correlation,
+                raft_group,
+                Offset(expected),
+                batch.len(),
+                out,
+            );
+            out.extend_from_slice(&batch);
+            Ok(())
+        });
+        Ok(decode_reply::<ProduceRequest>(&body.await.expect("the connection is open"))?.base_offset)
+    }
+
     pub async fn create(&self, name: &str, partitions: u32) -> Vec<RaftGroupId> {
         let request = CreateTopicRequest { name: name.into(), partitions, settings: Vec::new() };
         self.call(&request).await.unwrap();

@@ -38,7 +38,7 @@ use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::transaction_report::{TransactionReport, TransactionSummary};
 use flumen_model::node::transactions::{ProducerEpoch, TransactionNumber};
-use flumen_model::{Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
 use rkyv::from_bytes;
 use rkyv::rancor::Failure;
@@ -122,6 +122,10 @@ impl Codec for Append {
             Acks::None => 0,
             Acks::Leader => 1,
             Acks::Quorum => 2,
+            Acks::Conditional(offset) => {
+                records.push(Bytes::copy_from_slice(&offset.0.to_le_bytes()));
+                3
+            }
         };
         let batches = self.batches.into_iter().map(|(raft_group, batch)| {
             let bytes = batch.len() as u32;
@@ -135,16 +139,18 @@ impl Codec for Append {
     fn decode(from: &RpcFrame) -> Result<Append> {
         let (batches, acks) = unarchive!(AppendDescription, from)?;
         let mut records = from.records.clone();
-        let batch = |(raft_group, bytes)| {
-            Ok((raft_group, BytesMut::from(&split_off_front(&mut records, bytes)?[..])))
-        };
-        let batches = batches.into_iter().map(batch).collect::<Result<_>>()?;
         let acks = match acks {
             0 => Acks::None,
             1 => Acks::Leader,
             2 => Acks::Quorum,
+            3 => Acks::Conditional(Offset(bytes::Buf::get_u64_le(&mut split_off_front(&mut records, 8)?))),
             _ => return Err(malformed()),
         };
+        let batch = |(raft_group, bytes)| {
+            Ok((raft_group, BytesMut::from(&split_off_front(&mut records, bytes)?[..])))
+        };
+        let batches = batches.into_iter().map(batch).collect::<Result<_>>()?;
+
         Ok(Append { batches, acks, received: None })
     }
 }
@@ -167,6 +173,11 @@ impl Codec for AppendsDone {
     fn decode(from: &RpcFrame) -> Result<AppendsDone> {
         let (results, took) = unarchive!(AppendsDoneDescription, from)?;
         let results = results.into_iter().map(|result| {
+            // rkyv does not preserve this code.
+            let result = result.map_err(|error| match error.end_offset() {
+                Some(_) => Error { code: Code::OffsetMismatch, ..error },
+                None => error,
+            });
             result.map(|(base_offset, append_time, log_start)| Appended {
                 base_offset,
                 append_time,

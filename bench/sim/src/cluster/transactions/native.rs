@@ -1,15 +1,15 @@
 //! The shipped client's transactional producer and subscriber.
 
 use super::{KAFKA_WRITERS, PARTITIONS, TOPIC, TransactionalTopic, name_of, record_id};
-use crate::cluster::{REQUEST_TIMEOUT, sim_node};
+
 use crate::oracle::Invariant;
 use crate::oracle::transactions::Fate;
 use crate::rng::{self, Rng};
-use crate::transport::{Driver, SharedEngine, moment};
+use crate::transport::{Driver, moment};
 use flumen_client::core::producer::{ProducerEngine, RecordRef};
-use flumen_client::core::session::Engine;
+
 use flumen_client::core::subscriber::{ConsumedOffsets, Read, SubscriberEngine};
-use flumen_client::{CommitError, Settings, SubscriberSettings, TransactionSettings};
+use flumen_client::{CommitError, SubscriberSettings, TransactionSettings};
 use flumen_io::IoBackend;
 use flumen_model::{Code, PartitionNumber, UnixMillis};
 use std::rc::Rc;
@@ -20,32 +20,18 @@ const WRITER: usize = KAFKA_WRITERS;
 type Producer = Rc<Driver<ProducerEngine>>;
 
 impl TransactionalTopic {
-    fn settings(&self) -> Settings {
-        Settings {
-            seed: self.context.plan.seed,
-            connect_timeout: REQUEST_TIMEOUT,
-            request_timeout: REQUEST_TIMEOUT,
-            delivery_timeout: 2 * REQUEST_TIMEOUT,
-            ..Settings::default()
-        }
-    }
-
-    fn drive<E: Engine>(&self, mut engine: E) -> Rc<Driver<E>> {
-        let servers =
-            Vec::from_iter(self.context.used().map(|node| sim_node::native(node.number).to_string()));
-        engine.session().set_servers(&servers.join(",").parse().expect("the addresses are valid"));
-        Driver::start(&self.context.backend, SharedEngine::new(engine))
-    }
-
     pub(super) async fn write_natively(self: Rc<Self>) {
         let mut rng = rng::stream(self.context.plan.seed, 0xa030);
         while !self.context.is_over() {
             let mut settings = TransactionSettings::new(&name_of(WRITER));
             settings.timeout = Duration::from_millis(self.plan.timeout_ms);
             settings.producer.linger = Duration::from_millis(rng.below(2) * 50);
-            let engine =
-                ProducerEngine::transactional(self.settings(), settings, moment(&self.context.backend));
-            let producer = self.drive(engine.expect("the settings are valid"));
+            let engine = ProducerEngine::transactional(
+                self.context.client_settings(),
+                settings,
+                moment(&self.context.backend),
+            );
+            let producer = self.context.drive(engine.expect("the settings are valid"));
             let mut is_usable =
                 self.outcome(&producer).await.inspect(|()| self.note_initialized(WRITER)).is_ok();
             while is_usable && !self.context.is_over() {
@@ -119,8 +105,8 @@ impl TransactionalTopic {
     }
 
     pub(super) async fn subscribe(self: Rc<Self>) {
-        let subscriber = self.drive(
-            SubscriberEngine::new(self.settings(), SubscriberSettings::default())
+        let subscriber = self.context.drive(
+            SubscriberEngine::new(self.context.client_settings(), SubscriberSettings::default())
                 .expect("the settings are valid"),
         );
         subscriber.act(|engine, _| engine.add_topic(TOPIC));

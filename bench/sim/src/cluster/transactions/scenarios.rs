@@ -18,6 +18,8 @@ pub struct TransactionPlan {
     pub(super) has_backups: bool,
     /// The `delete.retention.ms` of a compacted topic, after which its markers are removed.
     marker_retention_ms: Option<u64>,
+    /// Transactions must wait for disks whatever it is.
+    durability: &'static str,
 }
 
 impl TransactionPlan {
@@ -29,7 +31,11 @@ impl TransactionPlan {
                 ("delete.retention.ms", ms.to_string()),
             ]
         });
-        compaction.into_iter().flatten().chain([("retention.ms", "-1".to_owned())]).collect()
+        compaction
+            .into_iter()
+            .flatten()
+            .chain([("retention.ms", "-1".to_owned()), ("durability", self.durability.to_owned())])
+            .collect()
     }
 }
 
@@ -125,5 +131,6 @@ fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut Transactio
         timeout_ms: [700, 2_000, 6_000][rng.index(3)],
         has_backups: false,
         marker_retention_ms: [None, None, Some(0), Some(1_000)][rng.index(4)],
+        durability: ["quorum-durable", "replicated-memory"][rng.index(2)],
     })
 }

@@ -188,13 +188,13 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "durability",
-        about: "When a produce request is acknowledged: quorum-durable after a majority of the replicas \
-             has the records on stable storage, quorum-memory once they are in memory. quorum-memory \
-             has lower latency but can lose acknowledged records in a crash, and takes effect only for \
-             partitions with one replica.",
+        about: "When a produce request is acknowledged. quorum-durable waits until a majority of the replicas \
+             has the records on stable storage. replicated-memory also accepts the memory of all three \
+             replicas, which survives one crash but not two at once; it can only be set on a topic. \
+             quorum-memory accepts the memory of a partition's only replica, which survives no crash.",
         has_effect: true,
         number: 8,
-        values: Values::OneOf(&["quorum-durable", "quorum-memory"]),
+        values: Values::OneOf(&["quorum-durable", "quorum-memory", super::REPLICATED_MEMORY]),
         default_value: DefaultValue::Fixed(0),
     },
     Setting {

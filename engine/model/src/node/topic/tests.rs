@@ -67,7 +67,7 @@ fn an_invalid_value_is_rejected_with_the_valid_range() {
         ("segment.bytes", "100", "from 262144"),
         ("max.message.bytes", "99999999", "to 16777216"),
         ("message.timestamp.type", "Never", "CreateTime or LogAppendTime"),
-        ("durability", "none", "quorum-durable or quorum-memory"),
+        ("durability", "none", "quorum-memory or replicated-memory"),
     ] {
         let error = TopicSettings::default().altered([("segment.ms", "9"), (key, value)]).unwrap_err();
         assert_eq!(error.code, Code::InvalidSetting);

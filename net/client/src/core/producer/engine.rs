@@ -1,20 +1,23 @@
 //! The producer's engine. It assigns records to per-partition send queues, sends their batches to the
 //! leaders, and reports a result for every record. Within a partition, records keep the order of the calls.
 
+mod admission;
+mod conditional;
 mod transaction;
 
 use crate::core::backoff::Backoff;
-use crate::core::calls::{CallId, OnLoss, Route, expired, is_retriable};
+use crate::core::calls::{CallId, OnLoss, Route, is_retriable};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
+use crate::core::producer::batch_pool::BatchPool;
 use crate::core::producer::flushes::Flushes;
 use crate::core::producer::send_queue::{Finished, Identity, SendQueue};
 use crate::core::producer::settings::ProducerSettings;
-use crate::core::producer::values::{Done, RecordRef};
+use crate::core::producer::values::{Append, Done, RecordRef};
 use crate::core::routes::Lookup;
 use crate::core::schedule::Schedule;
 use crate::core::session::{Engine, Notice, Session};
-use crate::record::{NewRecord, RecordMetadata};
+use crate::record::RecordMetadata;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
@@ -34,13 +37,6 @@ enum Obstacle {
     NotYet,
     /// A permanent error.
     Never(Error),
-}
-
-#[derive(Debug)]
-struct Waiting {
-    record: NewRecord,
-    tag: u64,
-    since: Moment,
 }
 
 /// A send queue and its partition.
@@ -64,14 +60,16 @@ pub struct ProducerEngine {
     schedule: Schedule<RaftGroupId>,
     /// Batches in flight on each shard's connection, in order.
     flights: BTreeMap<Endpoint, VecDeque<(u32, RaftGroupId)>>,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<admission::Waiting>,
+    waiting_bytes: usize,
+    halts: Vec<conditional::Halt>,
     stickies: BTreeMap<Arc<str>, Sticky>,
     identity: Option<Identity>,
     identity_call: Option<CallId>,
     buffered_bytes: usize,
     /// A batch was held back because its connection's send buffer was full.
     congested: bool,
-    next_batch: u64,
+    pool: BatchPool,
     flushes: Flushes,
     /// The number of records accepted, and how many of those are enqueued or complete.
     accepted: u64,
@@ -88,17 +86,20 @@ impl ProducerEngine {
         SendQueue::new(&producer, Backoff::new(&settings), None)?;
         Ok(ProducerEngine {
             session: Session::new(settings)?,
+            // A buffer grows by doubling.
+            pool: BatchPool::new(producer.buffer_bytes_max.saturating_mul(2)),
             settings: producer,
             queues: BTreeMap::new(),
             schedule: Schedule::default(),
             flights: BTreeMap::new(),
             waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            halts: Vec::new(),
             stickies: BTreeMap::new(),
             identity: None,
             identity_call: None,
             buffered_bytes: 0,
             congested: false,
-            next_batch: 0,
             flushes: Flushes::default(),
             accepted: 0,
             enqueued: 0,
@@ -110,21 +111,7 @@ impl ProducerEngine {
     /// Accepts a record; [`ProducerEngine::next_done`] returns its result under `tag`. Call `step`
     /// afterwards.
     pub fn send(&mut self, record: &RecordRef<'_>, tag: u64, now: Moment) {
-        self.accepted += 1;
-        if let Err(error) = self.check_open() {
-            return self.refuse(tag, error);
-        }
-        let enqueued = match self.waiting.is_empty() {
-            true => self.enqueue(record, tag, now),
-            false => Err(Obstacle::NotYet),
-        };
-        match enqueued {
-            Ok(()) => self.enqueued += 1,
-            Err(Obstacle::Never(error)) => self.refuse(tag, error),
-            Err(Obstacle::NotYet) => {
-                self.waiting.push_back(Waiting { record: record.keep(), tag, since: now })
-            }
-        }
+        self.accept(&Append::new(std::slice::from_ref(record), None, tag), now);
     }
 
     /// Sends all buffered records without lingering. `Flushed` is reported when all earlier records have
@@ -144,34 +131,22 @@ impl ProducerEngine {
         self.done.pop_front()
     }
 
-    fn refuse(&mut self, tag: u64, error: Error) {
-        self.fail_transaction(&error);
-        self.enqueued += 1;
-        self.done.push_back(Done::Record { tag, result: Err(self.session.explain(error)) });
+    pub(crate) fn has_done(&self) -> bool {
+        !self.done.is_empty()
     }
 
-    fn enqueue(
-        &mut self,
-        record: &RecordRef<'_>,
-        tag: u64,
-        now: Moment,
-    ) -> std::result::Result<(), Obstacle> {
-        if self.settings.idempotence && self.identity.is_none() {
-            self.session.routes().topic(record.topic);
-            self.request_identity(now);
-            return Err(Obstacle::NotYet);
+    /// Ends the linger of all records, and returns whether all have their results and have left the process.
+    pub(crate) fn drain(&mut self, now: Moment) -> bool {
+        let batches_before = self.pool.next_id;
+        for (raft_group, queue) in &mut self.queues {
+            let id = self.pool.next_id;
+            queue.send_queue.close_batch(&mut self.pool);
+            if self.pool.next_id != id {
+                self.schedule.schedule(*raft_group, now);
+            }
         }
-        if self.buffered_bytes > 0 && self.buffered_bytes + record.bytes() > self.settings.buffer_bytes_max {
-            return Err(Obstacle::NotYet);
-        }
-        let raft_group = self.choose(record)?;
-        let queue = self.queues.get_mut(&raft_group).expect("the chosen partition has a send queue");
-        let batches_before = self.next_batch;
-        let appended = queue.send_queue.append(record, tag, now, &mut self.next_batch);
-        self.flushes.batches_closed(batches_before..self.next_batch);
-        self.buffered_bytes += appended.map_err(Obstacle::Never)?;
-        self.schedule.schedule(raft_group, now);
-        Ok(())
+        self.flushes.batches_closed(batches_before..self.pool.next_id);
+        self.waiting.is_empty() && self.buffered_bytes == 0 && !self.session.has_unsent_bytes()
     }
 
     /// Chooses the partition for a record, creates its send queue if needed, and returns its Raft group.
@@ -362,12 +337,6 @@ impl ProducerEngine {
         refused.into_iter().for_each(|(topic, partition, one)| self.finish(&topic, partition, one));
     }
 
-    fn refuse_waiting(&mut self, error: &Error) {
-        while let Some(waiting) = self.waiting.pop_front() {
-            self.refuse(waiting.tag, error.clone());
-        }
-    }
-
     /// Reports the result of each record in a batch.
     fn finish(&mut self, topic: &Arc<str>, partition: PartitionNumber, finished: Finished) {
         if let Err(error) = &finished.result {
@@ -375,7 +344,8 @@ impl ProducerEngine {
         }
         self.buffered_bytes -= finished.weight;
         self.flushes.batch_finished(finished.batch);
-        for (place, tag) in finished.tags.into_iter().enumerate() {
+        for (place, tag) in finished.memory.tags.iter().enumerate() {
+            let Some(tag) = *tag else { continue };
             let result = finished.result.as_ref().map_err(Error::clone).map(|found| RecordMetadata {
                 topic: topic.clone(),
                 partition,
@@ -384,45 +354,10 @@ impl ProducerEngine {
             });
             self.done.push_back(Done::Record { tag, result });
         }
-    }
-
-    fn enqueue_waiting(&mut self, now: Moment) {
-        let timeout = self.session.settings().delivery_timeout;
-        while let Some(first) = self.waiting.pop_front() {
-            if first.since.plus(timeout) <= now {
-                let why = self.session.timeout_cause(Endpoint::bootstrap(ShardId(0)));
-                let error = expired(
-                    "the record timed out waiting for buffer space or metadata, and was not appended",
-                    why,
-                );
-                self.refuse(first.tag, error);
-                continue;
-            }
-            match self.enqueue_owned(&first.record, first.tag, now) {
-                Ok(()) => self.enqueued += 1,
-                Err(Obstacle::Never(error)) => self.refuse(first.tag, error),
-                Err(Obstacle::NotYet) => return self.waiting.push_front(first),
-            }
+        self.pool.put(finished.memory);
+        if let (true, Err(error)) = (finished.is_conditional, finished.result) {
+            self.halt(topic, partition, &error);
         }
-    }
-
-    fn enqueue_owned(
-        &mut self,
-        record: &NewRecord,
-        tag: u64,
-        now: Moment,
-    ) -> std::result::Result<(), Obstacle> {
-        let headers: Vec<_> =
-            record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
-        let record = RecordRef {
-            topic: &record.topic,
-            partition: record.partition,
-            timestamp: record.timestamp.expect("set when the record was accepted"),
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &headers,
-        };
-        self.enqueue(&record, tag, now)
     }
 
     fn run_schedule(&mut self, now: Moment) {
@@ -466,10 +401,10 @@ impl ProducerEngine {
     /// Sends the queue's next batch, if there is one and its leader is connected.
     fn send_one(&mut self, raft_group: RaftGroupId, now: Moment) -> bool {
         let queue = self.queues.get_mut(&raft_group).expect("a scheduled queue exists");
-        let batches_before = self.next_batch;
-        let offered = queue.send_queue.offer(now, &mut self.next_batch);
-        self.flushes.batches_closed(batches_before..self.next_batch);
-        let Some((place, batch)) = offered else { return false };
+        let batches_before = self.pool.next_id;
+        let offered = queue.send_queue.offer(now, &mut self.pool);
+        self.flushes.batches_closed(batches_before..self.pool.next_id);
+        let Some((place, batch, expected)) = offered else { return false };
         let Some(leader) = self.session.routes().endpoint(raft_group) else {
             self.session.routes().invalidate();
             return false;
@@ -484,11 +419,19 @@ impl ProducerEngine {
             self.congested = true;
             return false;
         }
-        let correlation = connection.send_batch(raft_group, self.settings.acks, batch);
-        let finished = queue.send_queue.sent(place, correlation);
-        if self.settings.acks != Acks::None {
-            self.flights.entry(leader).or_default().push_back((correlation, raft_group));
-        }
+        let sent = match expected {
+            None => Ok(connection.send_batch(raft_group, self.settings.acks, batch)),
+            Some(expected) => connection.send_batch_at(raft_group, expected, batch),
+        };
+        let finished = match sent {
+            Ok(correlation) => {
+                if self.settings.acks != Acks::None {
+                    self.flights.entry(leader).or_default().push_back((correlation, raft_group));
+                }
+                queue.send_queue.sent(place, correlation)
+            }
+            Err(error) => queue.send_queue.on_fatal_error(place, error),
+        };
         if let Some(finished) = finished {
             let (topic, partition) = (queue.topic.clone(), queue.partition);
             self.finish(&topic, partition, finished);
@@ -499,14 +442,14 @@ impl ProducerEngine {
     fn run_flushes(&mut self, now: Moment) {
         if self.flushes.must_close(self.enqueued) {
             self.close_batches(now);
-            self.flushes.closed(self.enqueued, self.next_batch);
+            self.flushes.closed(self.enqueued, self.pool.next_id);
         }
     }
 
     fn close_batches(&mut self, now: Moment) {
-        let batches_before = self.next_batch;
-        self.queues.values_mut().for_each(|queue| queue.send_queue.close_batch(&mut self.next_batch));
-        self.flushes.batches_closed(batches_before..self.next_batch);
+        let batches_before = self.pool.next_id;
+        self.queues.values_mut().for_each(|queue| queue.send_queue.close_batch(&mut self.pool));
+        self.flushes.batches_closed(batches_before..self.pool.next_id);
         self.schedule_all(now);
     }
 }

@@ -1,7 +1,7 @@
 //! Flush tracking. A flush completes when all records accepted before it have their results, regardless of
 //! later sends.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 #[derive(Debug)]
 struct Flush {
@@ -16,7 +16,8 @@ struct Flush {
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
     waiting: Vec<Flush>,
-    open: BTreeSet<u64>,
+    /// Sorted.
+    open: VecDeque<u64>,
 }
 
 impl Flushes {
@@ -25,7 +26,9 @@ impl Flushes {
     }
 
     pub(crate) fn batch_finished(&mut self, batch: u64) {
-        self.open.remove(&batch);
+        if let Ok(index) = self.open.binary_search(&batch) {
+            self.open.remove(index);
+        }
     }
 
     pub(crate) fn batches_closed(&mut self, batches: std::ops::Range<u64>) {
@@ -45,7 +48,7 @@ impl Flushes {
 
     /// The tag of a completed flush.
     pub(crate) fn next_ended(&mut self) -> Option<u64> {
-        let oldest = self.open.first().copied().unwrap_or(u64::MAX);
+        let oldest = self.open.front().copied().unwrap_or(u64::MAX);
         let ended = self.waiting.iter().position(|flush| flush.below.is_some_and(|below| below <= oldest))?;
         Some(self.waiting.remove(ended).tag)
     }

@@ -1,6 +1,7 @@
 //! The producer's core: records go in; batches and per-record results come out. A `SendQueue` keeps one
 //! partition's batches in order, and the engine routes the queues over a session.
 
+mod batch_pool;
 mod engine;
 mod flushes;
 mod send_queue;
@@ -10,4 +11,5 @@ mod values;
 
 pub use engine::ProducerEngine;
 pub use settings::ProducerSettings;
+pub(crate) use values::borrow_all;
 pub use values::{Done, RecordRef};

@@ -14,14 +14,18 @@
 //! - Until the first batch of a producer id is acked, only one batch is in flight: a node accepts an unknown
 //!   producer's first batch with any sequence number, so a later batch must not overtake it.
 //!
+//! A conditional batch is sent alone: after all earlier batches are resolved, and before any later one is sent. If it
+//! fails, the later ones are therefore certainly not appended, even where their offsets would fit.
+//!
 //! No I/O and no routing.
 
 use crate::core::backoff::{Backoff, Rng};
 use crate::core::calls::{expired, is_retriable};
 use crate::core::moment::{Moment, earlier};
+use crate::core::producer::batch_pool::{BatchMemory, BatchPool};
 use crate::core::producer::settings::ProducerSettings;
 use crate::core::producer::stamp::{ahead, restamp};
-use crate::core::producer::values::RecordRef;
+use crate::core::producer::values::Append;
 use bytes::Bytes;
 use flumen_model::batch::{BatchBuilder, Sequence};
 use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -50,7 +54,8 @@ pub(crate) struct AppendLocation {
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) batch: u64,
-    pub(crate) tags: Vec<u64>,
+    pub(crate) memory: BatchMemory,
+    pub(crate) is_conditional: bool,
     /// The buffer bytes that it frees.
     pub(crate) weight: usize,
     pub(crate) result: Result<AppendLocation>,
@@ -65,8 +70,10 @@ struct Batch {
     bytes: Bytes,
     base_sequence: i32,
     records: u32,
-    /// One per record; empty once the result is reported.
-    tags: Vec<u64>,
+    /// Empty once the result is reported.
+    memory: BatchMemory,
+    /// The offset of a conditional batch.
+    expected: Option<Offset>,
     weight: usize,
     created: Moment,
     /// The correlation id, while a response is pending.
@@ -77,6 +84,29 @@ struct Batch {
     is_reported: bool,
 }
 
+impl Batch {
+    fn report(&mut self, result: Result<AppendLocation>) -> Finished {
+        let is_conditional = self.expected.is_some();
+        // Only a mismatch proves that no earlier attempt has succeeded.
+        let result = result.map_err(|error| match error.code {
+            Code::OffsetMismatch | Code::Timeout => error,
+            _ if is_conditional && self.maybe_appended => expired(
+                "the records may or may not have been appended; read the partition at their offset",
+                Some(&error),
+            ),
+            _ => error,
+        });
+        self.is_reported = true;
+        Finished {
+            batch: self.id,
+            memory: std::mem::take(&mut self.memory),
+            is_conditional,
+            weight: self.weight,
+            result,
+        }
+    }
+}
+
 /// The send queue of one partition.
 #[derive(Debug)]
 pub(crate) struct SendQueue {
@@ -85,7 +115,9 @@ pub(crate) struct SendQueue {
     batch_bytes: usize,
     in_flight_max: usize,
     builder: BatchBuilder,
-    tags: Vec<u64>,
+    tags: Vec<Option<u64>>,
+    /// The offset of the open batch, if it is conditional.
+    open_expected: Option<Offset>,
     /// When the first record was added to the open batch.
     open_since: Moment,
     batches: VecDeque<Batch>,
@@ -123,6 +155,7 @@ impl SendQueue {
             // A record that exceeds the batch size gets a batch of its own.
             builder: BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, settings.compression)?,
             tags: Vec::new(),
+            open_expected: None,
             open_since: Moment::default(),
             batches: VecDeque::new(),
             in_flight: 0,
@@ -141,38 +174,37 @@ impl SendQueue {
         })
     }
 
-    /// Adds a record and returns its size in the batch. `next_batch` assigns ids to batches as they are
-    /// closed.
-    pub(crate) fn append(
-        &mut self,
-        record: &RecordRef<'_>,
-        tag: u64,
-        now: Moment,
-        next_batch: &mut u64,
-    ) -> Result<usize> {
-        if !self.builder.is_empty() && self.builder.bytes() + record.bytes() > self.batch_bytes {
-            self.close_open(next_batch);
+    /// Adds records and returns their size in the batch.
+    pub(crate) fn append(&mut self, append: &Append<'_>, now: Moment, pool: &mut BatchPool) -> Result<usize> {
+        let follows =
+            append.expected == self.open_expected.map(|first| first.plus(self.builder.count().into()));
+        if !follows || self.builder.bytes() + append.bytes > self.batch_bytes {
+            self.close_batch(pool);
         }
-        let before = self.builder.bytes();
-        let after = self.builder.append(record.timestamp, record.key, record.value, record.headers)?;
+        let (before, mut tag) = (self.builder.bytes(), Some(append.tag));
+        for record in append.records {
+            // Only a single record can fail here: a conditional append was checked when it was accepted.
+            self.builder.append(record.timestamp, record.key, record.value, record.headers)?;
+            self.tags.push(tag.take());
+        }
         if before == 0 {
-            self.open_since = now;
+            (self.open_since, self.open_expected) = (now, append.expected);
         }
-        self.tags.push(tag);
+        let after = self.builder.bytes();
         if after >= self.batch_bytes {
-            self.close_open(next_batch);
+            self.close_open(pool);
         }
         Ok(after - before)
     }
 
     /// Closes the open batch without lingering.
-    pub(crate) fn close_batch(&mut self, next_batch: &mut u64) {
+    pub(crate) fn close_batch(&mut self, pool: &mut BatchPool) {
         if !self.builder.is_empty() {
-            self.close_open(next_batch);
+            self.close_open(pool);
         }
     }
 
-    fn close_open(&mut self, next_batch: &mut u64) {
+    fn close_open(&mut self, pool: &mut BatchPool) {
         let records = self.builder.count();
         let weight = self.builder.bytes();
         let base_sequence = self.next_sequence;
@@ -181,27 +213,34 @@ impl SendQueue {
             self.builder.set_transactional(identity.is_transactional);
             self.next_sequence = ahead(base_sequence, records);
         }
+        let spare = pool.take();
+        let (bytes, buffer) = self.builder.finish_and_swap(spare.buffer);
         self.batches.push_back(Batch {
-            id: *next_batch,
+            id: pool.next_id,
             number: self.next_number,
-            bytes: self.builder.finish(),
+            bytes,
             base_sequence,
             records,
-            tags: std::mem::take(&mut self.tags),
+            memory: BatchMemory { tags: std::mem::replace(&mut self.tags, spare.tags), buffer },
+            expected: self.open_expected,
             weight,
             created: self.open_since,
             in_flight: None,
             maybe_appended: false,
             is_reported: false,
         });
-        *next_batch += 1;
+        pool.next_id += 1;
         self.next_number += 1;
     }
 
-    /// The next batch to send and its index, if any. Call [`SendQueue::sent`] after sending it.
-    pub(crate) fn offer(&mut self, now: Moment, next_batch: &mut u64) -> Option<(usize, Bytes)> {
-        let index = self.next_index(now, next_batch)?;
-        Some((index, self.batches[index].bytes.clone()))
+    /// The index, bytes and expected offset of the next batch to send. Call [`SendQueue::sent`] after sending it.
+    pub(crate) fn offer(
+        &mut self,
+        now: Moment,
+        pool: &mut BatchPool,
+    ) -> Option<(usize, Bytes, Option<Offset>)> {
+        let index = self.next_index(now, pool)?;
+        Some((index, self.batches[index].bytes.clone(), self.batches[index].expected))
     }
 
     /// Records that the offered batch was sent. With `acks=none` this completes it.
@@ -214,7 +253,7 @@ impl SendQueue {
         None
     }
 
-    fn next_index(&mut self, now: Moment, next_batch: &mut u64) -> Option<usize> {
+    fn next_index(&mut self, now: Moment, pool: &mut BatchPool) -> Option<usize> {
         if now < self.not_before {
             return None;
         }
@@ -227,15 +266,18 @@ impl SendQueue {
                 return None;
             }
         }
-        let window = if self.identity.is_some() && !self.proven { 1 } else { self.in_flight_max };
+        let is_conditional = self.batches.front().is_some_and(|batch| batch.expected.is_some());
+        let window =
+            if is_conditional || (self.identity.is_some() && !self.proven) { 1 } else { self.in_flight_max };
         // The window starts at the oldest unresolved batch and does not just count batches in flight: the
         // node remembers only the latest batches, whether or not their responses arrived.
         let oldest = self.batches.front().map_or(self.next_number, |batch| batch.number);
-        let fits = |number: u64| number - oldest < window as u64;
+        let fits =
+            |number: u64, expected: Option<Offset>| number - oldest < expected.map_or(window as u64, |_| 1);
         match self.batches.iter().position(|batch| batch.in_flight.is_none()) {
-            Some(index) => fits(self.batches[index].number).then_some(index),
-            None if fits(self.next_number) && self.is_open_due(now) => {
-                self.close_open(next_batch);
+            Some(index) => fits(self.batches[index].number, self.batches[index].expected).then_some(index),
+            None if fits(self.next_number, self.open_expected) && self.is_open_due(now) => {
+                self.close_open(pool);
                 Some(self.batches.len() - 1)
             }
             None => None,
@@ -298,6 +340,7 @@ impl SendQueue {
         let Some(index) = index else { return (None, false) };
         self.batches[index].in_flight = None;
         self.in_flight -= 1;
+        let is_in_doubt = self.batches[index].expected.is_some() && self.batches[index].maybe_appended;
         match result {
             Ok(reply) => {
                 let found =
@@ -307,7 +350,12 @@ impl SendQueue {
             Err(error) if error.code == Code::DuplicateSequence => {
                 (self.appended(index, AppendLocation { base_offset: None, append_time: None }), false)
             }
-            Err(error) if is_retriable(&error) || error.code == Code::UnknownTopic => {
+            // A node with a full disk does not look for duplicates, so only a later attempt resolves the doubt.
+            Err(error)
+                if is_retriable(&error)
+                    || error.code == Code::UnknownTopic
+                    || (is_in_doubt && error.code == Code::DiskFull) =>
+            {
                 let misrouted = error.kind() == Kind::NotLeader || error.code == Code::UnknownTopic;
                 self.on_retriable_error(index, error, now, rng);
                 (None, misrouted)
@@ -351,7 +399,8 @@ impl SendQueue {
     /// certainly not appended.
     fn out_of_order(&mut self, index: usize, error: Error) -> Option<Finished> {
         let batch = &mut self.batches[index];
-        batch.maybe_appended = false;
+        // A conditional batch follows only resolved ones, so the error says nothing about its earlier attempts.
+        batch.maybe_appended &= batch.expected.is_some();
         let is_next = index == 0 && !self.gap && batch.base_sequence == self.acked_next;
         if is_next {
             // The node has lost its state for this producer.
@@ -365,7 +414,7 @@ impl SendQueue {
     }
 
     /// Handles an error that is not retriable.
-    fn on_fatal_error(&mut self, index: usize, error: Error) -> Option<Finished> {
+    pub(crate) fn on_fatal_error(&mut self, index: usize, error: Error) -> Option<Finished> {
         if self.identity.is_some() {
             self.gap = true;
             self.needs_identity |= self.batches[index].maybe_appended || error.code == Code::ProducerFenced;
@@ -375,9 +424,8 @@ impl SendQueue {
 
     /// Removes a batch from the queue.
     fn finish(&mut self, index: usize, result: Result<AppendLocation>) -> Option<Finished> {
-        let batch = self.batches.remove(index).expect("the index is in the queue");
-        let finished = Finished { batch: batch.id, tags: batch.tags, weight: batch.weight, result };
-        (!batch.is_reported).then_some(finished)
+        let mut batch = self.batches.remove(index).expect("the index is in the queue");
+        (!batch.is_reported).then(|| batch.report(result))
     }
 
     /// Drops batches that have timed out and are certainly not appended.
@@ -417,7 +465,7 @@ impl SendQueue {
         self.fail_oldest(is_late, || delivery_timeout_error(why.as_ref()), out);
     }
 
-    /// Fails all records, because the nodes refuse the client. As after a timeout, the queue remains usable.
+    /// Fails all records with this error. As after a timeout, the queue remains usable.
     pub(crate) fn refuse(&mut self, error: &Error, out: &mut Vec<Finished>) {
         self.fail_oldest(|_| true, || error.clone(), out);
     }
@@ -437,10 +485,7 @@ impl SendQueue {
             match (is_unresolved, batch.is_reported) {
                 (true, true) => index += 1,
                 (true, false) => {
-                    batch.is_reported = true;
-                    let tags = std::mem::take(&mut batch.tags);
-                    let weight = batch.weight;
-                    out.push(Finished { batch: batch.id, tags, weight, result: Err(error) });
+                    out.push(batch.report(Err(error)));
                     index += 1;
                 }
                 (false, _) => {
@@ -468,8 +513,15 @@ impl SendQueue {
     fn discard_open(&mut self, error: Error) -> Finished {
         let weight = self.builder.bytes();
         self.builder.finish();
+        let memory = BatchMemory { tags: std::mem::take(&mut self.tags), ..BatchMemory::default() };
         // An open batch has no id.
-        Finished { batch: u64::MAX, tags: std::mem::take(&mut self.tags), weight, result: Err(error) }
+        Finished {
+            batch: u64::MAX,
+            memory,
+            is_conditional: self.open_expected.is_some(),
+            weight,
+            result: Err(error),
+        }
     }
 
     /// The next timeout, linger or backoff deadline.

@@ -2,7 +2,7 @@
 
 use crate::record::{Header, NewRecord, RecordMetadata};
 use bytes::Bytes;
-use flumen_model::{PartitionNumber, Result, UnixMillis};
+use flumen_model::{Offset, PartitionNumber, Result, UnixMillis};
 
 /// The maximum overhead of a record in a batch: lengths, deltas and attributes.
 const RECORD_OVERHEAD_BYTES: usize = 32;
@@ -51,6 +51,56 @@ impl RecordRef<'_> {
             headers: self.headers.iter().map(header).collect(),
             timestamp: Some(self.timestamp),
         }
+    }
+}
+
+/// Calls `access` with the records in their borrowed form. Those without a timestamp get `now`.
+pub(crate) fn borrow_all<T>(
+    records: &[NewRecord],
+    now: UnixMillis,
+    access: impl FnOnce(&[RecordRef<'_>]) -> T,
+) -> T {
+    let headers: Vec<_> = records.iter().map(NewRecord::borrow_headers).collect();
+    access(&Vec::from_iter(
+        records.iter().zip(&headers).map(|(record, headers)| record.borrow(headers, || now)),
+    ))
+}
+
+impl NewRecord {
+    pub(crate) fn borrow_headers(&self) -> Vec<(&[u8], Option<&[u8]>)> {
+        self.headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect()
+    }
+
+    pub(crate) fn borrow<'a>(
+        &'a self,
+        headers: &'a [(&'a [u8], Option<&'a [u8]>)],
+        now: impl FnOnce() -> UnixMillis,
+    ) -> RecordRef<'a> {
+        RecordRef {
+            topic: &self.topic,
+            partition: self.partition,
+            timestamp: self.timestamp.unwrap_or_else(now),
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers,
+        }
+    }
+}
+
+/// Records of one partition that go into the same batch, and have one result.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Append<'a> {
+    /// Never empty. Only a conditional append has several.
+    pub(crate) records: &'a [RecordRef<'a>],
+    /// An upper bound on their size in a batch.
+    pub(crate) bytes: usize,
+    pub(crate) expected: Option<Offset>,
+    pub(crate) tag: u64,
+}
+
+impl<'a> Append<'a> {
+    pub(crate) fn new(records: &'a [RecordRef<'a>], expected: Option<Offset>, tag: u64) -> Append<'a> {
+        Append { records, bytes: records.iter().map(RecordRef::bytes).sum(), expected, tag }
     }
 }
 

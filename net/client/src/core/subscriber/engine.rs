@@ -72,6 +72,7 @@ pub struct SubscriberEngine {
     /// The remaining records of the current batch, their partition, and the offset after the batch.
     records: VecDeque<Record>,
     reading: Option<(PartId, Offset)>,
+    pub(crate) spare_headers: open::SpareHeaders,
     errors: VecDeque<Error>,
     member: Option<member::Member>,
     /// The request that registers this reader on the current connection, and the number of other readers when
@@ -104,6 +105,7 @@ impl SubscriberEngine {
             ready: VecDeque::new(),
             records: VecDeque::new(),
             reading: None,
+            spare_headers: open::SpareHeaders::default(),
             errors: VecDeque::new(),
             member: None,
             announced: None,
@@ -273,7 +275,13 @@ impl SubscriberEngine {
             return self.note_gap(id, from, to);
         };
         let from = part.position.expect("a partition with queued batches has a position");
-        let opened = open::open_first(run, from, (&part.topic, part.number), &mut self.records);
+        let opened = open::open_first(
+            run,
+            from,
+            (&part.topic, part.number),
+            &mut self.records,
+            &mut self.spare_headers,
+        );
         let opened = match opened {
             Ok(opened) => opened,
             Err(error) => {

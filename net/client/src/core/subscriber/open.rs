@@ -30,6 +30,26 @@ pub(crate) fn check(run: &Bytes) -> Result<Offset> {
     }
 }
 
+/// The emptied header lists of records that the application only borrowed.
+#[derive(Debug, Default)]
+pub(crate) struct SpareHeaders(Vec<Vec<Header>>);
+
+impl SpareHeaders {
+    pub(crate) fn recycle(&mut self, Record { mut headers, .. }: Record) {
+        if !headers.is_empty() {
+            headers.clear();
+            self.0.push(headers);
+        }
+    }
+
+    fn collect(&mut self, mut headers: impl Iterator<Item = Header>) -> Vec<Header> {
+        let Some(first) = headers.next() else { return Vec::new() };
+        let mut list = self.0.pop().unwrap_or_default();
+        list.extend([first].into_iter().chain(headers));
+        list
+    }
+}
+
 /// The summary of a decoded batch.
 pub(crate) struct Opened {
     /// The offset after the batch.
@@ -49,6 +69,7 @@ pub(crate) fn open_first(
     from: Offset,
     (topic, partition): (&Arc<str>, PartitionNumber),
     out: &mut VecDeque<Record>,
+    spare: &mut SpareHeaders,
 ) -> Result<Opened> {
     let total = BatchView::parse(run).expect("the run was validated on arrival").total_bytes();
     let bytes = run.split_to(total);
@@ -68,6 +89,9 @@ pub(crate) fn open_first(
             continue;
         }
         let share = |part: &[u8]| payload.slice_ref(part);
+        let headers = spare.collect(
+            record.headers.map(|header| Header { key: share(header.key), value: header.value.map(share) }),
+        );
         out.push_back(Record {
             topic: topic.clone(),
             partition,
@@ -75,10 +99,7 @@ pub(crate) fn open_first(
             timestamp: record.timestamp,
             key: record.key.map(share),
             value: record.value.map(share),
-            headers: record
-                .headers
-                .map(|header| Header { key: share(header.key), value: header.value.map(share) })
-                .collect(),
+            headers,
         });
     }
     Ok(opened)

@@ -11,6 +11,10 @@ use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+/// Credit is granted at the latest after this many bytes. A node silently caps a subscription's credit, so half of a
+/// large window might never arrive.
+const GRANT_BYTES_MAX: u32 = 512 * 1024;
+
 /// The phase of a partition's subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -125,11 +129,11 @@ impl PartitionState {
         credit_bytes.saturating_sub(queued).max(1)
     }
 
-    /// Records that `bytes` were read. Returns the credit to grant once that reaches half of the total.
+    /// Records that `bytes` were read. Returns the credit to grant if that is due.
     pub(crate) fn spend(&mut self, bytes: usize, credit_bytes: u32) -> Option<u32> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spent_bytes = self.spent_bytes.saturating_add(bytes);
-        let due = self.spent_bytes >= credit_bytes / 2;
+        let due = self.spent_bytes >= (credit_bytes / 2).min(GRANT_BYTES_MAX);
         due.then(|| std::mem::take(&mut self.spent_bytes))
     }
 }

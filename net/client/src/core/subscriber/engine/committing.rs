@@ -130,6 +130,11 @@ impl SubscriberEngine {
         Ok(Some(id))
     }
 
+    /// Drops the commits that the next one supersedes. They get no result.
+    pub(crate) fn drop_unsent_commits(&mut self) {
+        self.commits.waiting.clear();
+    }
+
     pub(super) fn auto_commit(&mut self, now: Moment) {
         self.commits.ended.retain(|(id, _)| Some(*id) != self.commits.auto_commit);
         self.commits.auto_commit = self.commit(now).ok().flatten();

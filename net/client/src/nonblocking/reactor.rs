@@ -1,0 +1,243 @@
+//! The reactor that runs a handle's engines on the caller's thread, with all their sockets behind one epoll descriptor.
+
+use super::socket::Socket;
+use super::{Client, Resolver};
+use crate::blocking::socket::failed;
+use crate::core::moment::{Moment, earlier};
+use crate::core::session::{Engine, SocketId};
+use bytes::Buf;
+use flumen_model::{Code, Error, Result};
+use rustix::event::Timespec;
+use rustix::event::epoll::{self, CreateFlags, EventData};
+use std::collections::BTreeMap;
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+
+const EVENTS_MAX: usize = 64;
+/// The sockets are read at least this often, even if all calls could do without.
+const READ_INTERVAL: Duration = Duration::from_millis(50);
+/// A longer wait would not fit the milliseconds of `epoll_wait`.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+/// A producer may hold batches back behind this many unsent bytes, so it steps again once they are written.
+const LARGE_WRITE_BYTES: usize = 1024 * 1024;
+
+/// The engines of one handle.
+pub(super) trait Engines {
+    const COUNT: u64;
+
+    fn engine(&mut self, index: u64) -> &mut dyn Engine;
+}
+
+impl<E: Engine> Engines for E {
+    const COUNT: u64 = 1;
+
+    fn engine(&mut self, _: u64) -> &mut dyn Engine {
+        self
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Reactor<E> {
+    pub(super) engines: E,
+    pub(super) epoll: OwnedFd,
+    /// By token: the socket id times the number of engines, plus the engine's index.
+    sockets: BTreeMap<u64, Socket>,
+    resolver: Resolver,
+    busy_poll: Duration,
+    origin: Instant,
+    read_at: Moment,
+    abandoned_connects: usize,
+    process: u32,
+}
+
+impl<E: Engines> Reactor<E> {
+    pub(super) fn new(client: &Client, mut engines: E) -> Result<Reactor<E>> {
+        let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| {
+            Error::new(
+                Code::LimitReached,
+                format!("failed to create an epoll descriptor: {error}; raise the open file limit"),
+            )
+        })?;
+        (0..E::COUNT).for_each(|index| client.target.apply_to(engines.engine(index).session()));
+        Ok(Reactor {
+            engines,
+            epoll,
+            sockets: BTreeMap::new(),
+            resolver: client.resolver.clone(),
+            busy_poll: client.busy_poll,
+            origin: Instant::now(),
+            read_at: Moment::default(),
+            abandoned_connects: 0,
+            process: std::process::id(),
+        })
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        Moment(self.origin.elapsed())
+    }
+
+    /// Whether this is a forked child's copy, whose sockets the parent still uses.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.process != std::process::id()
+    }
+
+    /// The time until the engines must run without an event.
+    pub(super) fn timeout(&mut self) -> Duration {
+        let now = self.now();
+        let lookups = self.sockets.values().filter_map(Socket::deadline).min();
+        let deadline =
+            (0..E::COUNT).map(|index| self.engines.engine(index).deadline(now)).fold(lookups, earlier);
+        deadline.map_or(WAIT_MAX, |deadline| now.until(deadline).min(WAIT_MAX))
+    }
+
+    /// Runs until `ready` returns a value, for at most `wait`.
+    pub(super) fn run<T>(
+        &mut self,
+        wait: Duration,
+        mut ready: impl FnMut(&mut E, Moment) -> Option<T>,
+    ) -> Option<T> {
+        let began = self.catch_up();
+        let (mut now, mut has_read) = (began, false);
+        loop {
+            // A miss may request more, and the step that sends the request may complete something.
+            let found = ready(&mut self.engines, now).or_else(|| {
+                self.step(now);
+                ready(&mut self.engines, now)
+            });
+            if found.is_some() || (has_read && began.until(now) >= wait) {
+                self.write(now);
+                return found;
+            }
+            let (left, spin) = (now.until(began.plus(wait)), now.until(began.plus(self.busy_poll)));
+            let sleep =
+                if left.is_zero() || !spin.is_zero() { Duration::ZERO } else { left.min(self.timeout()) };
+            (now, has_read) = (self.turn(sleep), true);
+        }
+    }
+
+    /// Changes the engines, and sends what results.
+    pub(super) fn update<T>(&mut self, change: impl FnOnce(&mut E, Moment) -> T) -> T {
+        let now = self.catch_up();
+        let result = change(&mut self.engines, now);
+        self.step(now);
+        result
+    }
+
+    /// Reads before any timeout is checked: a response that has waited in its socket is not late. Returns the time.
+    fn catch_up(&mut self) -> Moment {
+        let now = self.now();
+        if self.read_at.until(now) < READ_INTERVAL { now } else { self.turn(Duration::ZERO) }
+    }
+
+    /// Waits for events, handles them, and returns the time.
+    pub(super) fn turn(&mut self, wait: Duration) -> Moment {
+        let mut events = [MaybeUninit::uninit(); EVENTS_MAX];
+        // An interrupted wait counts as a short one.
+        let ready = epoll::wait(&self.epoll, &mut events, Timespec::try_from(wait).ok().as_ref());
+        let now = self.now();
+        self.read_at = now;
+        for event in ready.map(|(ready, _)| ready).unwrap_or_default() {
+            self.on_event(event.data.u64(), now);
+        }
+        let is_late = |socket: &Socket| socket.deadline().is_some_and(|deadline| deadline <= now);
+        while let Some((&token, _)) = self.sockets.iter().find(|(_, socket)| is_late(socket)) {
+            self.on_event(token, now);
+        }
+        self.step(now);
+        now
+    }
+
+    fn step(&mut self, now: Moment) {
+        loop {
+            for index in 0..E::COUNT {
+                self.engines.engine(index).step(now);
+                self.open_and_close(index, now);
+            }
+            if !self.write(now) {
+                return;
+            }
+        }
+    }
+
+    fn open_and_close(&mut self, index: u64, now: Moment) {
+        while let Some(id) = self.engines.engine(index).session().next_given_up() {
+            let socket = self.remove(id.0 * E::COUNT + index);
+            self.abandoned_connects += usize::from(matches!(socket, Some(Socket::Connecting(_))));
+        }
+        while let Some((id, _)) = self.engines.engine(index).session().next_connect(now) {
+            let address = self
+                .engines
+                .engine(index)
+                .session()
+                .address(id)
+                .expect("the session has a bootstrap address");
+            let socket = self
+                .resolver
+                .resolve(&address, now)
+                .and_then(|found| Socket::new(found, &address, self.abandoned_connects));
+            self.insert(id.0 * E::COUNT + index, socket, now);
+        }
+    }
+
+    fn on_event(&mut self, token: u64, now: Moment) {
+        let (session, id) = (self.engines.engine(token % E::COUNT).session(), SocketId(token / E::COUNT));
+        if let Some(socket @ Socket::Connected { .. }) = self.sockets.get(&token) {
+            match session.room(id).map_or(Ok(0), |buffer| socket.read(buffer)) {
+                Ok(0) => {}
+                Ok(bytes) => session.received(id, bytes, now),
+                Err(error) => self.fail(token, error, now),
+            }
+        } else if let (Some(address), Some(socket)) = (session.address(id), self.remove(token)) {
+            self.insert(token, socket.advance(&address, self.abandoned_connects, now), now);
+        }
+    }
+
+    /// Writes the queued bytes, and returns whether the engines must step again.
+    fn write(&mut self, now: Moment) -> bool {
+        let (mut failures, mut has_drained) = (Vec::new(), false);
+        for (&token, socket) in &mut self.sockets {
+            let session = self.engines.engine(token % E::COUNT).session();
+            let Some(out) = session.outgoing(SocketId(token / E::COUNT)) else { continue };
+            let (bytes, interest) = (out.remaining(), socket.interest());
+            let mut written = socket.write(out);
+            if socket.interest() != interest {
+                let modified =
+                    epoll::modify(&self.epoll, &*socket, EventData::new_u64(token), socket.interest());
+                written = written.and(modified.map_err(|error| failed("watch", &error.into())));
+            }
+            has_drained |= bytes >= LARGE_WRITE_BYTES && !out.has_remaining();
+            failures.extend(written.err().map(|error| (token, error)));
+        }
+        failures.into_iter().for_each(|(token, error)| self.fail(token, error, now));
+        has_drained
+    }
+
+    fn insert(&mut self, token: u64, socket: Result<Socket>, now: Moment) {
+        let watched = socket.and_then(|socket| {
+            let added = epoll::add(&self.epoll, &socket, EventData::new_u64(token), socket.interest());
+            added.map(|()| socket).map_err(|error| failed("watch", &error.into()))
+        });
+        let is_connected = match watched {
+            Ok(socket) => matches!(self.sockets.entry(token).or_insert(socket), Socket::Connected { .. }),
+            Err(error) => return self.fail(token, error, now),
+        };
+        if is_connected
+            && !self.engines.engine(token % E::COUNT).session().connected(SocketId(token / E::COUNT), now)
+        {
+            self.remove(token);
+        }
+    }
+
+    fn remove(&mut self, token: u64) -> Option<Socket> {
+        let socket = self.sockets.remove(&token)?;
+        // Closing is not enough while a forked child has a copy of the descriptor.
+        let _ = epoll::delete(&self.epoll, &socket);
+        Some(socket)
+    }
+
+    fn fail(&mut self, token: u64, error: Error, now: Moment) {
+        self.remove(token);
+        self.engines.engine(token % E::COUNT).session().lost(SocketId(token / E::COUNT), error, now);
+    }
+}

@@ -1,0 +1,100 @@
+//! One connection's socket, from name resolution to reads and writes. None of its calls waits.
+
+use super::dns::Lookup;
+use super::resolver::Resolution;
+use crate::blocking::connecting::{ConnectState, Connecting};
+use crate::blocking::socket::{SLICES_MAX, failed, gone};
+use crate::core::moment::Moment;
+use crate::core::outgoing::Outgoing;
+use bytes::Buf;
+use flumen_model::Result;
+use rustix::event::epoll::EventFlags;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg};
+use std::io::IoSlice;
+use std::net::TcpStream;
+use std::os::fd::{AsFd, BorrowedFd};
+
+#[derive(Debug)]
+pub(super) enum Socket {
+    Resolving(Lookup),
+    Connecting(Connecting),
+    Connected { stream: TcpStream, is_full: bool },
+}
+
+impl Socket {
+    /// `abandoned` counts the attempts that timed out, so that each retry starts with another address.
+    pub(super) fn new(resolution: Resolution, address: &str, abandoned: usize) -> Result<Socket> {
+        match resolution {
+            Resolution::Pending(lookup) => Ok(Socket::Resolving(lookup)),
+            Resolution::Done(found) => Connecting::to_any(address, found, abandoned).map(Socket::Connecting),
+        }
+    }
+
+    /// Continues to connect after an event or the deadline. The descriptor may change.
+    pub(super) fn advance(self, address: &str, abandoned: usize, now: Moment) -> Result<Socket> {
+        match self {
+            Socket::Resolving(lookup) => Socket::new(lookup.advance(now)?, address, abandoned),
+            Socket::Connecting(connecting) => Ok(match connecting.check()? {
+                ConnectState::InProgress(connecting) => Socket::Connecting(connecting),
+                ConnectState::Connected(stream) => Socket::Connected { stream, is_full: false },
+            }),
+            connected => Ok(connected),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        if let Socket::Resolving(lookup) = self { Some(lookup.deadline) } else { None }
+    }
+
+    pub(super) fn interest(&self) -> EventFlags {
+        match self {
+            Socket::Connecting(_) => EventFlags::OUT,
+            Socket::Connected { is_full: true, .. } => EventFlags::IN | EventFlags::OUT,
+            _ => EventFlags::IN,
+        }
+    }
+
+    /// Does one read, and returns its size.
+    pub(super) fn read(&self, buffer: &mut [u8]) -> Result<usize> {
+        match recv(self, buffer, RecvFlags::DONTWAIT) {
+            Ok((0, _)) => Err(gone()),
+            Ok((bytes, _)) => Ok(bytes),
+            Err(Errno::AGAIN | Errno::INTR) => Ok(0),
+            Err(error) => Err(failed("read from", &error.into())),
+        }
+    }
+
+    /// Writes as much as the socket accepts.
+    pub(super) fn write(&mut self, out: &mut Outgoing) -> Result<()> {
+        let Socket::Connected { stream, is_full } = self else { return Ok(()) };
+        while out.has_remaining() {
+            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+            let count = out.chunks_vectored(&mut slices);
+            // Unlike a Rust program, a C program dies of SIGPIPE by default.
+            match sendmsg(
+                &*stream,
+                &slices[..count],
+                &mut SendAncillaryBuffer::default(),
+                SendFlags::DONTWAIT | SendFlags::NOSIGNAL,
+            ) {
+                Ok(bytes) => out.advance(bytes),
+                Err(Errno::AGAIN | Errno::INTR) => break,
+                Err(error) => return Err(failed("write to", &error.into())),
+            }
+        }
+        *is_full = out.has_remaining();
+        Ok(())
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Socket::Resolving(lookup) => lookup.socket.as_fd(),
+            Socket::Connecting(Connecting { stream, .. }) | Socket::Connected { stream, .. } => {
+                stream.as_fd()
+            }
+        }
+    }
+}

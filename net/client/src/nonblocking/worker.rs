@@ -1,0 +1,147 @@
+//! The non-blocking queue worker.
+
+use super::Client;
+use super::reactor::{Engines, Reactor};
+use crate::Record;
+use crate::core::acknowledger::{Acknowledger, Lock};
+use crate::core::moment::Moment;
+use crate::core::session::Engine;
+use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings};
+use crate::settings::random;
+use flumen_model::{Error, Offset, PartitionNumber, Result};
+use flumen_wire::Verdict;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::time::Duration;
+
+/// The outcome of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The record was processed, and is removed from the queue.
+    Accept,
+    /// The record is redelivered after this delay, or after the queue's own.
+    Release(Option<Duration>),
+    /// The record can never be processed, and moves to the dead-letter topic.
+    Reject,
+    /// The record was not processed. It is available again at once, and this delivery does not count.
+    PutBack,
+}
+
+/// Acknowledgements have their own connections, so that they never wait behind a long poll.
+#[derive(Debug)]
+struct WorkerEngines {
+    acquirer: WorkerEngine,
+    acknowledger: Acknowledger,
+}
+
+impl WorkerEngines {
+    fn hold(&mut self, AcquiredRecord { raft_group, record, .. }: &AcquiredRecord, now: Moment) {
+        self.acknowledger
+            .hold(Lock { raft_group: *raft_group, partition: record.partition, offset: record.offset }, now);
+    }
+}
+
+impl Engines for WorkerEngines {
+    const COUNT: u64 = 2;
+
+    fn engine(&mut self, index: u64) -> &mut dyn Engine {
+        if index == 0 { &mut self.acquirer } else { &mut self.acknowledger }
+    }
+}
+
+/// Acquires records from a queue without blocking. Its calls renew the locks of all records that it has not acknowledged.
+/// When it is dropped, the node redelivers those.
+#[derive(Debug)]
+pub struct Worker {
+    reactor: Reactor<WorkerEngines>,
+    borrowed: Option<Record>,
+    /// The event loop has yet to learn that the acknowledgements are complete.
+    awaits_flush: bool,
+    has_started: bool,
+}
+
+impl Worker {
+    pub(super) fn new(client: &Client, queue: &str, settings: WorkerSettings) -> Result<Worker> {
+        let id = random();
+        let acquirer = WorkerEngine::new(client.settings.clone(), queue, id, settings)?;
+        let acknowledger = Acknowledger::new(client.settings.clone(), queue, id)?;
+        let reactor = Reactor::new(client, WorkerEngines { acquirer, acknowledger })?;
+        Ok(Worker { reactor, borrowed: None, awaits_flush: false, has_started: false })
+    }
+
+    /// The next record and a lower bound on its delivery count, or `None` after `wait`.
+    pub fn acquire(&mut self, wait: Duration) -> Result<Option<(&Record, u8)>> {
+        self.has_started = true;
+        if let Some(record) = self.borrowed.take() {
+            self.reactor.engines.acquirer.spare_headers.recycle(record);
+        }
+        let acquired = self.reactor.run(wait, |engines, now| {
+            Some(engines.acquirer.next()?.inspect(|acquired| engines.hold(acquired, now)))
+        });
+        Ok(acquired
+            .transpose()?
+            .map(|acquired| (&*self.borrowed.insert(acquired.record), acquired.deliveries)))
+    }
+
+    /// Starts to acknowledge a record. [`Worker::flush`] has the result.
+    pub fn acknowledge(
+        &mut self,
+        partition: PartitionNumber,
+        offset: Offset,
+        outcome: Outcome,
+    ) -> Result<()> {
+        let verdict = match outcome {
+            Outcome::Accept => Verdict::Accept,
+            Outcome::Release(after) => {
+                Verdict::Release(after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1)))
+            }
+            Outcome::Reject => Verdict::Reject,
+            Outcome::PutBack => Verdict::Return,
+        };
+        self.reactor.update(|engines, now| engines.acknowledger.acknowledge(partition, offset, verdict, now))
+    }
+
+    /// Returns whether all acknowledgements are complete within `wait`, or the first that has failed since the last result.
+    pub fn flush(&mut self, wait: Duration) -> Result<bool> {
+        let result = self.reactor.run(wait, |engines, _| engines.acknowledger.take_result());
+        self.awaits_flush = result.is_none();
+        Ok(result.transpose()?.is_some())
+    }
+
+    /// Returns the records that the application has not fetched to the queue, and flushes.
+    pub fn close(&mut self, wait: Duration) -> Result<bool> {
+        while let Some(buffered) = self.reactor.engines.acquirer.next_buffered() {
+            let Ok(acquired) = buffered else { continue };
+            self.reactor.engines.hold(&acquired, self.reactor.now());
+            self.acknowledge(acquired.record.partition, acquired.record.offset, Outcome::PutBack)?;
+        }
+        self.flush(wait)
+    }
+
+    /// Services the connections and renews locks without taking a record.
+    pub fn keep_alive(&mut self) {
+        self.reactor.turn(Duration::ZERO);
+    }
+
+    /// The time after which to call [`Worker::acquire`] even if the descriptor is not readable. Every call can change it.
+    pub fn timeout(&mut self) -> Duration {
+        let WorkerEngines { acquirer, acknowledger } = &self.reactor.engines;
+        let is_flushed = acknowledger.is_idle() && std::mem::take(&mut self.awaits_flush);
+        if is_flushed || acquirer.has_acquired() || !self.has_started {
+            Duration::ZERO
+        } else {
+            self.reactor.timeout()
+        }
+    }
+
+    /// The error that currently keeps the worker from a leader, if any.
+    pub fn connection_error(&mut self) -> Option<Error> {
+        self.reactor.engines.acquirer.session().connection_error().cloned()
+    }
+}
+
+impl AsFd for Worker {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.reactor.epoll.as_fd()
+    }
+}

@@ -1,0 +1,65 @@
+//! Tests of the blocking queue worker, on a real node.
+
+use crate::common::{node, numbers, until};
+use flumen_client::WorkerSettings;
+use flumen_client::blocking::Client;
+use flumen_client::model::Code;
+use std::time::Duration;
+
+const WAIT: Option<Duration> = Some(Duration::from_secs(30));
+
+#[test]
+fn a_worker_accepts_releases_rejects_and_returns_what_it_has_not_fetched() {
+    let (_directory, node) = node();
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    let mut worker = client.worker("q", Default::default()).unwrap();
+    assert_eq!(worker.acquire(WAIT).unwrap_err().code, Code::UnknownTopic);
+    node.ok(&["topic", "create", "q", "--queue", "--partitions", "1"]);
+    node.produce(&["q"], &numbers(0, 4));
+    let [zero, one, two, three] = [(); 4].map(|()| worker.acquire(WAIT).unwrap().unwrap());
+    worker
+        .accept(zero)
+        .and(worker.reject(one))
+        .and(worker.release(two, Some(Duration::ZERO)))
+        .and(worker.put_back(three))
+        .unwrap();
+    drop(worker);
+    let mut next = client.worker("q", Default::default()).unwrap();
+    let mut jobs = Vec::from_iter((0..3).map(|_| next.acquire(WAIT).unwrap().unwrap()));
+    jobs.sort_by_key(|job| job.offset);
+    assert_eq!(
+        Vec::from_iter(jobs.iter().map(|job| (job.offset.0, job.delivery_count()))),
+        [(2, 2), (3, 1), (4, 1)]
+    );
+    next.accept_all(jobs).unwrap();
+    until("the dead letter", || {
+        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"1\n"
+    });
+}
+
+#[test]
+fn a_lock_lasts_as_long_as_its_worker_is_kept_alive() {
+    let (_directory, node) = node();
+    node.ok(&[
+        "topic",
+        "create",
+        "q",
+        "--queue",
+        "--partitions",
+        "1",
+        "--set",
+        "queue.lock.ms=3000",
+        "--set",
+        "queue.retry.ms=0",
+    ]);
+    node.produce(&["q"], "job\n");
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    let [mut slow, mut other] = [(); 2].map(|()| client.worker("q", WorkerSettings::default()).unwrap());
+    let job = slow.acquire(WAIT).unwrap().unwrap();
+    for _ in 0..100 {
+        slow.keep_alive();
+        assert!(other.acquire(Some(Duration::from_millis(50))).unwrap().is_none());
+    }
+    assert_eq!(other.acquire(WAIT).unwrap().unwrap().delivery_count(), 2);
+    assert_eq!(slow.accept(job).unwrap_err().code, Code::NotAcquired);
+}
