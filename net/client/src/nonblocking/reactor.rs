@@ -112,6 +112,10 @@ impl<E: Engines> Reactor<E> {
             let (left, spin) = (now.until(began.plus(wait)), now.until(began.plus(self.busy_poll)));
             let sleep =
                 if left.is_zero() || !spin.is_zero() { Duration::ZERO } else { left.min(self.timeout()) };
+            if has_read && !spin.is_zero() {
+                // On a shared CPU, spinning would starve the threads that the response waits for.
+                std::thread::yield_now();
+            }
             (now, has_read) = (self.turn(sleep), true);
         }
     }
