@@ -65,8 +65,6 @@ enum Presence {
 struct InFlight {
     id: RequestId,
     place: Endpoint,
-    /// A response that is read after this time has waited in its socket for too long.
-    stale_at: Moment,
 }
 
 /// A request is a call, which allocates, only while its leader is not connected or has refused the last one.
@@ -227,7 +225,7 @@ impl WorkerEngine {
             let route = Route::Leader { topic: self.queue.to_string(), raft_group: request.groups[0] };
             RequestId::Call(self.session.call(request.clone(), route, OnLoss::Retry, now))
         });
-        self.in_flight.push(InFlight { id, place, stale_at: now.plus(wait + BUFFER_TIMEOUT) });
+        self.in_flight.push(InFlight { id, place });
         // A fixed stride could always skip the same partitions of a leader.
         self.turn = self.session.rng().next() as usize;
         self.scratch.raft_groups = request.groups;
@@ -262,11 +260,6 @@ impl WorkerEngine {
         if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
             return;
         }
-        self.return_buffered(now);
-        self.is_wanted = false;
-    }
-
-    fn return_buffered(&mut self, now: Moment) {
         for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
             let route = Route::Leader { topic: self.queue.to_string(), raft_group };
             let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
@@ -274,15 +267,13 @@ impl WorkerEngine {
             self.returning.insert(self.session.call(request, route, OnLoss::Fail, now), raft_group);
         }
         self.acquired.retain(Result::is_err);
-        self.return_at = None;
+        (self.return_at, self.is_wanted) = (None, false);
     }
 
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
-        let InFlight { place, stale_at, .. } = self.in_flight.swap_remove(index);
+        let InFlight { place, .. } = self.in_flight.swap_remove(index);
         match result.and_then(|body| self.unpack(&body)) {
-            // The locks may have expired, and other workers may have the records.
-            Ok(()) if now > stale_at => self.return_buffered(now),
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
                 self.refusing.insert(place);

@@ -1,6 +1,6 @@
 //! Tests of the blocking queue worker, on a real node.
 
-use crate::common::{node, numbers, until};
+use crate::common::{node, numbers, send_signal, until};
 use flumen_client::WorkerSettings;
 use flumen_client::blocking::Client;
 use flumen_client::model::Code;
@@ -62,4 +62,20 @@ fn a_lock_lasts_as_long_as_its_worker_is_kept_alive() {
     }
     assert_eq!(other.acquire(WAIT).unwrap().unwrap().delivery_count(), 2);
     assert_eq!(slow.accept(job).unwrap_err().code, Code::NotAcquired);
+}
+
+#[test]
+fn a_worker_that_reads_its_response_late_still_gets_the_record() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "q", "--queue", "--partitions", "1"]);
+    node.produce(&["q"], &numbers(0, 1));
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    let mut worker = client.worker("q", WorkerSettings { records_max: 1, ..Default::default() }).unwrap();
+    let _first = worker.acquire(WAIT).unwrap().unwrap();
+    send_signal(node.pid(), "STOP");
+    assert!(worker.acquire(Some(Duration::ZERO)).unwrap().is_none());
+    send_signal(node.pid(), "CONT");
+    // Longer than a long poll.
+    std::thread::sleep(Duration::from_secs(6));
+    assert!(worker.acquire(Some(Duration::ZERO)).unwrap().is_some());
 }
