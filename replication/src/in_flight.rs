@@ -12,6 +12,7 @@ struct PendingWrite {
     ballot: bool,
     /// The index of its snapshot, if any.
     point: Option<u64>,
+    payload_bytes: usize,
     held: Vec<Message>,
 }
 
@@ -26,13 +27,19 @@ pub(crate) struct InFlightWrites {
 
 impl InFlightWrites {
     /// Adds a Ready that must be durable.
-    pub(crate) fn begin(&mut self, number: u64, ballot: bool, point: Option<u64>) {
-        self.written.push_back(PendingWrite { number, ballot, point, held: Vec::new() });
+    pub(crate) fn begin(&mut self, number: u64, ballot: bool, point: Option<u64>, payload_bytes: usize) {
+        self.written.push_back(PendingWrite { number, ballot, point, payload_bytes, held: Vec::new() });
     }
 
     /// Whether no write is in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.written.is_empty()
+    }
+
+    /// Whether the writes in flight are within these limits.
+    pub(crate) fn is_within(&self, writes: usize, payload_bytes: usize) -> bool {
+        self.written.len() <= writes
+            && self.written.iter().map(|written| written.payload_bytes).sum::<usize>() <= payload_bytes
     }
 
     /// Whether a snapshot is in flight.
@@ -103,8 +110,8 @@ mod tests {
     #[test]
     fn a_followers_message_waits_for_every_write_before_it() {
         let mut in_flight = InFlightWrites::default();
-        in_flight.begin(1, false, None);
-        in_flight.begin(2, false, None);
+        in_flight.begin(1, false, None, 0);
+        in_flight.begin(2, false, None, 0);
         in_flight.send(vec![message(7)], false);
         in_flight.complete(1);
         assert!(!in_flight.has_released());
@@ -115,8 +122,8 @@ mod tests {
     #[test]
     fn a_leaders_message_waits_for_terms_and_votes_only() {
         let mut in_flight = InFlightWrites::default();
-        in_flight.begin(1, true, None);
-        in_flight.begin(2, false, None);
+        in_flight.begin(1, true, None, 0);
+        in_flight.begin(2, false, None, 0);
         in_flight.send(vec![message(7)], true);
         assert!(!in_flight.has_released());
         in_flight.complete(1);

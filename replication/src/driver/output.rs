@@ -74,7 +74,8 @@ impl Driver {
         let new_ballot = std::mem::replace(&mut self.ballot, ballot) != ballot;
         if write.must_sync {
             let point = write.point.as_ref().map(|point| point.index.0);
-            self.in_flight.begin(self.number, new_ballot, point);
+            let payload_bytes = write.entries.iter().map(|entry| entry.data.len()).sum();
+            self.in_flight.begin(self.number, new_ballot, point, payload_bytes);
         } else if self.in_flight.is_empty() {
             // There is nothing to wait for, but Raft must be notified or it would track this Ready forever.
             self.raw.on_persist_ready(self.number);

@@ -1,5 +1,5 @@
-//! Receipts, with which a follower tells its leader that it has entries in memory before they are durable. They never
-//! reach Raft, and commit nothing.
+//! Receipts, with which a follower tells its leader that it has entries in memory before they are durable. They
+//! commit nothing, and only make room in Raft's window of appends in flight.
 //!
 //! An entry of the leader's term that all voters have received survives one crash: the others are a majority, they
 //! accepted it before any later vote, and their writes complete. A mere majority is not enough, because the crashed
@@ -11,6 +11,9 @@ use crate::message::Message;
 
 /// With fewer voters, the survivors of a crash are no majority.
 const VOTERS_MIN: usize = 3;
+/// A follower with more than this waiting for its disk sends no receipts, so that the leader's window closes.
+const PENDING_WRITES_MAX: usize = 1024;
+const PENDING_BYTES_MAX: usize = 4 << 20;
 
 /// The newest receipt of each follower.
 #[derive(Debug, Default)]
@@ -53,6 +56,18 @@ impl Driver {
         {
             self.receipts.forget(from);
             self.receipts.0.push((from, term, index));
+            self.free_window(from, index);
+        }
+    }
+
+    /// Without this, each disk write would allow only one window of memory acks.
+    fn free_window(&mut self, follower: ReplicaId, received: Index) {
+        let last = self.last_index();
+        let Some(progress) = self.raw.raft.mut_prs().get_mut(follower.0) else { return };
+        let was_waiting = progress.is_paused() && progress.next_idx <= last.0;
+        progress.ins.free_to(received.0);
+        if was_waiting {
+            self.raw.raft.send_append(follower.0);
         }
     }
 
@@ -60,6 +75,7 @@ impl Driver {
     pub(super) fn send_receipt(&mut self, messages: &[Message]) {
         if self.sends_receipts
             && !self.in_flight.is_empty()
+            && self.in_flight.is_within(PENDING_WRITES_MAX, PENDING_BYTES_MAX)
             && !self.is_installing()
             && let Some(receipt) = messages.iter().rev().find_map(Message::to_receipt)
         {

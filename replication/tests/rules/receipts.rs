@@ -39,3 +39,27 @@ fn receipts_do_not_count_with_two_voters_or_during_a_membership_change() {
         .expect("no change is pending");
     assert_eq!(received_after(&mut sim, &[2, 3, 1]), None);
 }
+
+#[test]
+fn a_backlog_of_several_windows_is_sent_before_any_write_completes() {
+    let (mut sim, first) = proposed(3);
+    for _ in 0..30 {
+        sim.propose(id(1)).expect("it leads");
+        sim.drain(id(1));
+    }
+    assert_eq!(received_after(&mut sim, &[2, 3, 1].repeat(30)), Some(Index(first.0 + 30)));
+    assert!(sim.driver(1).commit() < first);
+}
+
+#[test]
+fn a_follower_with_a_hanging_disk_is_not_sent_entries_forever() {
+    let (mut sim, _) = proposed(3);
+    for _ in 0..1_200 {
+        sim.propose(id(1)).expect("the other two commit");
+        sim.drain(id(1));
+        received_after(&mut sim, &[2, 3]);
+        (1..=2).for_each(|n| sim.sync(id(n), usize::MAX));
+        received_after(&mut sim, &[1]);
+    }
+    assert!((1_024..1_040).contains(&sim.driver(3).last_index().0));
+}

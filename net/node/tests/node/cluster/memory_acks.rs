@@ -78,6 +78,19 @@ fn only_the_new_setting_acks_from_memory_and_only_with_all_three_replicas() {
 }
 
 #[test]
+fn memory_acks_continue_through_a_disk_stall() {
+    each(2, |nodes| async move {
+        let (_, client, partition) = nodes.leader_with("replicated-memory").await;
+        let one_by_one = async {
+            for offset in 1..=30 {
+                assert_eq!(client.produce(partition, &["v"]).await, Ok(Offset(offset)));
+            }
+        };
+        assert!(!nodes.waits_for_disks(one_by_one).await.0);
+    });
+}
+
+#[test]
 fn a_sole_replica_waits_for_its_disk() {
     each_unstarted(1, |nodes| async move {
         nodes.grow_to(1).await;
