@@ -1,13 +1,14 @@
 //! `Access`: a connection's session, bound to the core that serves it.
 
 use crate::node::NodeSecurity;
+use crate::observed::Refusal;
 use crate::session::{Session, not_admitted, user_deleted};
 use flumen_engine::Shard;
 use flumen_engine::security::SecurityTables;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::Result;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
 use flumen_model::security::{ANONYMOUS, SecurityMode};
+use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -92,7 +93,7 @@ impl<B: IoBackend> Access<B> {
     /// expired session is not closed here: Kafka clients re-authenticate only when they send their next request.
     ///
     /// # Errors
-    /// `AuthenticationFailed` or `Busy`, after which the connection must be closed.
+    /// `AuthenticationFailed`, `Timeout` or `Busy`, after which the connection must be closed.
     pub fn check_session(&self) -> Result<()> {
         let check = |session: &mut Session, tables: &SecurityTables| {
             let (now, mode) = (self.now(), session.refresh(tables));
@@ -102,6 +103,15 @@ impl<B: IoBackend> Access<B> {
             let login_timeout = Duration::from_millis(self.shard.limits().handshake_ms_max);
             let is_past_login = session.is_in_use || now.since(session.opened) > login_timeout;
             match (session.missing_requirement(), mode) {
+                // A client that was only slow must retry, where a refusal would fail its records.
+                (Some(Refusal::NotLoggedIn), SecurityMode::Enforce)
+                    if is_past_login && !session.is_in_use =>
+                {
+                    let message = format!(
+                        "this node requires a login within {login_timeout:?}; reconnect, or raise limits.handshake_ms_max"
+                    );
+                    return Err(Error::new(Code::Timeout, message));
+                }
                 (Some(refusal), SecurityMode::Enforce) if is_past_login => {
                     return Err(not_admitted(&refusal));
                 }

@@ -195,8 +195,9 @@ impl<B: IoBackend> Access<B> {
 
     /// Audits the error that closes the connection, if it comes from a login or a session check. Returns whether it does.
     pub fn audit_closing(&self, error: &Error) -> bool {
+        let is_audited = matches!(error.code, Code::AuthenticationFailed | Code::Busy | Code::NotReady)
+            || (error.code == Code::Timeout && self.needs_login());
         let session = self.session.borrow();
-        let is_audited = matches!(error.code, Code::AuthenticationFailed | Code::Busy | Code::NotReady);
         let Some(session) = session.as_ref().filter(|_| is_audited) else { return false };
         // A refused login has its own event.
         if !session.login.has_failed {

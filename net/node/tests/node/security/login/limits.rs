@@ -83,7 +83,8 @@ fn a_connection_without_a_login_is_closed_at_the_deadline() {
         let (silent, halfway) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
         let native = s.native_anonymous(1, 1).await;
         handshake(&halfway, 1, "PLAIN").await;
-        assert!(closing_error(&s, &native).await.message.contains("requires a login"));
+        let error = closing_error(&s, &native).await;
+        assert!(error.code == Code::Timeout && error.message.contains("requires a login"), "{error}");
         assert!(is_closed(&s, &silent).await && is_closed(&s, &halfway).await && is_served(&known).await);
     });
 }
