@@ -16,6 +16,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// The wait for the second address family once the first has addresses (RFC 8305). Some servers never answer it.
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(50);
 const RESPONSE_BYTES_MAX: u16 = 4096;
+const DATAGRAMS_PER_CALL_MAX: usize = 16;
 
 /// The names and name servers that are left to try.
 #[derive(Debug)]
@@ -60,9 +61,9 @@ impl Lookup {
         .query(now)
     }
 
-    /// Reads a response if there is one, and checks the deadline.
+    /// Reads the responses, and then checks the deadline: the caller may be late.
     pub(super) fn advance(mut self, now: Moment) -> Result<Resolution> {
-        let failure = match self.receive(now) {
+        let failure = match (0..DATAGRAMS_PER_CALL_MAX).try_for_each(|_| self.receive(now)) {
             Err(error) if error.kind() != ErrorKind::WouldBlock => Some(error),
             _ if self.pending.is_empty() => None,
             _ if now >= self.deadline => Some(ErrorKind::TimedOut.into()),
@@ -102,6 +103,9 @@ impl Lookup {
             self.deadline = now.plus(SECOND_FAMILY_TIMEOUT);
         }
         match response.rcode() {
+            _ if response.has_flags(PacketFlag::TRUNCATION) => {
+                Err(io::Error::other("the response is too large for UDP, and needs the system resolver"))
+            }
             // The other family may still have addresses.
             _ if !self.pending.is_empty() => Ok(()),
             RCODE::NoError | RCODE::NameError => Ok(()),

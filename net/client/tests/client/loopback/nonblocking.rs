@@ -8,7 +8,7 @@ use flumen_client::nonblocking::{Client, Producer, RecordRef, Resolver, SendErro
 use flumen_client::wire::Acks;
 use rustix::event::{PollFd, PollFlags, poll};
 use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Packet, QTYPE, RCODE, ResourceRecord, TYPE};
+use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -125,6 +125,34 @@ fn a_silent_name_server_is_skipped_and_a_missing_ipv6_answer_is_not_awaited() {
         scope.spawn(|| answer(&working, RCODE::NoError));
         assert_eq!(next_tag(&mut producer), 7);
     });
+}
+
+#[test]
+fn a_name_server_is_not_blamed_for_responses_that_are_read_late() {
+    let server = Server::start(Node::new(1).with_topic("t", 1));
+    let name_server = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut producer = resolving(&server, &[&name_server]);
+    (0..2).for_each(|_| answer(&name_server, RCODE::NoError));
+    // Longer than the wait for one name server.
+    std::thread::sleep(Duration::from_millis(1_600));
+    assert!(producer.poll(Duration::from_secs(20)).unwrap().1.is_ok());
+}
+
+#[test]
+fn a_truncated_response_is_not_reported_as_an_unknown_name() {
+    let (server, mut buffer) = (Server::start(Node::new(1)), [0; 512]);
+    let name_server = UdpSocket::bind("127.0.0.1:0").unwrap();
+    name_server.set_nonblocking(true).unwrap();
+    let mut producer = resolving(&server, &[&name_server]);
+    let error = (0..1_000).find_map(|_| {
+        while let Ok((bytes, client)) = name_server.recv_from(&mut buffer) {
+            let mut reply = Packet::parse(&buffer[..bytes]).unwrap().into_reply();
+            reply.set_flags(PacketFlag::TRUNCATION);
+            name_server.send_to(&reply.build_bytes_vec().unwrap(), client).unwrap();
+        }
+        producer.poll(Duration::from_millis(10)).is_none().then(|| producer.connection_error())?
+    });
+    assert!(error.unwrap().message.contains("too large for UDP"));
 }
 
 #[test]
