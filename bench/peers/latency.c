@@ -1,38 +1,28 @@
 // The C loads of `latency`, which describes their input and output:
 //   latency flumen|librdkafka ack|read SERVERS TOPIC [KEY VALUE]...
 // `ack` times a record until its delivery report, and `read` until a subscriber on the same thread has it.
+#include "turns.h"
+
 #include <flumen.h>
 #include <librdkafka/rdkafka.h>
 
 #include <stdbool.h>
-#include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 enum { WAIT_MS = 60000 };
 
 static const char *servers, *topic;
-static char value[256], **settings;
+static char value[RECORD_BYTES], **settings;
 static bool reads, is_acked;
 static flumen_producer *producer;
 static flumen_subscriber *subscriber;
 static rd_kafka_t *kafka;
 static rd_kafka_topic_t *written, *consumed;
 
-static void die(const char *why) {
-    fprintf(stderr, "latency: %s\n", why);
-    exit(1);
-}
+static void die(const char *why) { errx(1, "%s", why); }
 
 static void check(int code) {
     if (code) die(code == FLUMEN_AGAIN ? "timed out" : flumen_last_error());
-}
-
-static long now_ns(void) {
-    struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return now.tv_sec * 1000000000 + now.tv_nsec;
 }
 
 static void open_flumen(void) {
@@ -45,7 +35,6 @@ static void open_flumen(void) {
     if (reads) check(flumen_subscriber_subscribe(subscriber, topic, 0));
 }
 
-// Both exchanges return the time at which the measured event happened.
 static long exchange_flumen(void) {
     flumen_record record;
     flumen_delivery delivery;
@@ -101,17 +90,5 @@ int main(int argc, char **argv) {
     bool is_native = !strcmp(argv[1], "flumen");
     reads = !strcmp(argv[2], "read"), servers = argv[3], topic = argv[4], settings = argv + 5;
     is_native ? open_flumen() : open_kafka();
-    for (long count, interval; scanf("%ld %ld", &count, &interval) == 2;) {
-        long *samples = calloc(count, sizeof *samples);
-        if (!samples) die("out of memory");
-        for (long at = 0; at < count; at++) {
-            long began = now_ns();
-            samples[at] = (is_native ? exchange_flumen() : exchange_kafka()) - began;
-            long left = began + interval - now_ns();
-            if (left > 0) nanosleep(&(struct timespec){left / 1000000000, left % 1000000000}, NULL);
-        }
-        for (long at = 0; at < count; at++) printf("%ld%c", samples[at], at + 1 < count ? ' ' : '\n');
-        fflush(stdout);
-        free(samples);
-    }
+    take_turns(is_native ? exchange_flumen : exchange_kafka);
 }
