@@ -3,6 +3,8 @@
 #include <flumen.h>
 
 #include <dirent.h>
+#include <fcntl.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -146,6 +148,40 @@ static void test_resources(void) {
     EXPECT(idle.timeout_ms > 0);
 }
 
+static void test_descriptors(void) {
+    struct rlimit limit;
+    getrlimit(RLIMIT_NOFILE, &limit);
+    setrlimit(RLIMIT_NOFILE, &(struct rlimit){limit.rlim_max, limit.rlim_max});
+    // The library gets only descriptors that select cannot watch.
+    for (int last = 0; last < FD_SETSIZE;) EXPECT((last = dup(2)) > 0);
+    subscriber = subscribed();
+    produce(0);
+    EXPECT(next_offset() == 0);
+    for (int own = 1; own < 20; own++) EXPECT(fcntl(FD_SETSIZE + own, F_GETFD) & FD_CLOEXEC);
+}
+
+static void *use_each_codec(void *unused) {
+    const char *codecs[] = {"none", "gzip", "snappy", "lz4", "zstd"};
+    const flumen_message message = {.value = {filler, 10000}};
+    for (int at = 0; at < 5; at++) {
+        flumen_producer_free(producer);
+        OK(flumen_config_set(config, "compression.type", codecs[at]));
+        OK(flumen_producer_new(config, &producer));
+        OK(flumen_producer_send(producer, topic, 0, &message, 0));
+        EXPECT(delivered() == FLUMEN_OK && next_offset() == at && record.message.value.size == 10000);
+    }
+    return unused;
+}
+
+// The handles move to a thread with the stack that the manual asks for.
+static void test_stack(void) {
+    pthread_t thread;
+    pthread_attr_t attributes;
+    subscriber = subscribed();
+    EXPECT(!pthread_attr_init(&attributes) && !pthread_attr_setstacksize(&attributes, 512 << 10));
+    EXPECT(!pthread_create(&thread, &attributes, use_each_codec, NULL) && !pthread_join(thread, NULL));
+}
+
 static void test_fork(void) {
     OK(flumen_config_set(config, "group.id", topic));
     OK(flumen_config_set(config, "enable.auto.commit", "false"));
@@ -259,6 +295,7 @@ int main(int argc, char **argv) {
         const char *name;
         void (*run)(void);
     } cases[] = {{"arguments", test_arguments}, {"contents", test_contents}, {"resources", test_resources},
+                 {"descriptors", test_descriptors}, {"stack", test_stack},
                  {"fork", test_fork}, {"group", test_group}, {"outage", test_outage},
                  {"allocations", test_allocations}, {"worker-allocations", test_worker_allocations}};
     EXPECT(argc == 4 && (node = atoi(argv[3])) > 1);

@@ -73,7 +73,7 @@ def test_a_password_logs_in_and_a_wrong_one_is_reported(usr, cluster):
 
 @pytest.mark.parametrize(("case", "flags"), [
     ("arguments", ""), ("contents", ""), ("resources", ""), ("fork", ""), ("group", "--partitions 2"), ("outage", ""),
-    ("allocations", "--partitions 20"), ("worker-allocations", "--queue --partitions 20"),
+    ("descriptors", ""), ("stack", ""), ("allocations", "--partitions 20"), ("worker-allocations", "--queue --partitions 20"),
 ])
 def test_api(usr, node, case, flags):
     node.run(f"topic create {case} {flags}")

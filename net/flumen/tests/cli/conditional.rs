@@ -36,6 +36,23 @@ fn produce_appends_only_at_the_expected_offset_and_names_the_real_end() {
     assert!(node.ok(&["consume", "t", "--from", "start", "--to-end"]) == numbers(1, 50_001));
 }
 
+#[test]
+fn an_emptied_partition_keeps_its_end_through_restarts() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.node(1).ok(&["topic", "create", "t", "--partitions", "1"]);
+    cluster.node(1).produce(&["t"], &numbers(1, 7));
+    cluster.node(1).ok(&["topic", "trim", "t", "--partition", "0", "--before", "7"]);
+    for (expected, exit, text) in [("0", 73, "ends at offset 7"), ("7", 0, "1 record written")] {
+        (1..=3).for_each(|id| cluster.take(id).kill());
+        cluster.start_nodes(&[1, 2, 3], &[]);
+        assert_output(
+            &cluster.node(1).feed(&["produce", "t", "--expect-offset", expected], b"8\n"),
+            exit,
+            text,
+        );
+    }
+}
+
 #[tokio::test]
 async fn records_behind_a_refusal_fail_although_their_offsets_fit() {
     let (_directory, node) = node();
