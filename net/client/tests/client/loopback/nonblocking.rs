@@ -90,6 +90,7 @@ fn resolving(server: &Server, name_servers: &[&UdpSocket]) -> Producer {
 
 /// Answers one query with an error, or with loopback if it is for IPv4. Garbage and a wrong id come first.
 fn answer(socket: &UdpSocket, code: RCODE) {
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let mut buffer = [0; 512];
     let (bytes, client) = socket.recv_from(&mut buffer).unwrap();
     let mut reply = Packet::parse(&buffer[..bytes]).unwrap().into_reply();
