@@ -8,6 +8,7 @@ mod check;
 #[cfg(test)]
 mod contract;
 pub mod executor;
+#[cfg(feature = "glommio")]
 pub mod glommio_backend;
 pub mod local;
 #[cfg(test)]
@@ -26,7 +27,9 @@ pub use traits::*;
 /// If neither io_uring backend can run here, a sentence for the operator that says why and what to allow.
 pub fn io_uring_unavailable_reason() -> Option<String> {
     let reason = ring_backend::preflight().err()?;
-    glommio_backend::preflight().is_err().then_some(reason)
+    #[cfg(feature = "glommio")]
+    glommio_backend::preflight().err()?;
+    Some(reason)
 }
 
 /// The monotonic clock of the real backends, for other threads that share state with a node's cores.

@@ -25,7 +25,7 @@ use std::time::Duration;
 fn seeds() -> std::ops::Range<u64> {
     let of = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let first = of("FLUMEN_SEED").unwrap_or(0);
-    first..first + of("FLUMEN_SEEDS").unwrap_or(if cfg!(debug_assertions) { 10 } else { 50 })
+    first..first + of("FLUMEN_SEEDS").unwrap_or(50)
 }
 
 /// Runs `main` on a new cluster for each seed, and prints the seed that fails.

@@ -4,6 +4,7 @@ use crate::config::{BackendChoice, Config, Cores, CpuProfile};
 use flumen_bench::{BackendEntry, Placement};
 use flumen_io::any_backend::AnyMachine;
 use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_ALWAYS, cpus_allowed};
+#[cfg(feature = "glommio")]
 use flumen_io::glommio_backend::{self, GlommioConfig, GlommioMachine};
 use flumen_io::plain_backend::PlainMachine;
 use flumen_io::ring_backend::{self, RingMachine};
@@ -18,26 +19,41 @@ pub(crate) enum Backend {
     /// Flumen's own io_uring backend.
     Ring,
     /// The glommio runtime.
+    #[cfg(feature = "glommio")]
     Glommio,
     /// Flumen's own backend without io_uring.
     Plain,
 }
 
 impl Backend {
+    /// The backends of this build that can run on this machine, the fastest first.
+    fn available() -> impl Iterator<Item = Backend> {
+        let built = [
+            Backend::Ring,
+            #[cfg(feature = "glommio")]
+            Backend::Glommio,
+            Backend::Plain,
+        ];
+        built.into_iter().filter(|backend| backend.check().is_ok())
+    }
+
     /// The name used in the configuration and the log.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Backend::Ring => "ring",
+            #[cfg(feature = "glommio")]
             Backend::Glommio => "glommio",
             Backend::Plain => "plain",
         }
     }
 
     /// Creates an executor. The glommio backend probes the disk under `directory`, and has no read-only mode.
+    #[cfg_attr(not(feature = "glommio"), expect(unused_variables))]
     fn machine(self, config: CoreConfig, directory: &Path) -> AnyMachine {
         match self {
             Backend::Ring => AnyMachine::Ring(RingMachine::new(config)),
             Backend::Plain => AnyMachine::Plain(PlainMachine::new(config)),
+            #[cfg(feature = "glommio")]
             Backend::Glommio => {
                 let (CoreConfig { cpus, spin, dsync, .. }, probe_dir) = (config, directory.to_path_buf());
                 AnyMachine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
@@ -49,6 +65,7 @@ impl Backend {
     fn check(self) -> Result<()> {
         let checked = match self {
             Backend::Ring => ring_backend::preflight().map(drop),
+            #[cfg(feature = "glommio")]
             Backend::Glommio => glommio_backend::preflight().map(drop),
             Backend::Plain => Ok(()),
         };
@@ -60,7 +77,14 @@ impl Backend {
 pub(crate) fn pick(kind: BackendChoice) -> Result<Backend> {
     let backend = match kind {
         BackendChoice::Ring => Backend::Ring,
+        #[cfg(feature = "glommio")]
         BackendChoice::Glommio => Backend::Glommio,
+        #[cfg(not(feature = "glommio"))]
+        BackendChoice::Glommio => {
+            let message = "this binary was built without the glommio backend; \
+                           use `--io-backend auto`, or build it without `--no-default-features`";
+            return Err(Error::new(Code::Unsupported, message));
+        }
         BackendChoice::Plain => Backend::Plain,
         BackendChoice::Auto => return Ok(best()),
     };
@@ -70,7 +94,7 @@ pub(crate) fn pick(kind: BackendChoice) -> Result<Backend> {
 /// The fastest backend that can run here. If that is not `ring`, logs why and what to allow.
 fn best() -> Backend {
     let Err(reason) = Backend::Ring.check() else { return Backend::Ring };
-    let backend = if Backend::Glommio.check().is_ok() { Backend::Glommio } else { Backend::Plain };
+    let backend = Backend::available().next().unwrap_or(Backend::Plain);
     let reason = reason.message;
     tracing::warn!(
         "using the {} I/O backend, which is slower than the ring backend: {reason}",
@@ -130,15 +154,12 @@ pub(crate) fn for_tool(read_only: bool) -> Result<AnyMachine> {
 
 /// The backends that can run here, the default first, for the benchmark's baselines.
 pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
-    let available = [Backend::Ring, Backend::Glommio, Backend::Plain]
-        .into_iter()
-        .filter(|backend| backend.check().is_ok());
     let entry = |backend: Backend| {
         BackendEntry::new(backend.name(), move |placement| {
             Ok(backend.machine(baseline_config(placement), &placement.dir))
         })
     };
-    available.map(entry).collect()
+    Backend::available().map(entry).collect()
 }
 
 fn baseline_config(placement: &Placement) -> CoreConfig {

@@ -4,7 +4,7 @@ use flumen_sim::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
 use flumen_sim::cluster::run::{ClusterVerdict, run};
 use flumen_sim::report::{EventLog, Stats};
 
-const SEEDS_EACH: u64 = if cfg!(debug_assertions) { 1 } else { 2 };
+const SEEDS_EACH: u64 = 2;
 
 fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
     let scenario: &'static ClusterScenario = scenario.parse().expect("the scenario exists");

@@ -5,8 +5,8 @@ use flumen_sim::plan::Plan;
 use flumen_sim::report::EventLog;
 use flumen_sim::run::run;
 
-const STEPS: u64 = if cfg!(debug_assertions) { 250 } else { 900 };
-const SEEDS: u64 = if cfg!(debug_assertions) { 2 } else { 8 };
+const STEPS: u64 = 900;
+const SEEDS: u64 = 8;
 /// The node's log message at the first failed open.
 const FAILED_OPEN_LOG: &str =
     "log: failed to open a file for lack of resources; closing cached segment files and retrying";

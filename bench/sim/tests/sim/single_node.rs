@@ -6,8 +6,8 @@ use flumen_sim::report::EventLog;
 use flumen_sim::run::{Verdict, run};
 use flumen_sim::scenario::{SCENARIOS, Scenario};
 
-const STEPS: u64 = if cfg!(debug_assertions) { 250 } else { 900 };
-const SEEDS_EACH: u64 = if cfg!(debug_assertions) { 1 } else { 4 };
+const STEPS: u64 = 900;
+const SEEDS_EACH: u64 = 4;
 
 fn verdict(seed: u64, scenario: &'static Scenario, steps: u64) -> Verdict {
     run(&Plan::of(seed, scenario, steps), EventLog::silent())

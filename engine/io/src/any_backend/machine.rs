@@ -1,6 +1,7 @@
 //! The machine whose backend is chosen at run time.
 
 use super::{Any, AnyBackend};
+#[cfg(feature = "glommio")]
 use crate::glommio_backend::GlommioMachine;
 use crate::plain_backend::PlainMachine;
 use crate::ring_backend::RingMachine;
@@ -14,6 +15,7 @@ pub enum AnyMachine {
     /// Flumen's own executor on io_uring.
     Ring(RingMachine),
     /// The glommio runtime.
+    #[cfg(feature = "glommio")]
     Glommio(GlommioMachine),
     /// Flumen's own executor without io_uring.
     Plain(PlainMachine),
@@ -29,6 +31,7 @@ impl Machine for AnyMachine {
         let (tx, rx) = match self {
             AnyMachine::Ring(machine) => machine.channel(capacity),
             AnyMachine::Plain(machine) => machine.channel(capacity),
+            #[cfg(feature = "glommio")]
             AnyMachine::Glommio(machine) => {
                 let (tx, rx) = machine.channel(capacity);
                 return (Any::Glommio(tx), Any::Glommio(rx));
@@ -43,11 +46,14 @@ impl Machine for AnyMachine {
         F: Future<Output = ()> + 'static,
     {
         let on_own = |main: M| move |backend| main(Any::Own(backend));
-        let on_glommio = |main: M| move |backend| main(Any::Glommio(backend));
         match self {
             AnyMachine::Ring(machine) => machine.run(mains.into_iter().map(on_own).collect()),
             AnyMachine::Plain(machine) => machine.run(mains.into_iter().map(on_own).collect()),
-            AnyMachine::Glommio(machine) => machine.run(mains.into_iter().map(on_glommio).collect()),
+            #[cfg(feature = "glommio")]
+            AnyMachine::Glommio(machine) => {
+                let on_glommio = |main: M| move |backend| main(Any::Glommio(backend));
+                machine.run(mains.into_iter().map(on_glommio).collect())
+            }
         }
     }
 }

@@ -11,7 +11,11 @@ mod machine;
 pub use machine::AnyMachine;
 
 /// A core's backend: ring, plain or glommio.
+#[cfg(feature = "glommio")]
 pub type AnyBackend = Any<crate::executor::CoreBackend, crate::glommio_backend::GlommioBackend>;
+/// A core's backend: ring or plain. No machine creates the second variant.
+#[cfg(not(feature = "glommio"))]
+pub type AnyBackend = Any<crate::executor::CoreBackend, crate::executor::CoreBackend>;
 
 /// A backend, or one of its files, buffers, sockets or channel ends.
 #[derive(Clone)]
