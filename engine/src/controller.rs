@@ -17,7 +17,7 @@ pub(crate) use features::check_known;
 use crate::metadata::{Command, Metadata, MetadataView, Outcome};
 use crate::retention::RetentionCoordinator;
 use crate::shard::{Shard, shutting_down};
-use crate::state_machine::{ReplicatedStateMachine, StateMachine};
+use crate::state_machine::{ReplicatedStateMachine, StateMachine, reject_unsupported};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
@@ -74,8 +74,8 @@ impl StateMachine for Metadata {
 
     type Outcome = Result<Outcome>;
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {
-        Metadata::apply(self, index, command)
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Result<Outcome>> {
+        reject_unsupported(Metadata::apply(self, index, command))
     }
 
     fn snapshot(&self) -> Bytes {

@@ -20,7 +20,7 @@ use crate::metadata::MetadataView;
 use crate::offsets::{Bounds, Command, Generation, Offsets, Outcome, SetGeneration, SubscriptionName};
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::shard::{Shard, shutting_down};
-use crate::state_machine::{ReplicatedStateMachine, StateMachine};
+use crate::state_machine::{ReplicatedStateMachine, StateMachine, reject_unsupported};
 use bytes::Bytes;
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
@@ -41,8 +41,8 @@ impl StateMachine for Offsets {
 
     type Outcome = Result<Outcome>;
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {
-        Offsets::apply(self, index, command)
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Result<Outcome>> {
+        reject_unsupported(Offsets::apply(self, index, command))
     }
 
     fn snapshot(&self) -> Bytes {

@@ -2,9 +2,11 @@
 //! tracks the appends that wait for a commit, and decides what is readable. It does no I/O: the shard passes
 //! its Readys to the log.
 
+mod command;
 mod compaction;
 mod conditional;
 mod errors;
+mod invariants;
 mod load;
 mod memory_acks;
 mod offset_gap;
@@ -16,6 +18,7 @@ mod timestamps;
 mod transactions;
 mod waiters;
 
+pub(crate) use command::{PartitionCommand, move_log_start_command};
 pub use reading::TailRead;
 pub(crate) use share_groups::unknown_share_group;
 pub(crate) use state::PartitionState;
@@ -27,7 +30,7 @@ use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::raft_replica::{Role, is_sole_replica};
 use crate::recent::RecentEntries;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::batch::{self, BatchView};
@@ -48,26 +51,6 @@ use std::ops::Range;
 use std::rc::Rc;
 use transactions::TransactionState;
 use waiters::{Requirement, Waiters};
-
-/// Kind and version of the partition command that moves the log start offset. See `engine/state/FORMAT.md`.
-const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
-
-/// Encodes the command that moves the log start offset.
-pub(crate) fn move_log_start_command(to: Offset) -> Bytes {
-    let mut out = BytesMut::with_capacity(12);
-    out.put_slice(&MOVE_LOG_START);
-    out.put_u64_le(to.0);
-    out.freeze()
-}
-
-/// The new log start offset, if the entry is such a command.
-pub(crate) fn log_start_of(raft_group: RaftGroupId, entry: &Entry) -> Option<Offset> {
-    if raft_group.is_state() || entry.kind != EntryKind::Command {
-        return None;
-    }
-    let to = entry.data.strip_prefix(&MOVE_LOG_START)?;
-    Some(Offset(u64::from_le_bytes(to.try_into().ok()?)))
-}
 
 /// A watcher's registration. Dropping it does not end it; call [`Partition::unwatch`].
 #[must_use = "a partition keeps notifying a watcher until `unwatch` is called"]

@@ -1,6 +1,7 @@
 //! The interface that partitions and replicated state machines share: a log, a Raft driver and the state that
 //! committed entries change. Also the traits through which a shard reaches other nodes.
 
+use crate::partition::PartitionCommand;
 use crate::{CompactedChunk, PartitionName};
 use bytes::Bytes;
 use flumen_io::{IoBackend, Mono};
@@ -38,8 +39,8 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn appending(&self, _: &[Entry]) {}
     /// Called when the log of a leader with followers has become durable up to an index.
     fn persisted(&self, _: Index, _: Mono) {}
-    /// Called after a committed entry was applied to the log.
-    fn committed(&self, entry: &Entry);
+    /// Called after a committed entry was applied to the log. After an error, the replica must stop.
+    fn committed(&self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()>;
     /// Called when the role may have changed or entries may have been committed.
     fn update_role(&self, role: Role, has_committed: bool);
     /// Consecutive committed entries in an index range, as far as they are in memory.

@@ -5,6 +5,7 @@
 use crate::PartitionName;
 use crate::metadata::{MetadataView, node_of_state_replica};
 use crate::oneshot::{Receiver, Sender, oneshot};
+use crate::partition::PartitionCommand;
 use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
 use crate::recent::RecentEntries;
 use bytes::Bytes;
@@ -29,7 +30,10 @@ pub trait StateMachine {
     type Outcome: 'static;
 
     /// Applies a committed command.
-    fn apply(&mut self, index: u64, command: &[u8]) -> Self::Outcome;
+    ///
+    /// # Errors
+    /// A later release wrote the command, so this replica must stop.
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Self::Outcome>;
 
     /// The whole state as versioned bytes.
     fn snapshot(&self) -> Bytes;
@@ -43,6 +47,15 @@ pub trait StateMachine {
     /// state.
     fn snapshot_in_pieces(&self) -> Option<Pieces> {
         None
+    }
+}
+
+/// An ordinary rejection concerns only the proposer. A command that this build does not support would make this
+/// replica diverge, and becomes the outer error.
+pub(crate) fn reject_unsupported<T>(applied: Result<T>) -> Result<Result<T>> {
+    match applied {
+        Err(error) if error.code == Code::Unsupported => Err(error),
+        outcome => Ok(outcome),
     }
 }
 
@@ -218,9 +231,9 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         &self.announced
     }
 
-    fn committed(&self, entry: &Entry) {
+    fn committed(&self, entry: &Entry, _: Option<&PartitionCommand>) -> Result<()> {
         let outcome = match entry.kind {
-            EntryKind::Command => Some(self.machine.borrow_mut().apply(entry.index.0, &entry.data)),
+            EntryKind::Command => Some(self.machine.borrow_mut().apply(entry.index.0, &entry.data)?),
             _ => None,
         };
         match is_sole_replica(&self.log) {
@@ -232,6 +245,7 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
             let is_own = (waiter.index, waiter.term) == (entry.index, entry.term);
             waiter.sender.send(outcome.filter(|_| is_own).ok_or_else(lost_leadership::<M>));
         }
+        Ok(())
     }
 
     fn update_role(&self, role: Role, _: bool) {

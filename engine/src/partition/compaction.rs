@@ -3,7 +3,6 @@
 use super::Partition;
 use crate::compaction::{CompactionOrder, CompactionOrders};
 use flumen_io::IoBackend;
-use flumen_replication::Entry;
 
 impl<B: IoBackend> Partition<B> {
     /// The newest compaction order that this replica has applied, if there ever was one.
@@ -14,12 +13,5 @@ impl<B: IoBackend> Partition<B> {
     /// Whether compaction may leave gaps in the offsets: it is the topic's policy, or it was once.
     pub fn is_compacted(&self) -> bool {
         self.orders.borrow().is_some() || self.settings.borrow().is_compacted()
-    }
-
-    /// Applies a committed command if it is a compaction order.
-    pub(super) fn apply_compaction_order(&self, entry: &Entry) {
-        if let Ok(Some(order)) = CompactionOrder::decode(&entry.data) {
-            self.orders.borrow_mut().get_or_insert_default().apply(order);
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! A partition as a Raft replica: how commits and leader changes affect it and its waiting appends.
 
-use super::{Partition, PartitionState};
+use super::{Partition, PartitionCommand, PartitionState};
 use crate::PartitionName;
 use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
 use crate::recent::RecentEntries;
@@ -118,12 +118,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.waiters.persisted(index, now);
     }
 
-    fn committed(&self, entry: &Entry) {
-        let mut producers = self.producers.borrow_mut();
-        producers.commit(entry.index.0);
-        // Only a later release writes a command that fails here, and its feature bit keeps this one out.
-        let _ = self.transactions.borrow_mut().apply(entry, &mut producers);
-        drop(producers);
+    fn committed(&self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
+        self.apply(entry, command)?;
         if entry.kind == EntryKind::Batch {
             self.stalled.set(false);
             self.load.add(entry.data.len());
@@ -136,11 +132,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
             recent.evict_to(Index(self.log.segments().map_or(0, |segments| segments.cached_after())));
             recent.push(entry);
         }
-        if entry.kind == EntryKind::Command {
-            self.apply_share_command(entry);
-            self.apply_compaction_order(entry);
-        }
         self.waiters.committed(entry, || self.wants_more_than_majority(), || self.lost_leadership());
+        Ok(())
     }
 
     fn update_role(&self, role: Role, has_committed: bool) {
@@ -163,6 +156,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         }
         self.release_held();
         self.ack_replicated_memory();
+        self.assert_invariants();
     }
 
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry> {

@@ -15,7 +15,7 @@ use flumen_io::IoBackend;
 use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
-use flumen_replication::{Entry, Index, Term};
+use flumen_replication::{Index, Term};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -64,13 +64,10 @@ impl AckSink for CommitNotifier {
 }
 
 impl<B: IoBackend> Partition<B> {
-    /// Applies a committed entry if it is a share group command.
-    pub(super) fn apply_share_command(&self, entry: &Entry) {
-        // A command that this build cannot decode is rejected earlier: when the directory is opened, or by
-        // the leader that would write it.
-        let Ok(Some(command)) = Command::decode(&entry.data) else { return };
+    /// Updates the leader's acquisitions for a committed command, before the replicated state gets it.
+    pub(super) fn share_command_committed(&self, command: &Command) {
         let mut by_group = self.shares.acquisitions.borrow_mut();
-        match &command {
+        match command {
             // The in-memory state belongs to the group as it was before a reset.
             Command::Acknowledge(acknowledge)
                 if by_group
@@ -92,8 +89,7 @@ impl<B: IoBackend> Partition<B> {
                 drop((by_group.remove(name), self.shares.terms.borrow_mut().remove(name)))
             }
         }
-        self.shares.ledgers.borrow_mut().apply(&command);
-        if let Command::Open { name, .. } | Command::Close { name } = &command {
+        if let Command::Open { name, .. } | Command::Close { name } = command {
             self.shares.changing.borrow_mut().remove(name);
         }
     }

@@ -1,11 +1,11 @@
-//! The state machine in a partition's checkpoint, as recovery rebuilds it from a snapshot and later entries.
+//! The state machine in a partition's checkpoint, and how a committed entry changes it.
 
-use super::Partition;
 use super::transactions::TransactionState;
-use crate::compaction::{CompactionOrder, CompactionOrders};
+use super::{Partition, PartitionCommand};
+use crate::compaction::CompactionOrders;
 use crate::partition_snapshot::{self, PartitionSnapshot};
 use crate::producers::{BatchSequence, Producers};
-use crate::shares::{Command, Shares};
+use crate::shares::Shares;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_model::Result;
@@ -41,25 +41,63 @@ impl PartitionState {
         Ok(PartitionState { producers, shares, orders: orders.map(Box::new), transactions })
     }
 
-    /// Applies a committed entry.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<()> {
+    /// Applies a committed entry during recovery.
+    pub(crate) fn replay(&mut self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
         if entry.kind == EntryKind::Batch {
             let batch = BatchView::parse(&entry.data)?;
             if let Some(sequence) = BatchSequence::of(&batch) {
                 self.producers.replay(&sequence, batch.base_offset(), batch.max_timestamp());
             }
-        } else if entry.kind == EntryKind::Command {
-            if let Some(command) = Command::decode(&entry.data)? {
-                self.shares.apply(&command);
-            } else if let Some(order) = CompactionOrder::decode(&entry.data)? {
-                self.orders.get_or_insert_default().apply(order);
-            }
         }
-        self.transactions.apply(entry, &mut self.producers)
+        let PartitionState { producers, shares, orders, transactions } = self;
+        StateMut { producers, shares, orders, transactions }.apply(entry, command)
+    }
+}
+
+/// The replicated state, borrowed from recovery or from a running replica, which keeps each part in its own cell.
+struct StateMut<'a> {
+    producers: &'a mut Producers,
+    shares: &'a mut Shares,
+    orders: &'a mut Option<Box<CompactionOrders>>,
+    transactions: &'a mut TransactionState,
+}
+
+impl StateMut<'_> {
+    #[inline]
+    fn apply(self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
+        match command {
+            None if entry.kind == EntryKind::Batch => {
+                self.transactions.apply_batch(&entry.data, self.producers)?
+            }
+            // The log start offset belongs to the log.
+            None | Some(PartitionCommand::MoveLogStart(_)) => {}
+            Some(PartitionCommand::Transaction(command)) => {
+                self.transactions.apply_command(*command, self.producers)
+            }
+            Some(PartitionCommand::Share(command)) => self.shares.apply(command),
+            Some(PartitionCommand::Compaction(order)) => self.orders.get_or_insert_default().apply(*order),
+        }
+        Ok(())
     }
 }
 
 impl<B: IoBackend> Partition<B> {
+    /// Applies a committed entry on a running replica.
+    #[inline]
+    pub(super) fn apply(&self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
+        if let Some(PartitionCommand::Share(command)) = command {
+            self.share_command_committed(command);
+        }
+        let state = StateMut {
+            producers: &mut self.producers.borrow_mut(),
+            shares: &mut self.shares.ledgers.borrow_mut(),
+            orders: &mut self.orders.borrow_mut(),
+            transactions: &mut self.transactions.borrow_mut(),
+        };
+        state.producers.commit(entry.index.0);
+        state.apply(entry, command)
+    }
+
     /// The serialized state machine for a checkpoint; empty if there is no state.
     pub(super) fn encode_state(&self) -> Bytes {
         let producers = self.producers.borrow();

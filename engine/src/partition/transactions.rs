@@ -12,7 +12,7 @@ use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::OPEN_TRANSACTIONS_PER_PARTITION_MAX;
 use flumen_model::node::transactions::{Decision, Isolation, ProducerEpoch, TransactionNumber, marker};
 use flumen_model::{Code, Offset, ProducerId, Result, UnixMillis};
-use flumen_replication::{Driver, Entry, EntryKind};
+use flumen_replication::{Driver, EntryKind};
 use std::collections::BTreeMap;
 
 /// The transactions of a replica. It allocates nothing before the first one.
@@ -51,28 +51,23 @@ impl TransactionState {
         self.leader = None;
     }
 
-    /// Applies a committed entry if it opens or ends a transaction.
+    /// Ends a transaction if the committed batch is its marker.
     #[inline]
-    pub(super) fn apply(&mut self, entry: &Entry, producers: &mut Producers) -> Result<()> {
-        match (entry.kind, &mut self.committed) {
-            (EntryKind::Batch, Some(committed)) => {
-                let batch = BatchView::parse(&entry.data)?;
-                if let Some(producer) = batch.producer_id().filter(|_| batch.is_control()) {
-                    committed.close(producer);
-                    producers.set_pinned(producer, false);
-                }
-            }
-            (EntryKind::Command, committed)
-                if let Some(command) = TransactionCommand::decode(&entry.data)? =>
-            {
-                committed.get_or_insert_default().apply(command);
-                if let TransactionCommand::Open(open) = command {
-                    producers.set_pinned(open.producer.id, true);
-                }
-            }
-            _ => {}
+    pub(super) fn apply_batch(&mut self, batch: &[u8], producers: &mut Producers) -> Result<()> {
+        let Some(committed) = &mut self.committed else { return Ok(()) };
+        let batch = BatchView::parse(batch)?;
+        if let Some(producer) = batch.producer_id().filter(|_| batch.is_control()) {
+            committed.close(producer);
+            producers.set_pinned(producer, false);
         }
         Ok(())
+    }
+
+    pub(super) fn apply_command(&mut self, command: TransactionCommand, producers: &mut Producers) {
+        self.committed.get_or_insert_default().apply(command);
+        if let TransactionCommand::Open(open) = command {
+            producers.set_pinned(open.producer.id, true);
+        }
     }
 
     /// Only for a serving leader, which has applied the entries of all earlier terms.

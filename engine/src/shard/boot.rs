@@ -19,8 +19,9 @@ use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
-use crate::partition::{Partition, PartitionState, log_start_of};
+use crate::partition::{Partition, PartitionCommand, PartitionState};
 use crate::state_machine::ReplicatedStateMachine;
+use crate::state_machine::StateMachine;
 use crate::table::RaftGroupTable;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
@@ -77,15 +78,6 @@ impl StateMachines {
     }
 }
 
-/// An ordinary rejection concerned only the proposer. A command that this build does not support would make
-/// this replica diverge, so recovery must stop.
-fn reject_unsupported<T>(applied: Result<T>) -> Result<()> {
-    match applied {
-        Err(error) if error.code == Code::Unsupported => Err(error),
-        _ => Ok(()),
-    }
-}
-
 impl Replay for StateMachines {
     fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()> {
         match raft_group {
@@ -107,21 +99,25 @@ impl Replay for StateMachines {
     fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>> {
         match (raft_group, entry.kind) {
             (RaftGroupId::METADATA, EntryKind::Command) => {
-                reject_unsupported(self.metadata.apply(entry.index.0, &entry.data))?;
+                drop(StateMachine::apply(&mut self.metadata, entry.index.0, &entry.data)?);
             }
             (RaftGroupId::OFFSETS, EntryKind::Command) => {
-                reject_unsupported(self.offsets.apply(entry.index.0, &entry.data))?;
+                drop(StateMachine::apply(&mut self.offsets, entry.index.0, &entry.data)?);
             }
             _ => {
-                self.partitions.get_mut(&raft_group).map_or(Ok(()), |machine| machine.apply(entry))?;
-                return Ok(self.log_start(raft_group, entry));
+                let command = PartitionCommand::of(raft_group, entry)?;
+                if let Some(state) = self.partitions.get_mut(&raft_group) {
+                    state.replay(entry, command.as_ref())?;
+                }
+                return Ok(command.and_then(|command| command.log_start()));
             }
         }
         Ok(None)
     }
 
     fn log_start(&self, raft_group: RaftGroupId, entry: &Entry) -> Option<Offset> {
-        log_start_of(raft_group, entry)
+        // An error surfaces when the entry is applied.
+        PartitionCommand::of(raft_group, entry).ok()??.log_start()
     }
 }
 

@@ -5,14 +5,15 @@
 use super::Shard;
 use super::event_summary::summarize;
 use crate::leadership::Leadership;
-use crate::partition::log_start_of;
+use crate::partition::PartitionCommand;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
 use flumen_model::batch::BatchView;
-use flumen_model::{NodeId, Offset, RaftGroupId, ShardId};
+use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
+use smallvec::SmallVec;
 use std::rc::Rc;
 
 impl<B: IoBackend> Shard<B> {
@@ -210,9 +211,19 @@ impl<B: IoBackend> Shard<B> {
 
     /// Applies committed entries, after marking the Ready with this `number` as durable, if one is given.
     pub(super) fn advance(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) {
-        if !self.may_apply(replica, number) {
-            return;
+        if self.may_apply(replica, number)
+            && let Err(error) = self.apply_committed(replica, number)
+        {
+            // A checkpoint would hide the entry from the release that can apply it, so the whole log stops.
+            let message =
+                format!("failed to apply a committed entry of {}: {}", replica.name(), error.message);
+            self.log.journal().fail(Error::new(error.code, message));
+            replica.driver().take();
+            self.refresh_role(replica, false);
         }
+    }
+
+    fn apply_committed(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) -> Result<()> {
         let log = replica.log();
         let mut entries = self.committed.take();
         let mut driver = replica.driver().borrow_mut();
@@ -226,13 +237,15 @@ impl<B: IoBackend> Shard<B> {
             self.take_readys(replica, driver);
             driver.take_committed(&mut entries);
         }
-        let mut log_start = None;
+        let (mut log_start, mut commands) = (None, SmallVec::<[_; 2]>::new());
         for entry in &entries {
             self.log.apply(log, entry);
-            if let Some(to) = log_start_of(log.raft_group(), entry) {
+            let Some(command) = PartitionCommand::of(log.raft_group(), entry)? else { continue };
+            if let Some(to) = command.log_start() {
                 log.move_log_start(to);
                 log_start = log_start.max(Some(to));
             }
+            commands.push((entry.index, command));
         }
         if let (Some(driver), Some(last)) = (driver.as_mut(), entries.last()) {
             log.set_conf(driver.conf().clone());
@@ -246,7 +259,11 @@ impl<B: IoBackend> Shard<B> {
             }
         }
         drop(driver);
-        entries.iter().for_each(|entry| replica.committed(entry));
+        let mut commands = commands.iter().peekable();
+        for entry in &entries {
+            let command = commands.next_if(|(index, _)| *index == entry.index);
+            replica.committed(entry, command.map(|(_, command)| command))?;
+        }
         let has_committed = !entries.is_empty();
         entries.clear();
         *self.committed.borrow_mut() = entries;
@@ -257,6 +274,7 @@ impl<B: IoBackend> Shard<B> {
         if has_committed && log.raft_group() == RaftGroupId::METADATA {
             self.publish_metadata();
         }
+        Ok(())
     }
 
     /// Updates a replica's role, and announces a leader change.

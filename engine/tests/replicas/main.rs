@@ -12,6 +12,7 @@ mod node;
 mod producer;
 mod quiesce;
 mod state;
+mod unsupported;
 mod verify;
 mod watchers;
 

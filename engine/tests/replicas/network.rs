@@ -1,12 +1,12 @@
 //! Test fixture: the network between the nodes, which delays, reorders and drops messages. It also tracks
 //! which nodes are up.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use flumen_engine::{CatchUpSource, CompactedChunk, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_replication::Message;
+use flumen_replication::{EntryKind, Message};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,6 +43,9 @@ pub struct Network {
     /// All backfill requests fail.
     withholds_records: Cell<bool>,
     sent: Cell<u64>,
+    /// The node that receives every command with an unknown kind, and the error that has stopped it.
+    outdated: Cell<Option<usize>>,
+    failure: RefCell<Option<Error>>,
 }
 
 impl Network {
@@ -55,6 +58,8 @@ impl Network {
             silent: Cell::new(None),
             withholds_records: Cell::new(false),
             sent: Cell::new(0),
+            outdated: Cell::new(None),
+            failure: RefCell::new(None),
         })
     }
 
@@ -108,6 +113,19 @@ impl Network {
         self.withholds_records.set(held);
     }
 
+    pub fn send_unknown_commands(&self, node: usize) {
+        self.outdated.set(Some(node));
+    }
+
+    pub fn report_failure(&self, node: usize, error: Error) {
+        assert_eq!(self.outdated.get(), Some(node), "the log failed: {error}");
+        self.failure.borrow_mut().get_or_insert(error);
+    }
+
+    pub fn failure(&self) -> Option<Error> {
+        self.failure.borrow().clone()
+    }
+
     pub fn heal(&self) {
         (0..self.ends.len()).for_each(|node| self.cut(node, false, false));
     }
@@ -146,6 +164,8 @@ impl Peers for Port {
         if network.silent.get() == Some(raft_group) {
             return;
         }
+        let message =
+            if network.outdated.get() == Some(to) { with_unknown_commands(&message) } else { message };
         drop(self.network.rng.0.spawn(async move {
             if let Some(shard) = network.carry(from, to).await {
                 shard.receive(raft_group, message);
@@ -153,6 +173,19 @@ impl Peers for Port {
             }
         }));
     }
+}
+
+fn with_unknown_commands(message: &Message) -> Message {
+    let (mut heads, mut payloads) = (BytesMut::new(), BytesMut::new());
+    message.encode(&mut heads);
+    for payload in message.payloads() {
+        let start = payloads.len();
+        payloads.extend_from_slice(payload);
+        if message.entries().any(|entry| entry.kind == EntryKind::Command && entry.data == payload) {
+            payloads[start] = u8::MAX;
+        }
+    }
+    Message::decode(&mut &heads[..], &mut payloads.freeze()).unwrap()
 }
 
 impl Port {

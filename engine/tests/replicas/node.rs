@@ -70,7 +70,8 @@ async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64
         seed,
     };
     let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
-    shard.start(|error| panic!("the log failed: {error}"));
+    let observer = network.clone();
+    shard.start(move |error| observer.report_failure(number, error));
     let (inbox, this) = (LocalQueue::unbounded(), shard.clone());
     shard.controller().unwrap().connect(vec![inbox.clone()]);
     drop(

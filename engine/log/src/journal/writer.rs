@@ -408,7 +408,7 @@ impl<B: IoBackend> Journal<B> {
     }
 
     /// Fails the journal: nothing is accepted or acknowledged any more, and the writer returns the error.
-    pub(crate) fn fail(&self, error: Error) {
+    pub fn fail(&self, error: Error) {
         let mut state = self.state.borrow_mut();
         state.queue.clear();
         state.failed.get_or_insert(error);
