@@ -231,7 +231,7 @@ impl Campaign {
         shrunk.verdict.event_log.iter().for_each(|line| println!("  {line}"));
         let (seed, name, steps) = (verdict.plan.seed, verdict.plan.scenario, verdict.plan.steps);
         println!(
-            "\nagain: cargo run --release -p flumen-sim -- --seed {seed} --scenario {name} --steps {steps} --trace"
+            "\nagain: cargo run --profile simulation -p flumen-sim -- --seed {seed} --scenario {name} --steps {steps} --trace"
         );
     }
 

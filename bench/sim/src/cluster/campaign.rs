@@ -135,7 +135,7 @@ impl Campaign {
         shrunk.event_log.iter().for_each(|line| println!("  {line}"));
         let (seed, name, outage) = (verdict.plan.seed, verdict.plan.scenario, self.outage_max.as_millis());
         println!(
-            "\nagain: cargo run --release -p flumen-sim -- --cluster --seed {seed} --scenario {name} --outage-ms {outage} --trace"
+            "\nagain: cargo run --profile simulation -p flumen-sim -- --cluster --seed {seed} --scenario {name} --outage-ms {outage} --trace"
         );
     }
 }

@@ -12,7 +12,7 @@ mod settled;
 mod writer;
 
 pub use scenarios::CompactionPlan;
-pub(super) use scenarios::SCENARIOS;
+pub(super) use scenarios::{SCENARIOS, add_topic};
 
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;

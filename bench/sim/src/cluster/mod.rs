@@ -11,6 +11,7 @@
 //! - `queue` adds a queue and its workers.
 //! - `compaction` adds a compacted topic, its clients and backups.
 //! - `transactions` adds a topic with transactional producers, and restores its backups. `backup` takes them.
+//! - `combined` lets a seed choose any combination of those features.
 //! - `sequenced` adds a topic with memory acks or conditional appends, written through `native_client`.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
@@ -23,6 +24,7 @@
 mod backup;
 pub mod campaign;
 mod checks;
+mod combined;
 mod compaction;
 mod context;
 mod extra_topic;
@@ -48,6 +50,7 @@ pub mod topology;
 mod transactions;
 mod verify;
 
+pub use combined::Feature;
 pub use compaction::CompactionPlan;
 pub use sequenced::Writers;
 pub use transactions::TransactionPlan;

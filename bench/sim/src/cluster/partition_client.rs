@@ -5,10 +5,12 @@ use super::context::ClusterContext;
 use super::{REQUEST_TIMEOUT, sim_node};
 use crate::oracle::PartitionKey;
 use crate::transport::{Dialect, KafkaClient};
+use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
-use flumen_kafka::messages::{MetadataRequest, MetadataResponse, TopicName};
-use flumen_kafka::{Api, StrBytes};
+use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use flumen_kafka::messages::{MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, TopicName};
+use flumen_kafka::{Api, StrBytes, codes};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -55,6 +57,7 @@ pub(super) struct PartitionClient {
     key: PartitionKey,
     topic: TopicName,
     at: usize,
+    is_pinned: bool,
     rpc: KafkaClient,
     request_timeout: Duration,
 }
@@ -64,7 +67,15 @@ impl PartitionClient {
         let at = key.number as usize % context.plan.nodes;
         let rpc = context.kafka_client(client, Dialect::Librdkafka, at);
         let topic = TopicName(StrBytes::from_string(context.name_of(key)));
-        PartitionClient { context: context.clone(), key, topic, at, rpc, request_timeout: REQUEST_TIMEOUT }
+        PartitionClient {
+            context: context.clone(),
+            key,
+            topic,
+            at,
+            is_pinned: false,
+            rpc,
+            request_timeout: REQUEST_TIMEOUT,
+        }
     }
 
     /// Sets the request timeout.
@@ -75,6 +86,12 @@ impl PartitionClient {
     /// Targets the partition with the same number in a topic that the oracle does not track.
     pub(super) fn of_topic(self, name: &'static str) -> PartitionClient {
         PartitionClient { topic: TopicName(StrBytes::from_static_str(name)), ..self }
+    }
+
+    /// Stays on a machine outside the cluster, if one is given.
+    pub(super) fn pinned_to(mut self, machine: Option<usize>) -> PartitionClient {
+        machine.into_iter().for_each(|machine| self.connect_to(machine));
+        PartitionClient { is_pinned: machine.is_some(), ..self }
     }
 
     pub(super) fn with_dialect(mut self, dialect: Dialect) -> PartitionClient {
@@ -111,6 +128,17 @@ impl PartitionClient {
         self.rpc.request(api, request, self.request_timeout).await
     }
 
+    /// Sends a batch once with `acks=all`, and returns its base offset.
+    pub(super) async fn produce(&mut self, batch: Bytes) -> Option<u64> {
+        let data =
+            PartitionProduceData::default().with_index(self.key.number as i32).with_records(Some(batch));
+        let topic = TopicProduceData::default().with_name(self.topic()).with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]);
+        let mut response: ProduceResponse = self.request(Api::Produce, &request).await?;
+        let partition = response.responses.pop()?.partition_responses.pop()?;
+        (partition.error_code == codes::NONE).then_some(partition.base_offset as u64)
+    }
+
     /// Sends several requests without waiting for the responses in between.
     pub(super) async fn pipeline<Q: Encodable, A: Decodable>(
         &mut self,
@@ -123,6 +151,9 @@ impl PartitionClient {
     /// Switches nodes after the current one has timed out or turned out not to be the leader.
     pub(super) async fn find_leader(&mut self) {
         self.context.backend.sleep(RETRY_BACKOFF).await;
+        if self.is_pinned {
+            return;
+        }
         let named = self.leader_in_metadata().await.map(|(node, _)| node);
         self.connect_to(self.context.plan.next_node(self.at, named));
     }

@@ -1,6 +1,7 @@
 //! The plan of a cluster seed: node sizes, clients, and the schedule of faults. It is derived from seed and
 //! scenario. Shrinking removes parts of a plan and leaves the rest unchanged.
 
+use super::combined::{self, Feature};
 use super::compaction::{self, CompactionPlan};
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::sequenced::{self, Writers};
@@ -89,6 +90,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&compaction::SCENARIOS)
         .chain(&transactions::SCENARIOS)
         .chain(&sequenced::SCENARIOS)
+        .chain([&combined::SCENARIO])
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -98,6 +100,9 @@ fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
 impl ClusterScenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
+        if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d1).one_in(4) {
+            return &combined::SCENARIO;
+        }
         let mut rng = rng::stream(seed, 0xc5d0);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
             return &compaction::SCENARIOS[rng.index(compaction::SCENARIOS.len())];
@@ -212,6 +217,8 @@ pub struct ClusterPlan {
     pub transactions: Option<TransactionPlan>,
     /// The writers of an additional topic that allows memory acks.
     pub sequenced: Option<Writers>,
+    /// The features that the scenario `combined` has chosen.
+    pub features: Vec<Feature>,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,
     /// Invariants that are known to be violated, and are ignored.
@@ -260,6 +267,7 @@ impl ClusterPlan {
             compaction: None,
             transactions: None,
             sequenced: None,
+            features: Vec::new(),
             faults,
             except: Vec::new(),
         };
@@ -324,7 +332,8 @@ impl fmt::Display for ClusterPlan {
             "seed {seed} scenario {scenario}: {nodes} nodes of {cores} cores, {partitions} partitions, \
              {producers} producers each, {members} group members, {operator}, {} faults",
             faults.len()
-        )
+        )?;
+        self.features.iter().try_for_each(|feature| write!(f, ", {feature:?}"))
     }
 }
 

@@ -14,11 +14,8 @@ use crate::rng;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
-use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use flumen_kafka::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse, ProduceRequest, ProduceResponse,
-};
-use flumen_kafka::{Api, StrBytes, codes};
+use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse};
+use flumen_kafka::{Api, StrBytes};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::{TopicId, UnixMillis, records};
 use std::cell::{Cell, RefCell};
@@ -126,18 +123,8 @@ impl Queue {
         let (wall, value) = (UnixMillis(self.context.backend.wall_ms()), vec![7; bytes as usize]);
         (0..count)
             .for_each(|_| _ = builder.append(wall, None, Some(&value), &[]).expect("small records fit"));
-        let data = PartitionProduceData::default().with_records(Some(builder.finish()));
-        let topic =
-            TopicProduceData::default().with_name(partition_client.topic()).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]);
-        let mut response: ProduceResponse = partition_client.request(Api::Produce, &request).await?;
-        let part = response
-            .responses
-            .pop()?
-            .partition_responses
-            .pop()
-            .filter(|part| part.error_code == codes::NONE)?;
-        self.acquisitions.borrow_mut().acked((part.base_offset as u64..).take(count as usize));
+        let base_offset = partition_client.produce(builder.finish()).await?;
+        self.acquisitions.borrow_mut().acked((base_offset..).take(count as usize));
         Some(())
     }
 

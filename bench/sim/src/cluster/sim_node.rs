@@ -166,6 +166,10 @@ fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     if let Some(transactions) = &plan.transactions {
         config.limits.segment_bytes = transactions.segment_bytes;
     }
+    if !plan.features.is_empty() {
+        // The clients of all features may meet on one node.
+        config.limits.connections_max *= 4;
+    }
     config.cluster = config.cluster.filter(|_| plan.nodes > 1);
     config.security = plan.has_security.then(|| security(LoginConfig::default()));
     config

@@ -221,6 +221,7 @@ impl TopologyChanger {
 
     async fn reassign_randomly(&mut self, replicas: usize) -> Option<()> {
         let topic = match (&self.context.plan.compaction, &self.context.plan.transactions) {
+            (Some(_), Some(_)) if self.rng.ratio(2, 3) => transactions::TOPIC,
             (Some(_), _) => compaction::TOPIC,
             (_, Some(_)) => transactions::TOPIC,
             _ if self.context.plan.sequenced.is_some() => sequenced::TOPIC,

@@ -1,40 +1,43 @@
 //! A topic with transactions beside the main topic. Producers of both Kafka protocols and the native one commit,
 //! abort and abandon transactions, while consumers check what they see. At the end, the topic and each restored
-//! backup must consist of whole transactions.
+//! backup must consist of whole transactions. The scenario `combined` adds the other features to this topic.
 
+mod contents;
 mod kafka_producer;
 mod native;
+mod plain_producer;
 mod reader;
 mod scenarios;
+mod share_consumer;
 mod watchers;
 mod writer;
 
-pub(super) use scenarios::SCENARIOS;
 pub use scenarios::TransactionPlan;
+pub(super) use scenarios::{SCENARIOS, add_topic};
 
-use super::backup::back_up_once;
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
 use super::producer::Progress;
-use super::{RECOVERY_TIMEOUT, extra_topic, sim_node};
-use crate::oracle::transactions::{Contents, Fate, History, RecordId, Transaction};
+use super::{RECOVERY_TIMEOUT, extra_topic};
+use crate::oracle::transactions::{Fate, History, RecordId, Transaction};
 use crate::oracle::{Invariant, Violation};
-use crate::rng::{self, Rng};
+use crate::rng::Rng;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::TopicId;
-use reader::Reader;
+use share_consumer::{AUDITORS, ShareConsumer};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 use writer::Writer;
 
 pub(super) const TOPIC: &str = "payments";
+/// The topic to which the workers of a queue copy their jobs.
+pub(super) const OUTPUT: &str = "receipts";
 const PARTITIONS: u32 = 3;
 /// The native producer has the index after them.
 const KAFKA_WRITERS: usize = 4;
-const BACKUPS: usize = 3;
 
 /// The topic under test.
 pub(super) struct TransactionalTopic {
@@ -46,6 +49,9 @@ pub(super) struct TransactionalTopic {
     finished: RefCell<[usize; KAFKA_WRITERS + 1]>,
     /// The records that each consumer has read from each partition.
     consumed: RefCell<BTreeMap<(&'static str, u32), Vec<RecordId>>>,
+    /// The records that the share group has received.
+    audited: RefCell<BTreeSet<RecordId>>,
+    share_sessions: Cell<u32>,
     pub(super) progress: Vec<Rc<Progress>>,
     is_backup_done: Cell<bool>,
 }
@@ -60,23 +66,51 @@ impl TransactionalTopic {
             history: RefCell::default(),
             finished: RefCell::default(),
             consumed: RefCell::default(),
+            audited: RefCell::default(),
+            share_sessions: Cell::new(0),
             progress: (0..=KAFKA_WRITERS).map(|_| Rc::default()).collect(),
             is_backup_done: Cell::new(!plan.has_backups),
             plan,
         });
         let backend = &context.backend;
-        (0..KAFKA_WRITERS).for_each(|index| drop(backend.spawn(Writer::new(&topic, index).run())));
+        topic.start_share_consumers().await?;
+        if topic.plan.has_transactions {
+            (0..KAFKA_WRITERS).for_each(|index| drop(backend.spawn(Writer::new(&topic, index).run())));
+            drop(backend.spawn(topic.clone().write_natively()));
+        } else {
+            (0..=KAFKA_WRITERS).for_each(|index| drop(backend.spawn(topic.clone().write_plainly(index))));
+        }
         for partition in 0..PARTITIONS {
             drop(backend.spawn(topic.clone().follow(partition)));
             drop(backend.spawn(topic.clone().watch_last_stable_offset(partition)));
         }
         drop(backend.spawn(topic.clone().watch_offsets()));
-        drop(backend.spawn(topic.clone().write_natively()));
         drop(backend.spawn(topic.clone().subscribe()));
         if topic.plan.has_backups {
             drop(backend.spawn(topic.clone().check_backups()));
         }
         Some(topic)
+    }
+
+    async fn start_share_consumers(self: &Rc<Self>) -> Option<()> {
+        let backend = &self.context.backend;
+        let start = |group| {
+            for partition in 0..PARTITIONS {
+                drop(backend.spawn(ShareConsumer::new(self, group, partition, None).run()));
+            }
+        };
+        if self.plan.is_queue {
+            extra_topic::create(&self.context, OUTPUT, 1, vec![("retention.ms", "-1".to_owned())]).await?;
+            start(TOPIC);
+        }
+        if self.plan.has_share_group {
+            let mut admin = ShareConsumer::new(self, AUDITORS, 0, None);
+            if timeout(backend, RECOVERY_TIMEOUT, Box::pin(admin.configure())).await.is_err() {
+                self.report(Invariant::NodeServes, "failed to configure the share group");
+            }
+            start(AUDITORS);
+        }
+        Some(())
     }
 
     /// Runs the final checks.
@@ -86,6 +120,12 @@ impl TransactionalTopic {
         }
         let required = self.history.borrow().committed();
         let Some(contents) = self.check_contents("the cluster", None, &required).await else { return };
+        if self.plan.has_share_group {
+            self.check_share_group().await;
+        }
+        if self.plan.deletes_records() {
+            return;
+        }
         for ((consumer, partition), records) in self.consumed.borrow().iter() {
             if !contents.partitions[*partition as usize].starts_with(records) {
                 self.report(
@@ -94,65 +134,6 @@ impl TransactionalTopic {
                 );
             }
         }
-    }
-
-    /// Waits until no transaction is open, and checks everything that is committed.
-    async fn check_contents(
-        self: &Rc<Self>,
-        object: &str,
-        restored: Option<usize>,
-        required: &[usize],
-    ) -> Option<Contents> {
-        let read = async {
-            let mut contents = Contents::default();
-            for partition in 0..PARTITIONS {
-                contents.partitions.push(Reader::new(self, partition, restored).read_all().await);
-            }
-            for writer in 0..KAFKA_WRITERS {
-                contents.offsets.extend(
-                    Reader::new(self, 0, restored)
-                        .group_offset(writer, true)
-                        .await
-                        .map(|offset| (writer, offset)),
-                );
-            }
-            contents
-        };
-        let Ok(contents) = timeout(&self.context.backend, RECOVERY_TIMEOUT, Box::pin(read)).await else {
-            self.report(Invariant::LastStableOffsetAdvances, &format!("{object} cannot be read to the end"));
-            return None;
-        };
-        self.check(object, self.history.borrow_mut().check(&contents, required));
-        Some(contents)
-    }
-
-    /// Takes incremental backups, and starts a node on a copy of each.
-    async fn check_backups(self: Rc<Self>) {
-        let (context, plan) = (&self.context, &self.context.plan);
-        let machine = context.cluster.machine("backup", sim_node::ip(plan.nodes));
-        let (mut rng, mut checks) = (rng::stream(plan.seed, 0xa001), Vec::new());
-        for node in (plan.nodes + 1..).take(BACKUPS) {
-            context.wait(Duration::from_millis(rng.between(100, 1_500))).await;
-            let required = self.history.borrow().committed();
-            let outcome = back_up_once(plan, &machine, None, rng.fork()).await;
-            context.log(|| format!("a backup ends with {outcome:?}"));
-            if outcome != Some(Ok(())) {
-                self.count("backups that failed");
-                continue;
-            }
-            let (restored, topic) = (context.cluster.machine("restored", sim_node::ip(node)), self.clone());
-            restored.world().copy_disk_from(machine.world());
-            sim_node::start_restored(&restored, node, plan.cores);
-            checks.push(context.backend.spawn(async move {
-                topic.check_contents("a restored backup", Some(node), &required).await;
-                topic.count("backups restored");
-                restored.cut_power();
-            }));
-        }
-        for check in checks {
-            check.await;
-        }
-        self.is_backup_done.set(true);
     }
 
     fn begin_transaction(&self, writer: usize) -> usize {
@@ -169,6 +150,13 @@ impl TransactionalTopic {
         let key = format!("{} {records}", if commits { index } else { rng.index(index + 1) });
         let padding = rng.below(if *records == 5 { self.plan.value_bytes_max } else { 200 }) as usize;
         (key.into(), format!("{index} {records} {}", "x".repeat(padding)).into())
+    }
+
+    /// Notes the offsets of a transaction's newest batch, which follows `earlier` records.
+    fn note_stored(&self, index: usize, earlier: u32, partition: u32, base_offset: u64) {
+        let transaction = &mut self.history.borrow_mut().0[index];
+        let places = (base_offset..).map(|offset| (partition as usize, offset));
+        transaction.stored.extend((earlier + 1..=transaction.records).zip(places));
     }
 
     fn set_fate(&self, index: usize, fate: Fate) {

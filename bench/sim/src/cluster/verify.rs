@@ -205,7 +205,14 @@ pub(super) async fn topics(
         context.observed.oracle.borrow().topics.live().map(|run| run.name.clone()).collect();
     let is_tracked = |name: &str| {
         !queue::TOPICS.contains(&name)
-            && ![security::TOPIC, compaction::TOPIC, transactions::TOPIC, sequenced::TOPIC].contains(&name)
+            && ![
+                security::TOPIC,
+                compaction::TOPIC,
+                transactions::TOPIC,
+                transactions::OUTPUT,
+                sequenced::TOPIC,
+            ]
+            .contains(&name)
     };
     let count = known.keys().filter(|name| is_tracked(name)).count();
     match count == wanted.len() && wanted.iter().all(|name| known.contains_key(name)) {

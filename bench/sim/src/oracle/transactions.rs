@@ -29,6 +29,8 @@ pub struct Transaction {
     pub has_offset: bool,
     /// How far it has come.
     pub fate: Fate,
+    /// The partition and offset of each record, as far as its producer has learned them.
+    pub stored: BTreeMap<u32, (usize, u64)>,
 }
 
 /// All committed data of a cluster or a backup.
@@ -38,6 +40,8 @@ pub struct Contents {
     pub partitions: Vec<Vec<RecordId>>,
     /// The offset of each writer's group.
     pub offsets: BTreeMap<usize, usize>,
+    /// The log start offset of each partition; empty unless retention deletes records.
+    pub log_starts: Vec<u64>,
 }
 
 /// All transactions, in the order in which they began.
@@ -91,9 +95,15 @@ impl History {
         }
         for (index, found) in present {
             self.observe(index)?;
-            let Transaction { writer, records, has_offset, .. } = self.0[index];
+            let Transaction { writer, records, has_offset, ref stored, .. } = self.0[index];
+            let is_whole = match &contents.log_starts[..] {
+                [] => found.len() == records as usize,
+                starts => stored.iter().all(|(record, &(partition, offset))| {
+                    found.contains(record) || offset < starts[partition]
+                }),
+            };
             let offset = contents.offsets.get(&writer);
-            if found.len() != records as usize || (has_offset && offset < Some(&index)) {
+            if !is_whole || (has_offset && offset < Some(&index)) {
                 let detail = format!(
                     "transaction {index} has the records {found:?} of {records}, and its group the offset {offset:?}"
                 );
@@ -109,13 +119,38 @@ mod tests {
     use super::*;
 
     #[test]
+    fn retention_excuses_only_records_below_the_log_start() {
+        let stored = [(1, (0, 7)), (2, (0, 8))].into();
+        let mut history = History(vec![Transaction {
+            records: 2,
+            fate: Fate::Committed,
+            stored,
+            ..Transaction::default()
+        }]);
+        let from = |start| Contents {
+            partitions: vec![vec![(0, 2)]],
+            log_starts: vec![start],
+            ..Contents::default()
+        };
+        assert!(history.check(&from(8), &[0]).is_ok());
+        assert!(history.check(&from(7), &[0]).is_err());
+    }
+
+    #[test]
     fn only_whole_committed_transactions_pass() {
         let check = |fate, records: &[RecordId], has_offset: bool, required: &[usize]| {
             let contents = Contents {
                 partitions: vec![records.to_vec()],
                 offsets: has_offset.then_some((0, 0)).into_iter().collect(),
+                log_starts: Vec::new(),
             };
-            let mut history = History(vec![Transaction { writer: 0, records: 2, has_offset: true, fate }]);
+            let mut history = History(vec![Transaction {
+                writer: 0,
+                records: 2,
+                has_offset: true,
+                fate,
+                ..Transaction::default()
+            }]);
             history.check(&contents, required).err().map(|found| found.invariant)
         };
         let (whole, torn) = ([(0, 0), (0, 1)], Some(Invariant::AllOrNothing));

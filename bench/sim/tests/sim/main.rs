@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod combined;
 mod compaction;
 mod descriptors;
 mod oracle;

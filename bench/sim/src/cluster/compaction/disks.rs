@@ -103,7 +103,9 @@ impl CompactedTopic {
         let disk = self.context.sim_nodes[node].machine.world().copy();
         power_loss.into_iter().for_each(|seed| disk.crash(seed));
         let object = format!("node {}{}", node + 1, power_loss.map_or("", |_| " after a power loss"));
-        self.check_disk(&object, &disk, self.corrupted.borrow().contains(&node))
+        let may_be_corrupt =
+            self.corrupted.borrow().contains(&node) || self.context.sim_nodes[node].has_bit_rot();
+        self.check_disk(&object, &disk, may_be_corrupt)
     }
 
     pub(super) async fn check_disks_at_random(self: Rc<Self>) {

@@ -242,7 +242,7 @@ fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
 }
 
 /// Adds the compacted topic, reduces the rest of the workload, and aims the faults at the topic's leader.
-fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut CompactionPlan {
+pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut CompactionPlan {
     (plan.partitions, plan.producers, plan.large, plan.cores) = (1, 1, 0, plan.cores.min(2));
     (plan.members, plan.committers, plan.workers, plan.replicas_min) = (0, 0, 0, 1);
     (plan.has_operator, plan.is_new) = (false, false);

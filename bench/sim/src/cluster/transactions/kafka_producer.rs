@@ -154,9 +154,15 @@ impl KafkaProducer {
             .with_topic_data(vec![data])
     }
 
-    pub(super) async fn produce(&mut self, partition: usize, request: &ProduceRequest) -> Result<(), Fenced> {
+    /// Returns the base offset, if the leader still knows it.
+    pub(super) async fn produce(
+        &mut self,
+        partition: usize,
+        request: &ProduceRequest,
+    ) -> Result<Option<u64>, Fenced> {
         let code = |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
-        self.call(partition, Api::Produce, request, code).await.map(drop)
+        let response = self.call(partition, Api::Produce, request, code).await?;
+        Ok(response.responses[0].partition_responses[0].base_offset.try_into().ok())
     }
 
     pub(super) async fn commit_offset(&mut self, offset: usize) -> Result<(), Fenced> {

@@ -2,6 +2,7 @@
 
 use super::{TransactionalTopic, name_of, record_id};
 use crate::cluster::partition_client::PartitionClient;
+use crate::cluster::reader::{EARLIEST, LATEST};
 use crate::oracle::transactions::RecordId;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -10,6 +11,7 @@ use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOff
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, StrBytes, codes};
+use flumen_model::Code;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::records::{Record, Records};
 use std::collections::BTreeSet;
@@ -26,19 +28,22 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(topic: &Rc<TransactionalTopic>, partition: u32, restored: Option<usize>) -> Reader {
-        let mut client = topic.client(partition);
-        restored.into_iter().for_each(|node| client.connect_to(node));
+        let client = topic.client(partition).pinned_to(restored);
         Reader { topic: topic.clone(), client, restored, partition: partition as i32, position: 0 }
+    }
+
+    pub(super) fn of_topic(self, name: &'static str) -> Reader {
+        Reader { client: self.client.of_topic(name), ..self }
     }
 
     async fn call<A: Decodable, T>(
         &mut self,
         api: Api,
         request: &impl Encodable,
-        accept: fn(A) -> Option<T>,
+        accept: impl Fn(A) -> Option<T>,
     ) -> T {
         loop {
-            if let Some(result) = self.client.request(api, request).await.and_then(accept) {
+            if let Some(result) = self.client.request(api, request).await.and_then(&accept) {
                 return result;
             }
             self.topic.pause(20).await;
@@ -54,8 +59,16 @@ impl Reader {
 
     /// The last stable offset, or the high watermark.
     pub(super) async fn end(&mut self, is_stable: bool) -> u64 {
+        self.offset_at(LATEST, is_stable).await
+    }
+
+    pub(super) async fn start(&mut self) -> u64 {
+        self.offset_at(EARLIEST, false).await
+    }
+
+    async fn offset_at(&mut self, timestamp: i64, is_stable: bool) -> u64 {
         let partition =
-            ListOffsetsPartition::default().with_partition_index(self.partition).with_timestamp(-1);
+            ListOffsetsPartition::default().with_partition_index(self.partition).with_timestamp(timestamp);
         let topic =
             ListOffsetsTopic::default().with_name(self.client.topic()).with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default()
@@ -80,8 +93,14 @@ impl Reader {
             .with_min_bytes(1)
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
+        let deleted = self.topic.plan.deletes_records().then(|| Code::OffsetOutOfRange.kafka());
         let accept = |mut response: FetchResponse| {
-            response.responses.pop()?.partitions.pop().filter(|one| one.error_code == codes::NONE)
+            response
+                .responses
+                .pop()?
+                .partitions
+                .pop()
+                .filter(|one| one.error_code == codes::NONE || Some(one.error_code) == deleted)
         };
         self.call(Api::Fetch, &request, accept).await
     }
@@ -98,6 +117,9 @@ impl Reader {
     /// Fetches once, and drops aborted records as Kafka's clients do.
     pub(super) async fn poll(&mut self, bytes_max: i32) -> Vec<RecordId> {
         let response = self.fetch(self.position, true, bytes_max).await;
+        if response.error_code != codes::NONE {
+            self.position = self.position.max(self.start().await);
+        }
         let mut listed = response.aborted_transactions.unwrap_or_default();
         let (mut aborted, mut committed) = (BTreeSet::new(), Vec::new());
         for batch in Batches::new(&response.records.unwrap_or_default()) {
@@ -119,6 +141,9 @@ impl Reader {
     /// Reads up to the high watermark.
     pub(super) async fn read_all(&mut self) -> Vec<RecordId> {
         let (end, mut all) = (self.end(false).await, Vec::new());
+        if self.topic.plan.deletes_records() {
+            self.position = self.start().await;
+        }
         while self.position < end {
             all.extend(self.poll(20_000).await);
         }
@@ -145,6 +170,6 @@ impl Reader {
     }
 }
 
-fn records<'a>(batch: &BatchView<'a>) -> impl Iterator<Item = Record<'a>> {
+pub(super) fn records<'a>(batch: &BatchView<'a>) -> impl Iterator<Item = Record<'a>> {
     Records::new(batch, batch.payload()).map(|record| record.expect("the node serves valid records"))
 }

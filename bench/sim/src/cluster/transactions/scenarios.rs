@@ -1,11 +1,11 @@
 //! The scenarios with transactions, and the parameters of their topic.
 
 use super::PARTITIONS;
-use crate::cluster::REPLICAS;
 use crate::cluster::fault::{FaultKind, Target};
 use crate::cluster::plan::{ClusterPlan, ClusterScenario};
 use crate::cluster::targeted::targeted;
 use crate::cluster::topology::{self, Change};
+use crate::cluster::{Feature, REPLICAS};
 use crate::rng::Rng;
 use std::time::Duration;
 
@@ -16,6 +16,11 @@ pub struct TransactionPlan {
     pub(super) value_bytes_max: u64,
     pub(super) timeout_ms: u64,
     pub(super) has_backups: bool,
+    /// Otherwise the producers write single batches.
+    pub(super) has_transactions: bool,
+    pub(super) is_queue: bool,
+    pub(super) has_share_group: bool,
+    pub(super) retention_bytes: Option<u64>,
     /// The `delete.retention.ms` of a compacted topic, after which its markers are removed.
     marker_retention_ms: Option<u64>,
     /// Transactions must wait for disks whatever it is.
@@ -23,10 +28,35 @@ pub struct TransactionPlan {
 }
 
 impl TransactionPlan {
+    pub(in crate::cluster) fn combine(&mut self, rng: &mut Rng, features: &[Feature]) {
+        let has = |feature| features.contains(&feature);
+        (self.has_transactions, self.has_backups) = (has(Feature::Transactions), has(Feature::Backup));
+        (self.is_queue, self.has_share_group) = (has(Feature::Queues), has(Feature::ShareGroups));
+        self.marker_retention_ms = (has(Feature::Compaction) && !self.is_queue).then(|| rng.below(2) * 1_000);
+        self.segment_bytes = self.segment_bytes.min(64 << 10);
+        self.value_bytes_max = self.value_bytes_max.min(20_000);
+        // A bounded queue must hold the open transactions of all producers.
+        let retention_bytes =
+            if self.is_queue { 20_000 + 5 * self.value_bytes_max } else { self.segment_bytes };
+        self.retention_bytes = has(Feature::Retention).then_some(retention_bytes);
+    }
+
+    /// Whether the log start offset moves.
+    pub(super) fn deletes_records(&self) -> bool {
+        self.is_queue || self.retention_bytes.is_some()
+    }
+
     pub(super) fn topic_settings(&self) -> Vec<(&'static str, String)> {
+        let policy = if self.retention_bytes.is_some() { "compact,delete" } else { "compact" };
+        let queue = [
+            ("queue", "true"),
+            ("queue.lock.ms", "2000"),
+            ("queue.retry.ms", "20"),
+            ("queue.deliveries.max", "25"),
+        ];
         let compaction = self.marker_retention_ms.map(|ms| {
             [
-                ("cleanup.policy", "compact".to_owned()),
+                ("cleanup.policy", policy.to_owned()),
                 ("max.compaction.lag.ms", "700".to_owned()),
                 ("delete.retention.ms", ms.to_string()),
             ]
@@ -35,6 +65,8 @@ impl TransactionPlan {
             .into_iter()
             .flatten()
             .chain([("retention.ms", "-1".to_owned()), ("durability", self.durability.to_owned())])
+            .chain(queue.into_iter().filter(|_| self.is_queue).map(|(key, value)| (key, value.to_owned())))
+            .chain(self.retention_bytes.map(|bytes| ("retention.bytes", bytes.to_string())))
             .collect()
     }
 }
@@ -116,7 +148,7 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
 ];
 
 /// Adds the topic, and removes most of the other workload. The committer stays, since it finds the coordinator.
-fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut TransactionPlan {
+pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut TransactionPlan {
     (plan.partitions, plan.producers, plan.members, plan.workers) = (1, 0, 0, 0);
     (plan.has_operator, plan.is_new, plan.cores) = (false, false, plan.cores.min(2));
     for fault in &mut plan.faults {
@@ -130,6 +162,10 @@ fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut Transactio
         value_bytes_max: [200, 4_000, 70_000][rng.index(3)],
         timeout_ms: [700, 2_000, 6_000][rng.index(3)],
         has_backups: false,
+        has_transactions: true,
+        is_queue: false,
+        has_share_group: false,
+        retention_bytes: None,
         marker_retention_ms: [None, None, Some(0), Some(1_000)][rng.index(4)],
         durability: ["quorum-durable", "replicated-memory"][rng.index(2)],
     })

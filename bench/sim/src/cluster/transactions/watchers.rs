@@ -26,7 +26,9 @@ impl TransactionalTopic {
         while !self.context.is_over() {
             let finished = *self.finished.borrow();
             let stable = reader.end(true).await;
-            let first_open = reader.transaction_at(stable).await;
+            // Retention may delete the first batch of an open transaction.
+            let first_open =
+                reader.transaction_at(stable).await.filter(|_| self.plan.retention_bytes.is_none());
             let hanging =
                 first_open.filter(|index| *index < finished[self.history.borrow().0[*index].writer]);
             if stable < highest || hanging.is_some() {

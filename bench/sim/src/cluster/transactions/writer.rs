@@ -57,8 +57,11 @@ impl Writer {
         for _ in 0..self.rng.between(1, 4) {
             partition = self.rng.index(PARTITIONS as usize);
             self.producer.add_partition(partition).await?;
+            let earlier = topic.history.borrow().0[index].records;
             let request = self.batch(index, partition, commits);
-            self.producer.produce(partition, &request).await?;
+            if let Some(offset) = self.producer.produce(partition, &request).await? {
+                topic.note_stored(index, earlier, partition as u32, offset);
+            }
             if self.rng.one_in(15) {
                 self.send_late::<ProduceResponse>(partition, Api::Produce, request);
             }
