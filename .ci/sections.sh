@@ -10,6 +10,34 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
 readonly target="$CARGO_TARGET_DIR"
 command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
 
+# The releases whose programs, directories and APIs must keep working, oldest first.
+readonly RELEASES=(97bf063 dd1e0c7)
+
+mkdir -p "$target"
+skips="$(mktemp "$target/skips-XXXXXX")"
+trap 'rm -f "$skips"' EXIT
+# Records a check that this machine cannot run.
+skip() {
+    echo "skipped: $1"
+    echo "$1" >>"$skips"
+}
+# Runs a check that needs the git history.
+with_history() {
+    "$@" || { [[ $? -eq 75 ]] && skip "$* (the checkout has no history)"; }
+}
+# A filter that records what tests and client scenarios report as skipped. It drops the other output of passed tests.
+record_skips() {
+    local line is_hidden=false
+    while IFS= read -r line; do
+        case "$line" in
+        'skipped: '* | 'left out: '*) skip "${line#*: }"; continue ;;
+        successes:) is_hidden=true ;;
+        failures: | 'test result: '*) is_hidden=false ;;
+        esac
+        $is_hidden || printf '%s\n' "$line"
+    done
+}
+
 heading='' started=0
 section() {
     end_section
@@ -21,7 +49,16 @@ end_section() {
 }
 passed() {
     end_section
-    printf '\nAll checks passed in %d s.\n' "$SECONDS"
+    local skipped
+    skipped="$(sort -u "$skips" | paste -sd';' | sed 's/;/; /g')"
+    if [[ -z $skipped ]]; then
+        printf '\nAll checks passed in %d s.\n' "$SECONDS"
+    elif [[ -z ${CI_STRICT:-} ]]; then
+        printf '\nThe checks that ran passed in %d s. Skipped: %s\n' "$SECONDS" "$skipped"
+    else
+        printf '\nFailed, because CI_STRICT is set. Skipped: %s\n' "$skipped"
+        exit 1
+    fi
 }
 failed() {
     local code=$?
