@@ -25,6 +25,17 @@ impl<B: IoBackend> Shard<B> {
         first
     }
 
+    /// The end of the only batch read, if compaction has removed all its records from `from` on. Some Kafka
+    /// clients advance only by records, and would fetch that batch forever.
+    pub async fn end_of_exhausted_batch(&self, runs: &[Bytes], from: Offset) -> Option<Offset> {
+        let [run] = runs else { return None };
+        let batch =
+            Batches::new(run).next().filter(|batch| batch.has_gaps() && batch.total_bytes() == run.len())?;
+        let is_exhausted =
+            from > batch.base_offset() && Box::pin(self.first_record(batch, from)).await.is_none();
+        is_exhausted.then(|| batch.next_offset())
+    }
+
     /// Which offsets have a user's record, given the result of a read at `from`. It may not cover all the batches.
     pub(super) async fn stored_offsets(&self, from: Offset, runs: &[Bytes]) -> StoredOffsets {
         let mut stored = StoredOffsets::new(from);

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::Batches;
 use flumen_model::node::transactions::{
-    AbortedSet, AbortedTransaction, Decision, Isolation, ProducerEpoch, TransactionNumber, placeholder,
+    AbortedSet, AbortedTransaction, Decision, Isolation, ProducerEpoch, TransactionNumber, gap_placeholder,
+    placeholder,
 };
 use flumen_model::{Offset, RaftGroupId, Result};
+use std::ops::Range;
 use std::rc::Rc;
 
 /// The journal's capacity is checked again after this many markers.
@@ -22,6 +24,14 @@ pub struct StableRead {
     pub runs: Vec<Bytes>,
     /// The transactions whose records the client must drop, ordered by first offset.
     pub aborted: Vec<AbortedTransaction>,
+}
+
+impl StableRead {
+    /// Moves a reader over offsets without records. It would otherwise never reach its end offset.
+    fn over_gap(gap: Range<Offset>) -> StableRead {
+        let placeholder = (!gap.is_empty()).then(|| gap_placeholder(Offset(gap.end.0 - 1)).freeze());
+        StableRead { runs: Vec::from_iter(placeholder), aborted: Vec::new() }
+    }
 }
 
 impl<B: IoBackend> Shard<B> {
@@ -85,7 +95,9 @@ impl<B: IoBackend> Shard<B> {
                 return Ok(StableRead { runs, aborted: Vec::new() });
             }
             // Boxed because the future is large, and most partitions have no transactions.
-            if let Some(stable) = Box::pin(self.isolate(partition, isolation, runs, replacements)).await? {
+            if let Some(stable) =
+                Box::pin(self.isolate(partition, from, isolation, runs, replacements)).await?
+            {
                 return Ok(stable);
             }
         }
@@ -95,14 +107,19 @@ impl<B: IoBackend> Shard<B> {
     async fn isolate(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
+        from: Offset,
         isolation: Isolation,
         mut runs: Vec<Bytes>,
         replacements: u64,
     ) -> Result<Option<StableRead>> {
-        truncate_at(&mut runs, partition.last_stable_offset());
+        let (start, end) = (partition.effective_start(from), partition.last_stable_offset());
+        truncate_at(&mut runs, end);
         let Some(first) = runs.first().and_then(|run| Batches::new(run).next()) else {
-            return Ok(Some(StableRead::default()));
+            return partition.check_readable(from).map(|()| Some(StableRead::over_gap(start..end)));
         };
+        if let Some(end) = self.end_of_exhausted_batch(&runs, from).await {
+            return Ok(Some(StableRead::over_gap(from..end)));
+        }
         let segments = partition.log.segments().expect("records are stored in segments");
         let aborted = segments.aborted_in(&self.backend, self.log.budget(), &runs).await;
         let is_compacted =

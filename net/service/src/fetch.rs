@@ -187,7 +187,7 @@ impl<B: IoBackend> ShardService<B> {
             let mut part = FetchPart { bytes_max, ..part };
             loop {
                 let records = self.read(&partition, part, usual, is_first, capacity).await?;
-                match self.end_of_exhausted_batch(&records, part.offset).await {
+                match self.shard.end_of_exhausted_batch(&records, part.offset).await {
                     Some(end) if end < partition.high_watermark() => part.offset = end,
                     _ => break Ok(records),
                 }
@@ -221,17 +221,6 @@ impl<B: IoBackend> ShardService<B> {
             last_stable,
             aborted,
         })
-    }
-
-    /// The end of the only batch read, if compaction has removed all its records from `from` on. Some Kafka
-    /// clients advance only by records, and would fetch that batch forever.
-    async fn end_of_exhausted_batch(&self, runs: &[Bytes], from: Offset) -> Option<Offset> {
-        let [run] = runs else { return None };
-        let batch =
-            Batches::new(run).next().filter(|batch| batch.has_gaps() && batch.total_bytes() == run.len())?;
-        let is_exhausted =
-            from > batch.base_offset() && Box::pin(self.shard.first_record(batch, from)).await.is_none();
-        is_exhausted.then(|| batch.next_offset())
     }
 
     /// Reads from the in-memory tail, the read-ahead cache or the disk, then reads ahead in chunks of the

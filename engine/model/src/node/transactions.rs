@@ -111,6 +111,16 @@ pub fn placeholder(aborted: &BatchView<'_>) -> BytesMut {
     bytes
 }
 
+/// Encodes a control batch that moves a client's position past `last`, the last offset of a gap. It has no
+/// producer, leader epoch or timestamp, so a client derives nothing else from it.
+pub fn gap_placeholder(last: Offset) -> BytesMut {
+    let producer = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
+    let mut bytes = marker(producer, Decision::Commit, last, UnixMillis(-1));
+    // The base offset is a batch's first field.
+    bytes[..8].copy_from_slice(&last.0.to_be_bytes());
+    bytes
+}
+
 /// The aborted transactions that overlap a range of offsets, for lookups by batch.
 #[derive(Clone, Debug, Default)]
 pub struct AbortedSet(Vec<(ProducerId, Range<Offset>)>);

@@ -3,6 +3,7 @@
 mod features;
 mod protocol;
 pub mod requests;
+mod skipped_offsets;
 
 use crate::common::NativeClient;
 use crate::common::kafka::KafkaClient;

@@ -10,7 +10,7 @@ use flumen_wire::{
 
 impl Fixture {
     /// Writes an aborted transaction, a committed one and an open one, at the offsets 0, 2 and 4.
-    async fn three_transactions(&self) -> Producer {
+    pub(super) async fn three_transactions(&self) -> Producer {
         let producer = self.producer("a").await;
         for (value, commits) in [("aborted", false), ("committed", true)] {
             self.send(&producer, value).await;
@@ -20,7 +20,7 @@ impl Fixture {
         producer
     }
 
-    async fn log_start(&self) -> u64 {
+    pub(super) async fn log_start(&self) -> u64 {
         self.native
             .call(&ListOffsetsRequest { group: self.partition, of: OffsetOf::Earliest })
             .await
@@ -31,7 +31,7 @@ impl Fixture {
     }
 
     /// All values that a share group acquires.
-    async fn shared(&self, group: &str) -> Vec<String> {
+    pub(super) async fn shared(&self, group: &str) -> Vec<String> {
         let (topic, mut all) = (TopicId(self.kafka.topic("t").await.topics[0].topic_id), Vec::new());
         for member in ["a", "b", "c", "d"] {
             let request = share_fetch(group, topic).with_member_id(Some(text(member))).with_max_wait_ms(100);
