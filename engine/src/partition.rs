@@ -12,6 +12,7 @@ mod memory_acks;
 mod offset_gap;
 mod reading;
 mod replica;
+mod scan_results;
 mod share_groups;
 mod state;
 mod timestamps;
@@ -70,6 +71,7 @@ pub struct Partition<B: IoBackend> {
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
     shares: ShareState,
+    pub(crate) scans: scan_results::ScanResults,
     transactions: RefCell<TransactionState>,
     /// `None` until the first compaction order.
     pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
@@ -126,6 +128,7 @@ impl<B: IoBackend> Partition<B> {
             name: OnceCell::new(),
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
+            scans: Default::default(),
             shares: ShareState::new(machine.shares),
             transactions: RefCell::new(machine.transactions),
             orders: RefCell::new(machine.orders),

@@ -9,6 +9,7 @@ mod apply_metadata;
 mod backfill;
 mod boot;
 mod clock;
+mod committed_records;
 mod compaction;
 mod compressed;
 mod disk_health;
@@ -47,6 +48,7 @@ use crate::stalls::StallRecorder;
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
+pub use committed_records::CommittedRecords;
 use compaction::Compaction;
 use disk_health::DiskHealth;
 use event_summary::EventSummaries;
@@ -417,6 +419,7 @@ impl<B: IoBackend> Shard<B> {
             partition.readable_end()?;
             self.progress.notified().await;
         }
+        self.schedule_share_maintenance(&partition);
         Ok(partition.log_start())
     }
 

@@ -4,8 +4,10 @@ use super::Partition;
 use crate::raft_replica::{Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
+use flumen_model::node::transactions::Isolation;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::Driver;
+use std::ops::Range;
 
 /// The result of a read from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,13 +71,24 @@ impl<B: IoBackend> Partition<B> {
 
     /// Whether records are deleted once consumed. A read of deleted records then continues at the log start:
     /// after an error, many clients would reset to the end and commit from there.
-    fn is_queue(&self) -> bool {
+    pub(crate) fn is_queue(&self) -> bool {
         self.settings.borrow().is_queue()
     }
 
     /// The offset at which a read for `from` starts.
     pub(crate) fn effective_start(&self, from: Offset) -> Offset {
         if self.is_queue() || self.starts_after_gap() { from.max(self.log_start()) } else { from }
+    }
+
+    /// The deleted offsets of a queue over which a reader at `from` needs a placeholder. A group that has
+    /// committed its last job is at such an offset, because the marker after that job is deleted too.
+    pub(crate) fn deleted_gap(&self, from: Offset, requested: Isolation) -> Option<Range<Offset>> {
+        Some(from..self.effective_start(from)).filter(|gap| !gap.is_empty()).filter(|gap| match requested {
+            // A native client would report the offsets as lost records.
+            Isolation::Filtered => self.scans.was_skipped(gap),
+            // A Kafka client would not reach its end offset.
+            Isolation::Committed | Isolation::Uncommitted => gap.end == self.last_stable_offset(),
+        })
     }
 
     /// The high watermark, if it is known to be current.

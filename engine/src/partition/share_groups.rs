@@ -144,6 +144,14 @@ impl<B: IoBackend> Partition<B> {
         owners.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
+    /// Whether this is a queue that may have a marker or an aborted batch at its log start offset.
+    pub(crate) fn may_start_without_job(&self) -> bool {
+        self.has_transactions()
+            && self.is_queue()
+            && self.log_start() < self.last_stable_offset()
+            && self.scans.first_record.get().is_none_or(|(offset, _)| offset != self.log_start())
+    }
+
     /// After a read at `from` returned nothing: the end of the offsets that a repair has left without
     /// records, or `from`.
     pub(crate) fn gap_end(&self, from: Offset) -> Offset {

@@ -1,7 +1,7 @@
 //! Background work for share groups: releasing expired locks, finding records for the dead-letter topic, and
-//! moving a queue's log start offset past acknowledged records.
+//! moving a queue's log start offset past acknowledged records, markers and aborted batches.
 
-use super::{Shard, shutting_down};
+use super::{CommittedRecords, Shard, shutting_down};
 use crate::groups::Now;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, move_log_start_command};
@@ -90,7 +90,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Maintains the partitions with acquired records until the shard shuts down.
-    pub(super) async fn run_share_maintenance(&self) {
+    pub(super) async fn run_share_maintenance(self: &Rc<Self>) {
         while !self.closing.get() {
             if self.share_maintenance.raft_groups.borrow().is_empty() {
                 self.share_maintenance.more.notified().await;
@@ -103,7 +103,8 @@ impl<B: IoBackend> Shard<B> {
                 let mut is_used = false;
                 if let Some(partition) = partition {
                     partition.measure_deleted(&self.backend, self.log.budget()).await;
-                    is_used = self.maintain(&partition) || partition.needs_measuring();
+                    let is_skipping = Box::pin(self.skip_to_first_job(&partition)).await;
+                    is_used = self.maintain(&partition) || partition.needs_measuring() || is_skipping;
                 }
                 if !is_used {
                     self.share_maintenance.raft_groups.borrow_mut().remove(&raft_group);
@@ -113,9 +114,33 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
+    /// Proposes to delete the markers and aborted batches at a queue's start, and returns whether it did. A
+    /// consumer group never receives them, so it may never commit past them.
+    async fn skip_to_first_job(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> bool {
+        let start = partition.log_start();
+        if !partition.may_start_without_job() || partition.acknowledged_to() > start {
+            return false;
+        }
+        // After a failure, the next retention pass schedules the partition again.
+        let Ok((first, _)) = CommittedRecords::of(self, partition).first(start).await else { return false };
+        // The setting may have changed during the read.
+        let is_proposed = first > start
+            && partition.is_queue()
+            && partition.propose_command(move_log_start_command(first)).is_ok();
+        if is_proposed {
+            partition.scans.add_skipped(partition.log_start().min(first)..first);
+            self.mark_dirty(&**partition);
+        }
+        is_proposed
+    }
+
     /// Schedules maintenance, so that a new leader finishes what the previous one left.
     pub(super) fn schedule_share_maintenance(&self, partition: &Partition<B>) {
-        if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
+        if partition.is_serving()
+            && (!partition.share_names().is_empty()
+                || partition.needs_measuring()
+                || partition.may_start_without_job())
+        {
             self.share_maintenance.add(partition.raft_group());
         }
     }

@@ -59,6 +59,11 @@ impl<B: IoBackend> Shard<B> {
         for commit in commits {
             results.push(async { commit?.receive().await.ok_or_else(shutting_down)? }.await);
         }
+        for partition in partitions.iter().filter_map(|raft_group| self.partition(*raft_group).ok()) {
+            if partition.may_start_without_job() {
+                self.share_maintenance.add(partition.raft_group());
+            }
+        }
         results
     }
 
@@ -86,6 +91,11 @@ impl<B: IoBackend> Shard<B> {
         let is_isolated =
             || partition.has_transactions() && partition.isolation(isolation) != Isolation::Uncommitted;
         loop {
+            if is_isolated()
+                && let Some(gap) = partition.deleted_gap(from, isolation)
+            {
+                return partition.check_readable(from).map(|()| StableRead::over_gap(gap));
+            }
             if is_isolated() && partition.effective_start(from) >= partition.last_stable_offset() {
                 return partition.check_readable(from).map(|()| StableRead::default());
             }

@@ -3,6 +3,11 @@
 use super::*;
 
 impl Fixture {
+    async fn trim(&self, before: u64) -> u64 {
+        let request = flumen_wire::TrimRequest { group: self.partition, before_offset: Offset(before) };
+        self.native.call(&request).await.unwrap().log_start.0
+    }
+
     /// The position of a `read_committed` Kafka consumer after one fetch.
     async fn position_after(&self, offset: u64) -> u64 {
         let batches = self.fetch(1, offset, 1 << 20).await.records.unwrap_or_default();
@@ -22,5 +27,49 @@ fn a_consumer_passes_a_gap_before_an_open_transaction() {
         assert_eq!([node.position_after(0).await, node.position_after(1).await], [1, 1]);
         node.end(&other, true).await;
         assert_eq!(node.committed(1).await, ["open"]);
+    });
+}
+
+#[test]
+fn an_aborted_transaction_frees_a_full_queue_without_a_consumer() {
+    on_node(&[("queue", "true"), ("retention.bytes", "100000")], async |node| {
+        let producer = node.producer("a").await;
+        node.send(&producer, &"x".repeat(150_000)).await;
+        node.sleep(6).await;
+        assert!(node.native.produce(node.partition, &["early"]).await.is_err());
+        node.end(&producer, false).await;
+        node.sleep(1).await;
+        assert_eq!(node.native.produce(node.partition, &["next"]).await, Ok(Offset(2)));
+    });
+}
+
+#[test]
+fn the_start_of_a_queue_stops_at_each_job_and_each_open_transaction_also_after_a_restart() {
+    on_node(&[("queue", "true")], async |node| {
+        let producer = node.three_transactions().await;
+        let node = node.restart().await;
+        node.sleep(7).await;
+        assert_eq!(node.log_start().await, 2);
+        node.trim(3).await;
+        node.sleep(1).await;
+        assert_eq!((node.log_start().await, node.position_after(3).await), (4, 4));
+        node.end(&producer, true).await;
+        node.sleep(7).await;
+        assert_eq!(node.committed(3).await, ["open"]);
+    });
+}
+
+#[test]
+fn a_queue_skips_a_long_aborted_transaction_up_to_a_job_in_its_middle() {
+    on_node(&[("queue", "true")], async |node| {
+        let producer = node.producer("a").await;
+        for _ in 0..200 {
+            node.send(&producer, &"x".repeat(100_000)).await;
+        }
+        node.native.produce(node.partition, &["job"]).await.unwrap();
+        node.send(&producer, "aborted").await;
+        node.end(&producer, false).await;
+        node.sleep(10).await;
+        assert_eq!((node.log_start().await, node.committed(0).await), (200, vec!["job".to_owned()]));
     });
 }
