@@ -394,7 +394,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Moves a partition's log start offset. The records below it are unreadable once this is committed.
+    /// Moves a partition's log start offset. The records below it are unreadable once this is committed. In a
+    /// queue it stops at the last stable offset.
     ///
     /// # Errors
     /// [`Code::OffsetOutOfRange`] above the high watermark, or the errors of a produce.
@@ -405,6 +406,7 @@ impl<B: IoBackend> Shard<B> {
             let message = format!("offset {before} is above the high watermark {end}");
             return Err(partition.error(Code::OffsetOutOfRange, &message));
         }
+        let before = partition.deletable_to(before);
         if before > partition.log_start() {
             partition.propose_command(move_log_start_command(before))?;
             self.mark_dirty(&*partition);

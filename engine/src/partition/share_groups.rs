@@ -144,6 +144,11 @@ impl<B: IoBackend> Partition<B> {
         owners.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
+    /// Limits a new log start offset. A queue keeps an open transaction whole, or only some of its jobs would run.
+    pub(crate) fn deletable_to(&self, to: Offset) -> Offset {
+        if self.is_queue() { to.min(self.last_stable_offset()) } else { to }
+    }
+
     /// Whether this is a queue that may have a marker or an aborted batch at its log start offset.
     pub(crate) fn may_start_without_job(&self) -> bool {
         self.has_transactions()

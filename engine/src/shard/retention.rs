@@ -193,7 +193,7 @@ impl<B: IoBackend> Shard<B> {
                 }
             }
         }
-        if let Some(to) = to.filter(|to| *to > partition.log_start())
+        if let Some(to) = to.map(|to| partition.deletable_to(to)).filter(|to| *to > partition.log_start())
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
             summarize!(

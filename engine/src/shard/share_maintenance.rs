@@ -190,6 +190,7 @@ impl<B: IoBackend> Shard<B> {
             }
         }
         let to = partition.acknowledged_to();
+        let to = partition.deletable_to(to);
         let lags = to > partition.log_start();
         if lags && partition.propose_command(move_log_start_command(to)).is_err() {
             return false;

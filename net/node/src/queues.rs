@@ -56,6 +56,8 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
             for ((raft_group, to), start) in records.into_iter().zip(starts) {
                 match start {
                     Err(error) if error.code != Code::OffsetOutOfRange => {}
+                    // An open transaction has stopped the deletion.
+                    Ok(start) if Some(start) < to => {}
                     _ => drop(done.insert(raft_group, to.expect("every deletion has an offset"))),
                 }
             }

@@ -32,7 +32,7 @@ interrupted, run it again: no job is lost, and none is added twice."
         /// The queue.
         name: String,
     },
-    /// Permanently delete all records of a queue, including acquired ones.
+    /// Permanently delete all records of a queue, including acquired ones, up to the first open transaction.
     Purge {
         /// The queue.
         name: String,

@@ -12,7 +12,7 @@ use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, json_keys, label, units};
+use crate::print::{OutputFormat, json_keys, label, note, units};
 use flumen_client::Servers;
 use flumen_client::blocking::Admin;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
@@ -165,9 +165,17 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
         return Err(Error::new(Code::NotReady, message));
     }
     let mut records = 0;
-    for partition in &topic.partitions {
+    for (number, partition) in topic.partitions.iter().enumerate() {
         let Some(state) = states.get(&partition.group) else { continue };
-        let trim = TrimRequest { group: partition.group, before_offset: state.high_watermark };
+        // The high watermark can be in the middle of a transaction.
+        let stable = node_client.resolve(partition, OffsetSpec::End)?;
+        if stable < state.high_watermark {
+            note(&format!(
+                "note: an open transaction keeps the records of {name}/{number} from offset {stable} on; see \
+                 `flumen transaction list --open`"
+            ));
+        }
+        let trim = TrimRequest { group: partition.group, before_offset: stable };
         let log_start = node_client.call_shard(partition.shard, &trim)?.log_start;
         records += log_start.0.saturating_sub(state.log_start.0);
     }

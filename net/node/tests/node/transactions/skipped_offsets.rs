@@ -73,3 +73,43 @@ fn a_queue_skips_a_long_aborted_transaction_up_to_a_job_in_its_middle() {
         assert_eq!((node.log_start().await, node.committed(0).await), (200, vec!["job".to_owned()]));
     });
 }
+
+#[test]
+fn a_trim_of_a_queue_keeps_an_open_transaction_whole() {
+    on_node(&[("queue", "true")], async |node| {
+        let producer = node.three_transactions().await;
+        assert_eq!(node.trim(5).await, 4);
+        node.send(&producer, "rest").await;
+        node.end(&producer, true).await;
+        assert_eq!(node.committed(0).await, ["open", "rest"]);
+    });
+}
+
+#[test]
+fn a_time_to_live_waits_for_an_open_transaction() {
+    on_node(&[("queue", "true")], async |node| {
+        let settings = vec![("retention.ms".into(), "1000".into())];
+        node.native.call(&flumen_wire::AlterTopicRequest { name: "t".into(), settings }).await.unwrap();
+        let producer = node.three_transactions().await;
+        node.sleep(30).await;
+        assert_eq!(node.log_start().await, 4);
+        node.end(&producer, true).await;
+        node.sleep(30).await;
+        assert_eq!(node.log_start().await, 6);
+    });
+}
+
+#[test]
+fn a_commit_past_an_open_transaction_deletes_its_records_only_after_it_ends() {
+    on_node(&[("queue", "true")], async |node| {
+        let (open, owner) = (node.three_transactions().await, node.producer("b").await);
+        assert_eq!(node.code(3, owner.add_group("t")).await, 0);
+        assert_eq!(node.code(3, owner.commit_offset("t", "t", 5)).await, 0);
+        node.end(&owner, true).await;
+        node.sleep(3).await;
+        assert_eq!(node.log_start().await, 4);
+        node.end(&open, true).await;
+        node.sleep(3).await;
+        assert_eq!(node.log_start().await, 6);
+    });
+}
