@@ -214,9 +214,9 @@ impl<B: IoBackend> Shard<B> {
                 &share.name,
                 self.delivery_time(),
                 |acquisitions, bounds, rules| {
-                    let batches = || records.iter().flat_map(|run| Batches::new(run));
-                    let times =
-                        batches().map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()));
+                    let jobs =
+                        records.iter().flat_map(|run| Batches::new(run)).filter(|one| !one.is_control());
+                    let times = jobs.map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()));
                     acquisitions.note_times(times, bounds, rules);
                     // Other workers may have acquired some or all of the records during the read.
                     let first = acquisitions.first_free(bounds, rules)?.max(first);

@@ -113,3 +113,13 @@ fn a_commit_past_an_open_transaction_deletes_its_records_only_after_it_ends() {
         assert_eq!(node.log_start().await, 6);
     });
 }
+
+#[test]
+fn a_control_batch_does_not_delay_the_jobs_after_it() {
+    on_node(&[("queue", "true"), ("queue.delay.ms", "600000")], async |node| {
+        // The jobs are dated long ago, and the markers now.
+        let producer = node.three_transactions().await;
+        node.end(&producer, true).await;
+        assert_eq!(node.shared("t").await, ["committed", "open"]);
+    });
+}
