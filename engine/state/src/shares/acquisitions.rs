@@ -178,15 +178,28 @@ impl Acquisitions {
         });
         let fresh = || {
             let next = self.next.max(bounds.log_start);
-            (next < self.fresh_end(bounds, rules)).then_some(next)
+            (next < self.fresh_end(self.capacity_end(bounds, rules), bounds, rules)).then_some(next)
         };
         returned.map(|(range, _)| range.start.max(bounds.log_start)).or_else(fresh)
     }
 
-    fn fresh_end(&self, bounds: &PartitionBounds, rules: &Rules) -> Offset {
+    fn fresh_end(&self, capacity_end: Offset, bounds: &PartitionBounds, rules: &Rules) -> Offset {
         let end = self.delayed(bounds, rules).map_or(bounds.end, |(first, _)| first);
         let start = self.window_start(bounds);
-        end.min(start.plus(rules.window + self.gaps.extension(start)))
+        end.min(start.plus(rules.window + self.gaps.extension(start)).max(capacity_end))
+    }
+
+    /// The end of the new records that fit into the window if finished ones do not count. Each unfinished record
+    /// or dead range adds at most two runs to the ledger, which bounds the checkpoint.
+    fn capacity_end(&self, bounds: &PartitionBounds, rules: &Rules) -> Offset {
+        if !rules.skips_finished {
+            return Offset(0);
+        }
+        let places = self.slots.iter().map(|(range, slot)| match slot {
+            Slot::Dead { .. } => 1,
+            _ => range.end.0.saturating_sub(range.start.max(bounds.log_start).0),
+        });
+        self.next.max(bounds.log_start).plus(rules.window.saturating_sub(places.sum()))
     }
 
     /// The first record that workers still have to process. A dead-letter record that cannot be written must
@@ -204,7 +217,7 @@ impl Acquisitions {
         let end = self.delayed(bounds, rules).map_or(gap.end, |(first, _)| first.min(gap.end));
         let fresh = self.next.max(bounds.log_start)..end;
         if gap.start <= fresh.start && !fresh.is_empty() {
-            self.gaps.add(&fresh, self.window_start(bounds));
+            self.gaps.add(&fresh, self.window_start(bounds), rules.window);
             self.next = fresh.end;
             self.slots.insert(fresh, Slot::Free { deliveries: 0, due: AT_ONCE });
         }
@@ -278,9 +291,10 @@ impl Acquisitions {
     ) -> Vec<Acquired> {
         let (mut left, mut acquired): (u64, Vec<Acquired>) = (records_max, Vec::new());
         let (since, until) = (bounds.now.mono, bounds.now.mono.plus(rules.lock));
+        let capacity_end = self.capacity_end(bounds, rules);
         for (gap, run) in stored.gaps_and_runs() {
             self.pass_gap(gap, bounds, rules);
-            for (range, deliveries) in self.free(run, bounds, rules) {
+            for (range, deliveries) in self.free(run, capacity_end, bounds, rules) {
                 let is_alone = deliveries >= ALONE_AFTER;
                 if left == 0 || (is_alone && !acquired.is_empty()) {
                     return acquired;
@@ -303,6 +317,7 @@ impl Acquisitions {
     fn free(
         &self,
         within: Range<Offset>,
+        capacity_end: Offset,
         bounds: &PartitionBounds,
         rules: &Rules,
     ) -> Vec<(Range<Offset>, u8)> {
@@ -318,7 +333,7 @@ impl Acquisitions {
             }
             _ => None,
         });
-        let fresh = self.next.max(from)..inner.end.min(self.fresh_end(bounds, rules));
+        let fresh = self.next.max(from)..inner.end.min(self.fresh_end(capacity_end, bounds, rules));
         returned.chain(Some((fresh, 0))).filter(|(range, _)| range.start < range.end).collect()
     }
 

@@ -96,8 +96,12 @@ pub(super) struct WindowGaps {
 
 impl WindowGaps {
     /// Adds a gap after all earlier ones, and drops those that the window has left.
-    pub(super) fn add(&mut self, gap: &Range<Offset>, window_start: Offset) {
+    pub(super) fn add(&mut self, gap: &Range<Offset>, window_start: Offset, window: u64) {
         while self.gaps.pop_front_if(|(start, _)| *start < window_start).is_some() {}
+        // A queue's workers pass any number of gaps while one record is unfinished.
+        if self.gaps.len() as u64 > window {
+            self.gaps.pop_front();
+        }
         self.gaps.push_back((gap.start, self.total));
         self.total += gap.end.0 - gap.start.0 - 1;
     }

@@ -64,9 +64,11 @@ pub struct Rules {
     pub retry_ms: u64,
     /// How long a worker holds a record before it is released.
     pub lock: Duration,
-    /// The maximum distance in offsets from the first unacknowledged record to the last acquired one. A gap
+    /// The distance in offsets from the first unacknowledged record within which records can be acquired. A gap
     /// counts as one offset.
     pub window: u64,
+    /// Whether later records can be acquired too, while fewer than `window` are unfinished.
+    pub skips_finished: bool,
     /// Whether undeliverable records go to the dead-letter topic. A group that deletes nothing just skips
     /// them.
     pub has_dead_letters: bool,
@@ -80,6 +82,7 @@ impl Rules {
         retry_ms: 0,
         lock: Duration::from_secs(30),
         window: SHARE_GROUP_WINDOW_RECORDS.0,
+        skips_finished: false,
         has_dead_letters: false,
     };
 
@@ -91,6 +94,7 @@ impl Rules {
             retry_ms: queue.retry_ms(),
             lock: queue.lock(),
             window: SHARE_WINDOW_RECORDS,
+            skips_finished: true,
             has_dead_letters: true,
         });
         Rules {

@@ -16,6 +16,7 @@ const RULES: Rules = Rules {
     retry_ms: 10,
     lock: Duration::from_millis(50),
     window: 40,
+    skips_finished: false,
     has_dead_letters: true,
 };
 const RECORDS: u64 = 120;

@@ -56,6 +56,8 @@ struct QueueStats {
     dead: u64,
     #[serde(flatten, serialize_with = "json_keys::oldest_age_ms")]
     oldest_age_ms: Option<i64>,
+    oldest_partition: Option<usize>,
+    oldest_offset: Option<u64>,
     /// Why the counts are unknown.
     #[serde(skip)]
     error: Option<Error>,
@@ -98,14 +100,20 @@ fn queue_stats(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Res
         Some(Error::new(code, message))
     });
     let sum = |part: fn(&QueueDescription) -> u64| found.iter().map(part).sum();
-    let since = found.iter().filter_map(|queue| queue.since).min();
+    let oldest = found
+        .iter()
+        .enumerate()
+        .filter_map(|(number, queue)| Some((queue.since?, number, queue.first)))
+        .min();
     Ok(QueueStats {
         name: topic.name.clone(),
         ready: sum(|queue| queue.ready),
         acquired: sum(|queue| queue.lent),
         waiting: sum(|queue| queue.waiting),
         dead: sum(|queue| queue.dead),
-        oldest_age_ms: since.map(|since| (now.0 - since.0).max(0)),
+        oldest_age_ms: oldest.map(|(since, ..)| now.0.saturating_sub(since.0).max(0)),
+        oldest_partition: oldest.map(|(_, number, _)| number),
+        oldest_offset: oldest.map(|(.., offset)| offset.0),
         error,
     })
 }
@@ -128,6 +136,10 @@ fn table(stats: &QueueStatsList) -> String {
             continue;
         }
         let oldest = queue.oldest_age_ms.map(|age| units::duration(Duration::from_millis(age as u64)));
+        let oldest =
+            oldest.zip(queue.oldest_partition.zip(queue.oldest_offset)).map(|(age, (number, offset))| {
+                label(format!("{age} (partition {number}, offset {offset})"), age)
+            });
         let counts = [queue.ready, queue.acquired, queue.waiting, queue.dead].map(units::count);
         let [ready, acquired, waiting, dead] = counts;
         table.row([queue.name.clone(), ready, acquired, waiting, dead, oldest.unwrap_or_default()]);

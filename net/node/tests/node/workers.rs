@@ -3,6 +3,7 @@
 
 mod dead_letters;
 mod log_start;
+mod window;
 
 use crate::common::{MemHost, NativeClient, config, run_node, values_of};
 use flumen_io::IoBackend;

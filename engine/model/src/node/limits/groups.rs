@@ -21,8 +21,8 @@ pub const GROUP_STORED_WHOLE_BYTES_MAX: u64 = 1024 * 1024;
 pub const STATE_COMMAND_BYTES_MAX: usize = 3584 * 1024;
 /// The most protocols that a consumer group member may list. Clients have four or five.
 pub const GROUP_PROTOCOLS_MAX: usize = 64;
-/// The in-flight window of a queue, in offsets from the first unacknowledged record to the last that a worker
-/// may acquire; a gap counts as one. It bounds the leader's state.
+/// The in-flight window of a queue: the most records of a partition that were acquired and are not finished. It
+/// bounds the leader's state.
 pub const SHARE_WINDOW_RECORDS: u64 = 10_000;
 /// The default and the maximum in-flight window of a share group on a topic that is not its queue. Both
 /// values are Kafka's.
