@@ -41,6 +41,8 @@ pub(crate) struct ShareSession {
     /// The group's state as last received from the coordinator, and when to refresh it.
     pub(crate) group: ShareGroup,
     pub(crate) refresh_at: Mono,
+    /// Until this time, records of transactions are sent without confirming the group's isolation level.
+    pub(crate) isolation_valid_until: Mono,
     /// The shortest acquisition lock duration among the session's topics.
     pub(crate) lock_ms: i32,
 }
@@ -121,6 +123,7 @@ impl ShareSession {
             acquired_from: BTreeSet::new(),
             group: ShareGroup::default(),
             refresh_at: Mono::default(),
+            isolation_valid_until: Mono::default(),
             lock_ms: 0,
         }
     }

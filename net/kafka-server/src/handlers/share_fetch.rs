@@ -2,6 +2,7 @@
 //! records. The partitions hold all delivery state, as they do for native queue workers.
 
 mod added;
+pub(super) mod isolation;
 
 use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
@@ -227,11 +228,12 @@ impl<B: IoBackend> Connection<B> {
             self.router().wait_for_any(&acquire_request, Duration::ZERO).await;
         }
         let is_whole = !names.is_empty() && names.len() == session.partitions.len();
-        let found = self
+        let mut found = self
             .router()
             .acquire_shared(&acquire_request, if is_whole { wait_of(request) } else { Duration::ZERO })
             .await;
         let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
+        self.confirm_isolation(&request.group, session, &mut found.acquired, &names).await;
         let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
         self.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
         for (raft_group, error) in found.refused {
@@ -271,13 +273,7 @@ impl<B: IoBackend> Connection<B> {
         } else if backend.now() < session.refresh_at {
             return Ok(false);
         } else {
-            let requested =
-                self.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
-            if let Ok(Ok(described)) =
-                timeout(backend, SETTINGS_REFRESH_TIMEOUT, backend.spawn(requested)).await
-            {
-                session.group = single_result(described).map(|group| group.stored).unwrap_or_default();
-            }
+            self.load_group(name, session, SETTINGS_REFRESH_TIMEOUT).await;
         }
         session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
         let terms = session.group.terms();
@@ -287,6 +283,17 @@ impl<B: IoBackend> Connection<B> {
         });
         session.lock_ms = locks.min().unwrap_or(Rules::KAFKA.lock).as_millis() as i32;
         Ok(is_new)
+    }
+
+    /// Requests the group's settings, and returns whether the coordinator responded in time.
+    async fn load_group(&self, name: &str, session: &mut ShareSession, wait: Duration) -> bool {
+        let backend = self.server.backend();
+        let valid_until = backend.now().plus(isolation::ISOLATION_LEASE);
+        let requested = self.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
+        let Ok(Ok(described)) = timeout(backend, wait, backend.spawn(requested)).await else { return false };
+        session.group = single_result(described).map(|group| group.stored).unwrap_or_default();
+        session.isolation_valid_until = valid_until;
+        true
     }
 }
 

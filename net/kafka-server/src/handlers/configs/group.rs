@@ -3,6 +3,7 @@
 
 use super::ConfigEntry;
 use crate::connection::Connection;
+use crate::handlers::share_fetch::isolation::ISOLATION_LEASE;
 use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
@@ -82,8 +83,12 @@ impl<B: IoBackend> Connection<B> {
             SubscriptionName::of_group(name)?;
         }
         let (before, change) = (self.stored_share_group(name).await?, ShareChange::Settings(of_share_group));
-        if before.clone().altered(&change)? != before && !validate_only {
+        let after = before.clone().altered(&change)?;
+        if after != before && !validate_only {
             self.alter_share_group(name, change).await?;
+            if after.terms().reads_committed && !before.terms().reads_committed {
+                self.server.backend().sleep(ISOLATION_LEASE).await;
+            }
         }
         if updates.is_empty() || validate_only {
             return Ok(());

@@ -123,3 +123,27 @@ fn a_control_batch_does_not_delay_the_jobs_after_it() {
         assert_eq!(node.shared("t").await, ["committed", "open"]);
     });
 }
+
+#[test]
+fn a_waiting_share_fetch_follows_a_change_to_read_committed() {
+    on_node(&[], async |node| {
+        let (producer, member) = (node.producer("a").await, node.nodes.kafka_anonymous(1).await);
+        let topic = flumen_model::TopicId(node.kafka.topic("t").await.topics[0].topic_id);
+        let fetches = node.nodes.backend.spawn(async move {
+            let mut ranges = Vec::new();
+            for epoch in 0..3 {
+                let request = share_fetch("g", topic).with_share_session_epoch(epoch).with_max_wait_ms(5_000);
+                let response = call(&member, 1, &request).await;
+                let acquired = &response.responses[0].partitions[0].acquired_records;
+                ranges.extend(
+                    acquired.iter().map(|one| (one.first_offset, one.last_offset, one.delivery_count)),
+                );
+            }
+            ranges
+        });
+        node.sleep(1).await;
+        assert_eq!(node.code(1, set_config(GROUP, "g", "share.isolation.level", "read_committed")).await, 0);
+        node.three_transactions().await;
+        assert_eq!(fetches.await, [(2, 2, 1)]);
+    });
+}
