@@ -9,6 +9,9 @@ use std::ops::Range;
 pub(crate) struct ScanResults {
     /// The record that the last forward search found, with its batch's timestamp.
     pub(crate) first_record: Cell<Option<(Offset, UnixMillis)>>,
+    /// The end of the last committed record, and the offset up to which no other follows it.
+    pub(crate) records_end: Cell<(Offset, Offset)>,
+    pub(crate) is_searching_end: Cell<bool>,
     /// The bounds of the last offsets that a queue deleted because they had no job.
     skipped: Cell<(Offset, Offset)>,
 }

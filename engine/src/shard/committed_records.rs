@@ -6,7 +6,8 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::Batches;
 use flumen_model::node::transactions::Isolation;
-use flumen_model::{Offset, Result, UnixMillis};
+use flumen_model::{Code, Offset, Result, UnixMillis};
+use std::ops::Range;
 use std::rc::Rc;
 
 /// Most searches end after a marker or two, so the first read is small.
@@ -55,6 +56,55 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
             self.shard.backend.yield_now().await;
         }
         Ok((from, None))
+    }
+
+    /// The offset after the last record. A consumer at or after it has nothing to read.
+    ///
+    /// # Errors
+    /// As [`Shard::read`]; [`Code::Busy`] while an earlier search is running.
+    pub async fn end(&self) -> Result<Offset> {
+        let (high_watermark, scans) = (self.partition.readable_end()?, &self.partition.scans);
+        if !self.partition.has_transactions() {
+            return Ok(high_watermark);
+        }
+        let ((known, searched_to), stable) = (scans.records_end.get(), self.partition.last_stable_offset());
+        if searched_to == stable {
+            return Ok(known);
+        }
+        if scans.is_searching_end.replace(true) {
+            return Err(self.partition.error(Code::Busy, "the search for the last record is running; retry"));
+        }
+        // A separate task, so that a long search keeps its result after the caller's timeout.
+        let (shard, partition) = (self.shard.clone(), self.partition.clone());
+        let search = self.shard.backend.spawn(async move {
+            let offsets = searched_to.max(partition.log_start())..stable;
+            let found = CommittedRecords::of(&shard, &partition).end_within(offsets).await;
+            partition.scans.is_searching_end.set(false);
+            let end = found?.unwrap_or(known);
+            partition.scans.records_end.set((end, stable));
+            Ok(end)
+        });
+        search.await
+    }
+
+    /// Searches backwards, in ranges of doubling length.
+    async fn end_within(&self, mut offsets: Range<Offset>) -> Result<Option<Offset>> {
+        let (mut length, mut end) = (2_u64, None);
+        while end.is_none() && !offsets.is_empty() {
+            let start = Offset(offsets.end.0.saturating_sub(length)).max(offsets.start);
+            let (mut from, mut bytes_max) = (start, FIRST_READ_BYTES);
+            while from < offsets.end {
+                let runs = self.read(from, bytes_max).await?;
+                (from, bytes_max) = (offsets.end, READ_BYTES);
+                for batch in runs.iter().flat_map(|run| Batches::new(run)) {
+                    from = batch.next_offset();
+                    end = if batch.is_control() { end } else { Some(from) };
+                }
+                self.shard.backend.yield_now().await;
+            }
+            (offsets.end, length) = (start, length.saturating_mul(2));
+        }
+        Ok(end)
     }
 
     async fn read(&self, from: Offset, bytes_max: usize) -> Result<Vec<Bytes>> {

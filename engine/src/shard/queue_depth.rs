@@ -1,15 +1,12 @@
 //! The depth and age of the queue partitions that a shard leads. An age may need a disk read, so a task of its own
 //! counts them, and a report never waits long for it.
 
-use super::Shard;
-use crate::Partition;
+use super::{CommittedRecords, Shard};
 use crate::activity::QueueDepth;
 use crate::shares::Counts;
-use crate::table::RaftGroupTable;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_model::batch::Batches;
-use flumen_model::{Offset, Result, TopicId, UnixMillis};
+use flumen_model::TopicId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -21,8 +18,6 @@ const WAIT_MAX: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct QueueDepths {
     latest: RefCell<Rc<BTreeMap<TopicId, QueueDepth>>>,
-    /// The oldest record of each partition, which is not read again while it stays the oldest.
-    oldest: RefCell<RaftGroupTable<(Offset, UnixMillis)>>,
     is_counting: Cell<bool>,
     counted: Notify,
 }
@@ -38,7 +33,7 @@ impl<B: IoBackend> Shard<B> {
 
     async fn count_queues(self: Rc<Self>) {
         let (state, view) = (&self.queue_depths, self.view());
-        let (known, mut depths) = (state.oldest.take(), BTreeMap::<TopicId, QueueDepth>::new());
+        let mut depths = BTreeMap::<TopicId, QueueDepth>::new();
         for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
             let here = topic
                 .partitions
@@ -50,12 +45,8 @@ impl<B: IoBackend> Shard<B> {
                 else {
                     continue;
                 };
-                let since = match known.get(&partition.raft_group()) {
-                    _ if ready + acquired + waiting + dead == 0 => None,
-                    Some((offset, time)) if *offset == first => Some(*time),
-                    _ => self.batch_time(&partition, first).await.unwrap_or_default(),
-                };
-                state.oldest.borrow_mut().extend(since.map(|time| (partition.raft_group(), (first, time))));
+                let oldest = CommittedRecords::of(&self, &partition).first(first).await;
+                let since = oldest.ok().and_then(|(_, time)| time);
                 let oldest_age_ms = since
                     .filter(|time| time.0 >= 0)
                     .map_or(0, |time| (self.backend.wall_ms() - time.0).max(0) as u64);
@@ -72,20 +63,5 @@ impl<B: IoBackend> Shard<B> {
         state.latest.replace(Rc::new(depths));
         state.is_counting.set(false);
         state.counted.notify_all();
-    }
-
-    /// The first timestamp of the batch at an offset.
-    ///
-    /// # Errors
-    /// Those of a read.
-    pub async fn batch_time(
-        self: &Rc<Self>,
-        partition: &Rc<Partition<B>>,
-        offset: Offset,
-    ) -> Result<Option<UnixMillis>> {
-        let runs = self.read(partition, offset, 1).await?;
-        let batch = runs.first().and_then(|run| Batches::new(run).next());
-        Ok(batch
-            .map(|batch| if batch.is_append_time() { batch.max_timestamp() } else { batch.base_timestamp() }))
     }
 }

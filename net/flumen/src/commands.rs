@@ -16,6 +16,7 @@ pub(crate) mod group;
 pub(crate) mod lines;
 mod live_settings;
 pub(crate) mod node_client;
+mod oldest_unread;
 mod produce;
 mod queue;
 mod quota;

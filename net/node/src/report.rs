@@ -1,6 +1,7 @@
 //! A core's metrics report. The core builds it on request during its heartbeat, and another thread collects
 //! it. A request never wakes a core, and building a report yields frequently.
 
+mod committed_ends;
 mod groups;
 mod transactions;
 
@@ -32,6 +33,8 @@ pub struct CoreReport {
     pub groups_count: usize,
     /// Partitions that these groups may read and that have no replica on this node, as their leaders describe them.
     pub remote_partitions: Vec<PartitionEnd>,
+    /// The offset after the last committed record of the groups' partitions. Empty before the first transaction.
+    pub committed_ends: Vec<((TopicId, PartitionNumber), Offset)>,
     /// The state of transactions, on the core of shard 0 only.
     pub transactions: Option<TransactionMetrics>,
     /// The metadata, on the core of shard 0 only.

@@ -179,6 +179,7 @@ kinds! {
     27 EpochsAt;
     28 ExchangeDefaults;
     29 CompactedRecords;
+    30 CommittedEnds;
     32 CreateTopic;
     33 GrowTopic;
     34 AlterTopic;

@@ -37,11 +37,11 @@ pub use leaders::{Leaders, UpdateSource};
 pub use leadership_updates::{NodeLeaderships, PollLeaderships};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 pub use request::{
-    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CompactedRecords,
-    CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds,
-    EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs, MetadataVersion,
-    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers, READER_HEARTBEAT_INTERVAL,
-    ReaderHeartbeat, Request, TransferLeadership,
+    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CommittedEnds,
+    CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes,
+    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs,
+    MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers,
+    READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request, TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};

@@ -127,6 +127,10 @@ pub struct EpochEnds(pub Vec<(RaftGroupId, Option<u32>, u32)>);
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
 
+/// Requests the offset after each partition's last committed record, which is neither a marker nor aborted.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct CommittedEnds(pub Vec<RaftGroupId>);
+
 /// Deletes the records of partitions before an offset; `None` means the high watermark. The result is the new
 /// log start offset.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -334,6 +338,7 @@ requests! {
     PollLeaderships(PollLeaderships) -> NodeLeaderships;
     OutOfSync(OutOfSync) -> OutOfSyncReport;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
+    CommittedEnds(CommittedEnds) -> Vec<Result<Offset>>;
     CompactedRecords(CompactedRecords) -> CompactedChunk;
     Compact(Compact) -> Vec<Result<(Offset, Offset)>>;
     DescribeCompaction(DescribeCompaction) -> Vec<Result<CompactionReport>>;

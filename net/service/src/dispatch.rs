@@ -41,6 +41,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 OffsetsByTime => offsets_by_time,
                 EpochEnds => epoch_ends,
                 EpochsAt => epochs_at,
+                CommittedEnds => committed_ends,
                 DeleteRecords => delete_records,
                 LeaderEpochs => leader_epochs,
                 DiskBytes => disk_bytes,

@@ -3,14 +3,15 @@
 use crate::ShardService;
 use bytes::Bytes;
 use flumen_engine::producers::ProducerState;
+use flumen_engine::shard::CommittedRecords;
 use flumen_engine::{CompactedChunk, Records, groups};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Offset, Result, UnixMillis};
 use flumen_rpc::{
-    CompactedRecords, DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds, EpochsAt,
-    FetchSnapshot, ForceReconfigure, LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync,
-    OutOfSyncReport, PartitionDescription, PollLeaderships, Producers, TransferLeadership,
+    CommittedEnds, CompactedRecords, DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds,
+    EpochsAt, FetchSnapshot, ForceReconfigure, LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime,
+    OutOfSync, OutOfSyncReport, PartitionDescription, PollLeaderships, Producers, TransferLeadership,
 };
 use std::rc::Rc;
 
@@ -60,6 +61,16 @@ impl<B: IoBackend> ShardService<B> {
         self.each(request.0, async |(raft_group, leader_epoch, epoch)| {
             let partition = self.partition(raft_group, leader_epoch)?;
             self.shard.epoch_end(&partition, epoch).await
+        })
+        .await
+    }
+
+    pub(crate) async fn committed_ends(
+        self: Rc<Self>,
+        request: CommittedEnds,
+    ) -> Result<Vec<Result<Offset>>> {
+        self.each(request.0, async |raft_group| {
+            CommittedRecords::of(&self.shard, &self.shard.partition(raft_group)?).end().await
         })
         .await
     }

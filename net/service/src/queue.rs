@@ -3,6 +3,7 @@
 
 use crate::ShardService;
 use crate::fetch::FetchWaiter;
+use flumen_engine::shard::CommittedRecords;
 use flumen_engine::shares::{Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
@@ -187,7 +188,7 @@ impl<B: IoBackend> ShardService<B> {
         let end = partition.readable_end()?;
         let owner = self.shard.owner_of(partition)?;
         let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();
-        let since = if first < end { self.shard.batch_time(partition, first).await? } else { None };
+        let (first, since) = CommittedRecords::of(&self.shard, partition).first(first).await?;
         Ok(QueueStatus { counts, first, end, since })
     }
 }

@@ -1,7 +1,8 @@
 //! `flumen group …`: lists, describes, resets and deletes the committed offsets of consumer groups and named
 //! subscriptions.
 
-use super::node_client::{NodeClient, now};
+use super::node_client::NodeClient;
+use super::oldest_unread::OldestUnread;
 use super::queue::is_queue;
 use super::topic::is_compacted;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
@@ -9,12 +10,10 @@ use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, escape, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_engine::metrics::unread;
-use flumen_model::batch::Batches;
-use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::check_name;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis, records};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{
-    CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest,
+    CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, FetchOffsetsRequest,
     ListSubscriptionsRequest, OffsetCommit, PartitionDescription, PartitionMetadata, ReadersReply,
     ReadersRequest, TopicMetadata,
 };
@@ -22,9 +21,6 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
-
-/// The maximum decompressed size of a batch that is read for its timestamps.
-const DECOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 
 const SLOWEST_PARTITIONS_MAX: usize = 100;
 
@@ -76,6 +72,7 @@ struct PartitionLag {
     lag_records: u64,
     /// The age of the oldest unconsumed record.
     lag_seconds: f64,
+    waits_for_transaction: bool,
     /// `None` if no offset is committed.
     commit_time_ms: Option<i64>,
     metadata: String,
@@ -327,8 +324,7 @@ fn lag(
 ) -> Result<PartitionLag> {
     let offset = committed.map_or(state.log_start, |committed| committed.offset);
     let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
-    let waiting = if lag_records > 0 { time_of(node_client, partition, next)? } else { None };
-    let age = waiting.map_or(0, |time| now().0.saturating_sub(time.0).max(0));
+    let oldest = OldestUnread::find(node_client, partition, next..state.high_watermark)?;
     Ok(PartitionLag {
         topic: topic.to_owned(),
         partition: number,
@@ -336,31 +332,12 @@ fn lag(
         log_start: state.log_start.0,
         high_watermark: state.high_watermark.0,
         lag_records,
-        lag_seconds: age as f64 / 1000.0,
+        lag_seconds: oldest.age_ms() as f64 / 1000.0,
+        waits_for_transaction: oldest == OldestUnread::OpenTransaction,
         commit_time_ms: committed.map(|committed| committed.commit_time.0),
         metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
         available: state.error.is_none(),
     })
-}
-
-/// The timestamp of the first record at or after an offset.
-fn time_of(
-    node_client: &mut NodeClient,
-    partition: &PartitionMetadata,
-    offset: Offset,
-) -> Result<Option<UnixMillis>> {
-    let request = FetchRequest { group: partition.group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
-    let batches = node_client.call_shard(partition.shard, &request)?.batches;
-    let mut scratch = Vec::new();
-    for batch in Batches::new(&batches) {
-        for record in records::open(&batch, &mut scratch, DECOMPRESSED_BYTES_MAX)? {
-            let record = record?;
-            if record.offset >= offset {
-                return Ok(Some(record.timestamp));
-            }
-        }
-    }
-    Ok(None)
 }
 
 impl GroupDetails {
@@ -381,7 +358,7 @@ impl GroupDetails {
                 units::if_known(lag.available || lag.commit_time_ms.is_some(), lag.offset.to_string()),
                 units::if_known(lag.available, lag.high_watermark.to_string()),
                 units::if_known(lag.available, units::count(lag.lag_records)),
-                units::if_known(lag.available, lag_time(lag.lag_records, lag.lag_seconds)),
+                units::if_known(lag.available, lag_time(lag.lag_seconds, lag.waits_for_transaction)),
                 lag.commit_time_ms.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
             ]);
         }
@@ -392,13 +369,17 @@ impl GroupDetails {
         format!(
             "{}  lag {lag}, {} behind\n{members}\n{table}",
             escape::line(&self.name),
-            known(lag_time(self.lag_records, self.lag_seconds))
+            known(lag_time(self.lag_seconds, self.offsets.iter().any(|lag| lag.waits_for_transaction)))
         )
     }
 }
 
-fn lag_time(records: u64, seconds: f64) -> String {
-    if records == 0 { "0 s".to_owned() } else { units::duration(Duration::from_secs_f64(seconds)) }
+fn lag_time(seconds: f64, waits_for_transaction: bool) -> String {
+    match waits_for_transaction {
+        _ if seconds > 0.0 => units::duration(Duration::from_secs_f64(seconds)),
+        true => "an open transaction".to_owned(),
+        false => "0 s".to_owned(),
+    }
 }
 
 fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat) -> Result<()> {

@@ -1,5 +1,5 @@
-//! Consumer group lag, in records and in time. A record's arrival time is estimated from the partition's high
-//! watermarks at earlier scrapes, so no core has to read records. No I/O.
+//! Consumer group lag, in records and in time. A record's arrival time is estimated from the end of the
+//! partition's committed records at earlier scrapes. No I/O.
 
 use flumen_engine::metrics::unread;
 use flumen_model::{Offset, PartitionNumber, TopicId};
@@ -43,12 +43,18 @@ impl LagTracker {
         let partitions = partitions.chain(reports.iter().flat_map(|core| &core.remote_partitions));
         let partitions: HashMap<PartitionKey, &PartitionEnd> =
             partitions.map(|partition| ((partition.topic, partition.number), partition)).collect();
+        let committed_ends: HashMap<_, _> =
+            reports.iter().flat_map(|core| &core.committed_ends).copied().collect();
         let mut before = std::mem::take(&mut self.ends);
         let groups = || reports.iter().flat_map(|core| &core.groups);
         for (key, _) in groups().flat_map(next_offsets) {
             if let Some(partition) = partitions.get(&key).filter(|_| !self.ends.contains_key(&key)) {
                 let mut known = before.remove(&key).unwrap_or_default();
-                record_end(&mut known, now, partition.high_watermark);
+                record_end(
+                    &mut known,
+                    now,
+                    committed_ends.get(&key).copied().unwrap_or(partition.high_watermark),
+                );
                 self.ends.insert(key, known);
             }
         }
@@ -85,8 +91,10 @@ fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (PartitionKey, Offs
     committed.chain(group.uncommitted.iter().map(|key| (*key, Offset(0))))
 }
 
-/// Records a partition's high watermark. While it stays the same, only the first and last times are kept.
+/// Records a partition's end offset. While it stays the same, only the first and last times are kept.
 fn record_end(ends: &mut Vec<(Duration, Offset)>, now: Duration, end: Offset) {
+    // An earlier scrape may have known only the high watermark, which includes markers and aborted records.
+    ends.iter_mut().for_each(|(_, earlier)| *earlier = end.min(*earlier));
     if let [.., (_, first), (last, second)] = ends.as_mut_slice()
         && *first == end
         && *second == end

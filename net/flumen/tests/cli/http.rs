@@ -4,6 +4,7 @@
 mod cluster;
 mod groups;
 mod records;
+mod transactions;
 
 use crate::common::{Node, output_text, start_command, start_command_with};
 use std::io::{Read, Write};

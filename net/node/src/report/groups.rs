@@ -37,6 +37,9 @@ pub(super) async fn add<B: IoBackend>(
         report.groups.push(of_group(&view, (name.as_str(), subscription), &mut topics, &mut pacer).await);
     }
     report.remote_partitions = remote_ends(backend, router, shard, &topics).await;
+    if all.transactions().is_used() {
+        report.committed_ends = super::committed_ends::request(router, shard, &topics).await;
+    }
 }
 
 /// Also adds the group's topics to `topics`.
