@@ -26,14 +26,6 @@ pub struct StableRead {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-impl StableRead {
-    /// Moves a reader over offsets without records. It would otherwise never reach its end offset.
-    fn over_gap(gap: Range<Offset>) -> StableRead {
-        let placeholder = (!gap.is_empty()).then(|| gap_placeholder(Offset(gap.end.0 - 1)).freeze());
-        StableRead { runs: Vec::from_iter(placeholder), aborted: Vec::new() }
-    }
-}
-
 impl<B: IoBackend> Shard<B> {
     /// Ends a transaction in partitions that this shard leads, and waits until that is committed. Repeating it
     /// has no effect. The results are in the order of the partitions.
@@ -94,7 +86,7 @@ impl<B: IoBackend> Shard<B> {
             if is_isolated()
                 && let Some(gap) = partition.deleted_gap(from, isolation)
             {
-                return partition.check_readable(from).map(|()| StableRead::over_gap(gap));
+                return Box::pin(self.read_gap(partition, gap)).await;
             }
             if is_isolated() && partition.effective_start(from) >= partition.last_stable_offset() {
                 return partition.check_readable(from).map(|()| StableRead::default());
@@ -113,6 +105,25 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
+    /// Moves a reader over offsets without records. It would otherwise never reach its end offset.
+    async fn read_gap(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<B>>,
+        gap: Range<Offset>,
+    ) -> Result<StableRead> {
+        partition.check_readable(gap.start)?;
+        if gap.is_empty() {
+            return Ok(StableRead::default());
+        }
+        // Clients commit this epoch. A lower one than the next batch's could look like a truncation, and after a
+        // higher one their later offsets would look stale.
+        let epoch = self.epoch_at(partition, gap.end).await?.unwrap_or(partition.leader_epoch().0);
+        Ok(StableRead {
+            runs: vec![gap_placeholder(Offset(gap.end.0 - 1), epoch).freeze()],
+            aborted: Vec::new(),
+        })
+    }
+
     /// `None` if an abort marker may have been removed since the batches were read.
     async fn isolate(
         self: &Rc<Self>,
@@ -125,10 +136,10 @@ impl<B: IoBackend> Shard<B> {
         let (start, end) = (partition.effective_start(from), partition.last_stable_offset());
         truncate_at(&mut runs, end);
         let Some(first) = runs.first().and_then(|run| Batches::new(run).next()) else {
-            return partition.check_readable(from).map(|()| Some(StableRead::over_gap(start..end)));
+            return self.read_gap(partition, start..end).await.map(Some);
         };
         if let Some(end) = self.end_of_exhausted_batch(&runs, from).await {
-            return Ok(Some(StableRead::over_gap(from..end)));
+            return self.read_gap(partition, from..end).await.map(Some);
         }
         let segments = partition.log.segments().expect("records are stored in segments");
         let aborted = segments.aborted_in(&self.backend, self.log.budget(), &runs).await;

@@ -112,12 +112,11 @@ pub fn placeholder(aborted: &BatchView<'_>) -> BytesMut {
 }
 
 /// Encodes a control batch that moves a client's position past `last`, the last offset of a gap. It has no
-/// producer, leader epoch or timestamp, so a client derives nothing else from it.
-pub fn gap_placeholder(last: Offset) -> BytesMut {
+/// producer, so it ends no transaction.
+pub fn gap_placeholder(last: Offset, leader_epoch: u32) -> BytesMut {
     let producer = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
     let mut bytes = marker(producer, Decision::Commit, last, UnixMillis(-1));
-    // The base offset is a batch's first field.
-    bytes[..8].copy_from_slice(&last.0.to_be_bytes());
+    batch::assign(&mut bytes, last, leader_epoch);
     bytes
 }
 

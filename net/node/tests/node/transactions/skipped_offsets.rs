@@ -11,6 +11,7 @@ impl Fixture {
     /// The position of a `read_committed` Kafka consumer after one fetch.
     async fn position_after(&self, offset: u64) -> u64 {
         let batches = self.fetch(1, offset, 1 << 20).await.records.unwrap_or_default();
+        assert!(Batches::new(&batches).all(|batch| batch.leader_epoch() > 0));
         Batches::new(&batches).last().map_or(offset, |batch| batch.next_offset().0)
     }
 }
@@ -127,7 +128,7 @@ fn a_control_batch_does_not_delay_the_jobs_after_it() {
 #[test]
 fn a_waiting_share_fetch_follows_a_change_to_read_committed() {
     on_node(&[], async |node| {
-        let (producer, member) = (node.producer("a").await, node.nodes.kafka_anonymous(1).await);
+        let member = node.nodes.kafka_anonymous(1).await;
         let topic = flumen_model::TopicId(node.kafka.topic("t").await.topics[0].topic_id);
         let fetches = node.nodes.backend.spawn(async move {
             let mut ranges = Vec::new();
