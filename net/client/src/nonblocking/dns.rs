@@ -1,175 +1,80 @@
-//! A DNS lookup of a host's IPv4 and IPv6 addresses over a non-blocking UDP socket.
+//! A connection attempt to a DNS name. It connects to the first addresses while it waits for those of the other family
+//! (RFC 8305).
 
-use super::resolver::{Resolution, unresolved};
+mod exchange;
+mod message;
+mod query;
+mod search;
+#[cfg(test)]
+mod tests;
+
+pub(super) use search::SearchPlan;
+
+use super::socket::Socket;
+use crate::blocking::connecting::{ConnectState, Connecting};
+use crate::blocking::socket::failed;
 use crate::core::moment::Moment;
-use flumen_model::Result;
-use simple_dns::rdata::{OPT, RData};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
-use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::time::Duration;
+use flumen_model::{Error, Result};
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use search::Search;
+use std::os::fd::{AsFd, OwnedFd};
 
-/// The wait for one name server. All attempts together stay below the default connect timeout.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
-const ATTEMPTS_MAX: usize = 3;
-/// The wait for the second address family once the first has addresses (RFC 8305). Some servers never answer it.
-const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(50);
-const RESPONSE_BYTES_MAX: u16 = 4096;
-const DATAGRAMS_PER_CALL_MAX: usize = 16;
-
-/// The names and name servers that are left to try.
-#[derive(Debug)]
-struct Plan {
-    host: String,
-    port: u16,
-    names: VecDeque<String>,
-    servers: VecDeque<SocketAddr>,
-    /// The failed attempts for the first name.
-    failures: usize,
-    cause: String,
-}
-
-/// A query for one name to one name server.
 #[derive(Debug)]
 pub(super) struct Lookup {
-    pub(super) socket: UdpSocket,
-    pub(super) deadline: Moment,
-    /// The ids of the queries without a response.
-    pending: Vec<u16>,
-    found: Vec<SocketAddr>,
-    plan: Box<Plan>,
+    /// Readable when a socket of the search or of an attempt is ready.
+    pub(super) epoll: OwnedFd,
+    search: Box<Search>,
+    /// At most one for each address family.
+    attempts: Vec<Connecting>,
+    connect_error: Option<Error>,
 }
 
 impl Lookup {
-    pub(super) fn begin(
-        host: &str,
-        names: Vec<String>,
-        port: u16,
-        servers: Vec<SocketAddr>,
-        now: Moment,
-    ) -> Result<Lookup> {
-        let cause = "there is no name server".to_owned();
-        Box::new(Plan {
-            host: host.to_owned(),
-            port,
-            names: names.into(),
-            servers: servers.into(),
-            failures: 0,
-            cause,
-        })
-        .query(now)
+    pub(super) fn begin(plan: SearchPlan, now: Moment) -> Result<Lookup> {
+        let search = Box::new(Search::begin(plan, now));
+        Ok(Lookup { epoll: watch(&search, &[])?, search, attempts: Vec::new(), connect_error: None })
     }
 
-    /// Reads the responses, and then checks the deadline: the caller may be late.
-    pub(super) fn advance(mut self, now: Moment) -> Result<Resolution> {
-        let failure = match (0..DATAGRAMS_PER_CALL_MAX).try_for_each(|_| self.receive(now)) {
-            Err(error) if error.kind() != ErrorKind::WouldBlock => Some(error),
-            _ if self.pending.is_empty() => None,
-            _ if now >= self.deadline => Some(ErrorKind::TimedOut.into()),
-            _ => return Ok(Resolution::Pending(self)),
-        };
-        let Lookup { mut found, mut plan, .. } = self;
-        if !found.is_empty() {
-            found.sort_by_key(SocketAddr::is_ipv6);
-            return Ok(Resolution::Done(found));
-        }
-        match failure {
-            Some(error) => plan.next_server(&error),
-            None => {
-                plan.cause = "it has no address".to_owned();
-                plan.next_name();
-            }
-        }
-        plan.query(now).map(Resolution::Pending)
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        self.search.deadline()
     }
 
-    fn receive(&mut self, now: Moment) -> io::Result<()> {
-        let mut buffer = [0; RESPONSE_BYTES_MAX as usize];
-        let bytes = self.socket.recv(&mut buffer)?;
-        let is_awaited = |packet: &Packet<'_>| {
-            packet.has_flags(PacketFlag::RESPONSE) && self.pending.contains(&packet.id())
-        };
-        let Some(response) = Packet::parse(&buffer[..bytes]).ok().filter(is_awaited) else { return Ok(()) };
-        self.pending.retain(|id| *id != response.id());
-        // A recursive server follows aliases itself, and includes their addresses.
-        for answer in &response.answers {
-            let ip: IpAddr = match &answer.rdata {
-                RData::A(record) => Ipv4Addr::from(record.address).into(),
-                RData::AAAA(record) => Ipv6Addr::from(record.address).into(),
-                _ => continue,
-            };
-            self.found.push(SocketAddr::new(ip, self.plan.port));
-            self.deadline = now.plus(SECOND_FAMILY_TIMEOUT);
-        }
-        match response.rcode() {
-            _ if response.has_flags(PacketFlag::TRUNCATION) => {
-                Err(io::Error::other("the response is too large for UDP, and needs the system resolver"))
-            }
-            // The other family may still have addresses.
-            _ if !self.pending.is_empty() => Ok(()),
-            RCODE::NoError | RCODE::NameError => Ok(()),
-            code => Err(io::Error::other(format!("{code:?}"))),
-        }
-    }
-}
-
-impl Plan {
-    fn query(mut self: Box<Plan>, now: Moment) -> Result<Lookup> {
-        while let (Some(name), Some(server)) = (self.names.front(), self.servers.front()) {
-            let id = u16::from_le_bytes(flumen_tls::random_bytes());
-            match send_queries(name, *server, [id, !id]) {
-                Ok(socket) => {
-                    let deadline = now.plus(ATTEMPT_TIMEOUT);
-                    return Ok(Lookup {
-                        socket,
-                        deadline,
-                        pending: vec![id, !id],
-                        found: Vec::new(),
-                        plan: self,
-                    });
+    pub(super) fn advance(mut self, address: &str, abandoned: usize, now: Moment) -> Result<Socket> {
+        let found = self.search.poll(now);
+        let added = (!found.is_empty()).then(|| Connecting::to_any(address, found, abandoned));
+        for attempt in std::mem::take(&mut self.attempts).into_iter().map(Ok).chain(added) {
+            match attempt.and_then(check_if_ready) {
+                Ok(ConnectState::Connected(stream)) => {
+                    return Ok(Socket::Connected { stream, is_full: false });
                 }
-                Err(error) => self.next_server(&error),
+                Ok(ConnectState::InProgress(attempt)) => self.attempts.push(attempt),
+                Err(error) => self.connect_error = Some(error),
             }
         }
-        Err(unresolved(&self.host, &self.cause))
-    }
-
-    fn next_server(&mut self, error: &io::Error) {
-        self.cause = format!("name server {}: {error}", self.servers[0]);
-        self.servers.rotate_left(1);
-        self.failures += 1;
-        match error.kind() {
-            _ if self.failures < ATTEMPTS_MAX => {}
-            ErrorKind::TimedOut => self.names.clear(),
-            _ => self.next_name(),
+        if self.attempts.is_empty() && self.search.deadline().is_none() {
+            return Err(self.connect_error.unwrap_or_else(|| self.search.error()));
         }
-    }
-
-    fn next_name(&mut self) {
-        self.names.pop_front();
-        self.failures = 0;
+        self.epoll = watch(&self.search, &self.attempts)?;
+        Ok(Socket::Resolving(self))
     }
 }
 
-fn send_queries(name: &str, server: SocketAddr, ids: [u16; 2]) -> io::Result<UdpSocket> {
-    let any: IpAddr =
-        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect(server)?;
-    socket.set_nonblocking(true)?;
-    for (id, family) in ids.into_iter().zip([TYPE::A, TYPE::AAAA]) {
-        let mut query = Packet::new_query(id);
-        query.set_flags(PacketFlag::RECURSION_DESIRED);
-        query.questions.push(Question::new(
-            Name::new(name).map_err(io::Error::other)?,
-            family.into(),
-            CLASS::IN.into(),
-            false,
-        ));
-        *query.opt_mut() =
-            Some(OPT { opt_codes: Vec::new(), udp_packet_size: RESPONSE_BYTES_MAX, version: 0 });
-        socket.send(&query.build_bytes_vec().map_err(io::Error::other)?)?;
+fn check_if_ready(attempt: Connecting) -> Result<ConnectState> {
+    match poll(&mut [PollFd::new(&attempt.stream, PollFlags::OUT)], Some(&Timespec::default())) {
+        Ok(1) => attempt.check(),
+        _ => Ok(ConnectState::InProgress(attempt)),
     }
-    Ok(socket)
+}
+
+/// Each step gets a new epoll set, because a closed socket stays in the old one while a forked child has a copy.
+fn watch(search: &Search, attempts: &[Connecting]) -> Result<OwnedFd> {
+    let attempts = attempts.iter().map(|attempt| (attempt.stream.as_fd(), EventFlags::OUT));
+    let watched = epoll::create(CreateFlags::CLOEXEC).and_then(|epoll| {
+        for (socket, interest) in search.exchanges().map(exchange::Exchange::interest).chain(attempts) {
+            epoll::add(&epoll, socket, EventData::new_u64(0), interest)?;
+        }
+        Ok(epoll)
+    });
+    watched.map_err(|error| failed("watch", &error.into()))
 }

@@ -167,7 +167,8 @@ impl<E: Engines> Reactor<E> {
     fn open_and_close(&mut self, index: u64, now: Moment) {
         while let Some(id) = self.engines.engine(index).session().next_given_up() {
             let socket = self.remove(id.0 * E::COUNT + index);
-            self.abandoned_connects += usize::from(matches!(socket, Some(Socket::Connecting(_))));
+            self.abandoned_connects +=
+                usize::from(matches!(socket, Some(Socket::Resolving(_) | Socket::Connecting(_))));
         }
         while let Some((id, _)) = self.engines.engine(index).session().next_connect(now) {
             let address = self
@@ -178,7 +179,7 @@ impl<E: Engines> Reactor<E> {
                 .expect("the session has a bootstrap address");
             let socket = self
                 .resolver
-                .resolve(&address, now)
+                .resolve(&address, self.engines.engine(index).session().settings().connect_timeout, now)
                 .and_then(|found| Socket::new(found, &address, self.abandoned_connects));
             self.insert(id.0 * E::COUNT + index, socket, now);
         }

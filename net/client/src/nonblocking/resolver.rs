@@ -1,11 +1,12 @@
 //! Name resolution without a thread: literal addresses, the hosts file, and then DNS. Nothing is cached, so each
 //! connection sees changed addresses and settings.
 
-use super::dns::Lookup;
+use super::dns::{Lookup, SearchPlan};
 use crate::core::moment::Moment;
 use flumen_model::{Code, Error, Result};
 use resolv_conf::{Config, ScopedIp};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+use std::time::Duration;
 
 const DNS_PORT: u16 = 53;
 
@@ -29,7 +30,12 @@ pub(super) enum Resolution {
 
 impl Resolver {
     /// Starts to resolve `host:port`.
-    pub(super) fn resolve(&self, address: &str, now: Moment) -> Result<Resolution> {
+    pub(super) fn resolve(
+        &self,
+        address: &str,
+        connect_timeout: Duration,
+        now: Moment,
+    ) -> Result<Resolution> {
         if let Ok(literal) = address.parse() {
             return Ok(Resolution::Done(vec![literal]));
         }
@@ -43,13 +49,46 @@ impl Resolver {
         if !listed.is_empty() {
             return Ok(Resolution::Done(listed.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()));
         }
-        let (config, _unknown_lines) = Config::parse_with_errors(read("/etc/resolv.conf").as_bytes());
-        let servers = match self {
-            Resolver::NameServers(servers) => servers.clone(),
-            _ => config.get_nameservers_or_local().iter().map(name_server).collect(),
+        let config = configuration(read("/etc/resolv.conf"), &read("/proc/sys/kernel/hostname"), |name| {
+            std::env::var(name).ok()
+        });
+        let plan = SearchPlan {
+            host: host.to_owned(),
+            port,
+            names: candidates(&config, host).into(),
+            servers: match self {
+                Resolver::NameServers(servers) => servers.clone(),
+                _ => name_servers(&config),
+            },
+            uses_tcp: config.use_vc,
+            uses_ipv6: !config.no_aaaa,
+            // The search ends just before the connection attempt, so that the error names the name servers.
+            deadline: now.plus(connect_timeout - connect_timeout / 50),
         };
-        Lookup::begin(host, candidates(&config, host), port, servers, now).map(Resolution::Pending)
+        Lookup::begin(plan, now).map(Resolution::Pending)
     }
+}
+
+/// The settings of resolv.conf(5): the host name's domain, overridden by the file, overridden by the environment.
+fn configuration(file: String, host_name: &str, variable: impl Fn(&str) -> Option<String>) -> Config {
+    let lines = [
+        host_name.split_once('.').map(|(_, domain)| format!("search {domain}")),
+        Some(file),
+        variable("LOCALDOMAIN").map(|domains| format!("search {domains}")),
+        variable("RES_OPTIONS").map(|options| format!("options {options}")),
+    ];
+    let (config, _unknown_lines) =
+        Config::parse_with_errors(lines.map(Option::unwrap_or_default).join("\n").as_bytes());
+    config
+}
+
+fn name_servers(config: &Config) -> Vec<SocketAddr> {
+    let mut servers = Vec::from_iter(config.get_nameservers_or_local().iter().map(name_server));
+    if config.rotate {
+        let first = usize::from_le_bytes(flumen_tls::random_bytes()) % servers.len();
+        servers.rotate_left(first);
+    }
+    servers
 }
 
 /// A missing file counts as empty, as in the C library.
@@ -111,6 +150,17 @@ mod tests {
         assert_eq!(format!("{:?}", in_hosts_file(text, "one.example.")), "[10.0.0.1]");
         assert!(in_hosts_file(text, "two").is_empty());
         assert!(in_hosts_file("", "localhost")[0].is_loopback());
+    }
+
+    #[test]
+    fn the_host_names_domain_is_searched_unless_the_file_or_the_environment_has_a_list() {
+        let names = |file: &str| candidates(&configuration(file.into(), "me.own.test\n", |_| None), "a");
+        assert_eq!(names(""), ["a.own.test", "a"]);
+        assert_eq!(names("domain file.test"), ["a.file.test", "a"]);
+        assert_eq!(names("search ."), ["a"]);
+        let variable = |name: &str| Some(if name == "LOCALDOMAIN" { "x y" } else { "ndots:0" }.to_owned());
+        let config = configuration("search file.test\noptions ndots:5".into(), "me", variable);
+        assert_eq!(candidates(&config, "a"), ["a", "a.x", "a.y"]);
     }
 
     #[test]

@@ -34,7 +34,7 @@ impl Socket {
     /// Continues to connect after an event or the deadline. The descriptor may change.
     pub(super) fn advance(self, address: &str, abandoned: usize, now: Moment) -> Result<Socket> {
         match self {
-            Socket::Resolving(lookup) => Socket::new(lookup.advance(now)?, address, abandoned),
+            Socket::Resolving(lookup) => lookup.advance(address, abandoned, now),
             Socket::Connecting(connecting) => Ok(match connecting.check()? {
                 ConnectState::InProgress(connecting) => Socket::Connecting(connecting),
                 ConnectState::Connected(stream) => Socket::Connected { stream, is_full: false },
@@ -44,7 +44,7 @@ impl Socket {
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {
-        if let Socket::Resolving(lookup) = self { Some(lookup.deadline) } else { None }
+        if let Socket::Resolving(lookup) = self { lookup.deadline() } else { None }
     }
 
     pub(super) fn interest(&self) -> EventFlags {
@@ -91,7 +91,7 @@ impl Socket {
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
-            Socket::Resolving(lookup) => lookup.socket.as_fd(),
+            Socket::Resolving(lookup) => lookup.epoll.as_fd(),
             Socket::Connecting(Connecting { stream, .. }) | Socket::Connected { stream, .. } => {
                 stream.as_fd()
             }

@@ -9,7 +9,7 @@ use flumen_client::wire::Acks;
 use rustix::event::{PollFd, PollFlags, poll};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -142,10 +142,15 @@ fn a_name_server_is_not_blamed_for_responses_that_are_read_late() {
 #[test]
 fn a_truncated_response_is_not_reported_as_an_unknown_name() {
     let (server, mut buffer) = (Server::start(Node::new(1)), [0; 512]);
-    let name_server = UdpSocket::bind("127.0.0.1:0").unwrap();
-    name_server.set_nonblocking(true).unwrap();
+    let bind = |_| {
+        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
+        UdpSocket::bind(tcp.local_addr().unwrap()).ok().zip(Some(tcp))
+    };
+    let (name_server, tcp) = (0..100).find_map(bind).unwrap();
+    name_server.set_nonblocking(true).and(tcp.set_nonblocking(true)).unwrap();
     let mut producer = resolving(&server, &[&name_server]);
     let error = (0..1_000).find_map(|_| {
+        drop(tcp.accept());
         while let Ok((bytes, client)) = name_server.recv_from(&mut buffer) {
             let mut reply = Packet::parse(&buffer[..bytes]).unwrap().into_reply();
             reply.set_flags(PacketFlag::TRUNCATION);
@@ -153,7 +158,7 @@ fn a_truncated_response_is_not_reported_as_an_unknown_name() {
         }
         producer.poll(Duration::from_millis(10)).is_none().then(|| producer.connection_error())?
     });
-    assert!(error.unwrap().message.contains("too large for UDP"));
+    assert!(error.unwrap().message.contains("over TCP"));
 }
 
 #[test]
