@@ -1,19 +1,22 @@
 //! The balancer: plans replica and leader placement from the metadata and the partitions' size and load.
 //!
 //! Required moves come first: replicas leave dead or draining nodes, and partitions reach their replication
-//! factor. If a rebalance was requested, the plan then evens out racks, replicas per node, leaders per node
-//! and replicas per core.
+//! factor. If a rebalance was requested, the plan then evens out racks, relieves drives that are low on space,
+//! and evens out replicas per node, leaders per node and replicas per core.
 //!
 //! A plan lists each partition once, with its final placement, and a rebalance ends when its plan is done.
 //! Partitions therefore never oscillate, however the load changes meanwhile. Plans are not persisted; only
 //! the resulting commands are.
 
+mod drives;
 mod even;
 mod layout;
+mod relief;
 mod repair;
 #[cfg(test)]
 mod tests;
 
+use crate::drive_reports::DriveReports;
 use even::Level;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Places};
 use flumen_model::node::limits::REPLICAS_MAX;
@@ -40,6 +43,8 @@ pub(crate) struct PlanInput {
     pub(crate) dead: BTreeSet<NodeId>,
     /// Nodes whose disks are full.
     pub(crate) full: BTreeSet<NodeId>,
+    /// The free space behind each shard.
+    pub(crate) drives: DriveReports,
     /// Whether single-replica partitions with the default replication factor get more replicas.
     pub(crate) grows: bool,
     /// Whether a rebalance was requested.
@@ -61,17 +66,21 @@ pub(crate) struct Reassignment {
     pub(crate) bytes: u64,
 }
 
+/// The result of planning.
+pub(crate) struct Plan {
+    pub(crate) steps: Vec<Reassignment>,
+    /// The drives that the steps leave full.
+    pub(crate) full_drives: DriveReports,
+}
+
 /// Plans reassignments, the most urgent first: partitions with the fewest online replicas. Each `pause`
 /// yields to other tasks.
-pub(crate) async fn plan(
-    view: &MetadataView,
-    input: &PlanInput,
-    pause: &impl AsyncFn(),
-) -> Vec<Reassignment> {
+pub(crate) async fn plan(view: &MetadataView, input: &PlanInput, pause: &impl AsyncFn()) -> Plan {
     let mut layout = Layout::new(view, input, pause).await;
     layout.repair(pause).await;
     if input.balances {
         layout.spread_over_racks(pause).await;
+        layout.relieve_drives(pause).await;
         let cores =
             view.nodes().iter().filter(|node| input.is_eligible(node)).map(|node| Level::Cores(node.id));
         for level in [Level::Replicas, Level::Leaders].into_iter().chain(cores) {
@@ -80,7 +89,7 @@ pub(crate) async fn plan(
     }
     let mut steps = layout.steps(pause).await;
     steps.sort_by_key(|step| step.from.iter().filter(|(node, _)| !layout.node(*node).offline).count());
-    steps
+    Plan { steps, full_drives: layout.full_drives() }
 }
 
 /// Calls `work` for each partition index, and yields between chunks.

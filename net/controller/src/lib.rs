@@ -7,6 +7,7 @@
 
 mod admin_operations;
 mod balance;
+mod drive_reports;
 mod metadata_requests;
 mod readers;
 mod reassignment_log;

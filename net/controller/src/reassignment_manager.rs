@@ -6,7 +6,8 @@ mod budget;
 mod progress;
 
 use crate::ControllerService;
-use crate::balance::{self, PlanInput, Reassignment, Weight};
+use crate::balance::{self, Plan, PlanInput, Reassignment, Weight};
+use crate::drive_reports::{self, DriveReports};
 use crate::reassignment_log::Initiator;
 use crate::replica_reports::ReplicaReports;
 use budget::Budget;
@@ -15,7 +16,7 @@ use flumen_engine::metadata::{
 };
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{ReassignmentProgress, ReplicaReportScope};
-use flumen_model::{NodeId, RaftGroupId, Result};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_rpc::Router;
 use progress::{bytes_left, is_complete, obstacles};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -63,6 +64,8 @@ struct PlanState {
     leaderless: usize,
     /// Nodes with a full disk, according to the last replica reports.
     full: BTreeSet<NodeId>,
+    /// The drives that the last rebalance could not relieve, while they are full.
+    unrelieved: DriveReports,
     /// The metadata version at which there was nothing to do.
     idle_at: Option<u64>,
 }
@@ -129,6 +132,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             return self.commit(TopologyChange::SetVoters(voters)).await;
         }
         self.plan(view).await;
+        self.refresh_unrelieved().await;
         let reassigning: Vec<&Partition> =
             view.partitions().filter(|one| one.reassignment.is_some()).collect();
         let is_idle = reassigning.is_empty() && !view.has_leaving_nodes();
@@ -138,11 +142,11 @@ impl<B: IoBackend> ReassignmentManager<B> {
             self.collect_reports(view, ReplicaReportScope::Moving).await
         };
         self.publish_progress(view, &reassigning, &reports);
-        let PlanState { steps, shape, has_balance, leaderless, full, .. } = &self.state;
+        let PlanState { steps, shape, has_balance, leaderless, full, unrelieved, .. } = &self.state;
         match shape.balance {
             _ if !steps.is_empty() => {}
             Some(ticket) if *has_balance => self.commit(TopologyChange::EndBalance(ticket)).await?,
-            None if is_idle && *leaderless == 0 && full.is_empty() => {
+            None if is_idle && *leaderless == 0 && full.is_empty() && unrelieved.is_empty() => {
                 self.state.idle_at = Some(view.version())
             }
             _ => {}
@@ -201,6 +205,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let shape = ClusterShape { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
         *state = PlanState {
             offline_since: std::mem::take(&mut state.offline_since),
+            unrelieved: std::mem::take(&mut state.unrelieved),
             shape,
             since: now,
             ..PlanState::default()
@@ -223,12 +228,13 @@ impl<B: IoBackend> ReassignmentManager<B> {
             led: None,
             dead: state.shape.dead.clone(),
             full: state.full.clone(),
+            drives: DriveReports::new(),
             grows: limits.default_replicas > 1,
             balances: false,
             per_shard_max: limits.partitions_per_shard_max,
         };
         // Usually there is nothing to do, and no reports are needed.
-        let needed = self.compute(view, &input).await;
+        let needed = self.compute(view, &input).await.steps;
         (self.state.planned, self.state.leaderless) = (Some((view.version(), now)), 0);
         if needed.is_empty() && !balances && input.full.is_empty() {
             return;
@@ -243,10 +249,25 @@ impl<B: IoBackend> ReassignmentManager<B> {
             && (led.len() == view.partition_count() || now.since(self.state.since) > LEADERLESS_TIMEOUT);
         self.state.leaderless = needed.iter().filter(|step| !led.contains_key(&step.raft_group)).count();
         self.state.has_balance |= input.balances;
-        self.state.steps = self.compute(view, &PlanInput { led: Some(led), ..input }).await.into();
+        input.led = Some(led);
+        let nodes =
+            view.nodes().iter().filter(|node| !node.offline && !reports.unresponsive.contains(&node.id));
+        let shards = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
+        input.drives = drive_reports::collect(&self.router, shards).await;
+        let plan = self.compute(view, &input).await;
+        self.state.steps = plan.steps.into();
+        if input.balances {
+            self.state.unrelieved = plan.full_drives;
+        }
     }
 
-    async fn compute(&self, view: &MetadataView, input: &PlanInput) -> Vec<Reassignment> {
+    async fn refresh_unrelieved(&mut self) {
+        self.state.unrelieved =
+            drive_reports::collect(&self.router, self.state.unrelieved.keys().copied()).await;
+        self.state.unrelieved.retain(|_, drive| drive.free_bytes < drive.full_bytes);
+    }
+
+    async fn compute(&self, view: &MetadataView, input: &PlanInput) -> Plan {
         balance::plan(view, input, &async || self.router.backend().yield_now().await).await
     }
 

@@ -8,13 +8,11 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
-use flumen_rpc::{ChangeMetadata, Router};
+use flumen_rpc::{ChangeMetadata, DriveReport, Router};
 use std::rc::Rc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A drive is low on space below `disk_warn_bytes` or below its size divided by this.
-const LOW_SPACE_DIVISOR: u64 = 10;
 
 pub(crate) struct ShardReporter<B: IoBackend> {
     context: NodeContext,
@@ -87,7 +85,7 @@ impl<B: IoBackend> ShardReporter<B> {
         let most = spaces.iter().flatten().map(|space| space.free).max().unwrap_or(0);
         let is_low = |shard: &ShardId| {
             spaces[self.superblock.layout.directory_of(*shard)].is_some_and(|space| {
-                space.free < config.limits.disk_warn_bytes.max(space.total / LOW_SPACE_DIVISOR).min(most / 2)
+                space.free < DriveReport::low_bytes(space.total, config.limits.disk_warn_bytes).min(most / 2)
             })
         };
         (0..self.superblock.shards).map(ShardId).filter(is_low).collect()

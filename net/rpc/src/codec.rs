@@ -180,6 +180,7 @@ kinds! {
     28 ExchangeDefaults;
     29 CompactedRecords;
     30 CommittedEnds;
+    31 DescribeDrive;
     32 CreateTopic;
     33 GrowTopic;
     34 AlterTopic;

@@ -10,6 +10,7 @@ mod channels;
 mod cluster;
 mod codec;
 mod compaction;
+mod drive;
 mod fetch;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -30,6 +31,7 @@ mod watched_fetch;
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
 pub use cluster::{ElectPreferred, ForceReconfigure, Reassign};
 pub use compaction::{Compact, DescribeCompaction};
+pub use drive::{DescribeDrive, DriveReport};
 pub use fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline, single_result};
 pub use handler::{AppendOutcome, PendingResponse, RequestHandler};
 pub use isr::{OutOfSync, OutOfSyncReport};

@@ -4,6 +4,7 @@
 
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
+use crate::drive::{DescribeDrive, DriveReport};
 use crate::fetch::FetchId;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
@@ -319,6 +320,7 @@ requests! {
     DeleteRecords(DeleteRecords) -> Vec<Result<Offset>>;
     LeaderEpochs(LeaderEpochs) -> Vec<Result<u32>>;
     DiskBytes(DiskBytes) -> Vec<Result<u64>>;
+    DescribeDrive(DescribeDrive) -> DriveReport;
     Producers(Producers) -> Vec<Result<Vec<ProducerState>>>;
     TransferLeadership(TransferLeadership) -> ();
     DescribePartitions(DescribePartitions) -> Vec<Result<PartitionDescription>>;

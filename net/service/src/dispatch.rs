@@ -45,6 +45,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 DeleteRecords => delete_records,
                 LeaderEpochs => leader_epochs,
                 DiskBytes => disk_bytes,
+                DescribeDrive => describe_drive,
                 Producers => producers,
                 TransferLeadership => transfer_leadership,
                 DescribePartitions => describe,

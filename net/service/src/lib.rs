@@ -10,6 +10,7 @@ mod compaction;
 mod dead_letters;
 mod defaults;
 mod dispatch;
+mod drive;
 mod fetch;
 mod partition_requests;
 mod queue;

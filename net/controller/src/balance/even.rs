@@ -99,13 +99,14 @@ impl Balancer<'_, '_> {
         let mut places = part.weight.map(|_| part.places.clone())?;
         let index = |node| part.places.iter().position(|(other, _)| *other == node);
         let at = index(from.0)?;
+        let has_space = |to| layout.drives.allows(part.bytes(), part.places[at], to);
         match self.level {
-            Level::Cores(_) if !layout.view.is_low_on_space(to) => places[at] = to,
+            Level::Cores(_) if !layout.view.is_low_on_space(to) && has_space(to) => places[at] = to,
             Level::Leaders if places.len() == REPLICAS_MAX => places.swap(0, index(to.0)?),
             Level::Replicas if !part.is_on(to.0) => {
                 let in_same_rack = |node| layout.in_same_rack(&part.places, at, layout.node(node));
                 places[at] = layout
-                    .place_on(part, layout.node(to.0))
+                    .place_on(part, layout.node(to.0), has_space)
                     .filter(|_| in_same_rack(to.0) <= in_same_rack(from.0))?;
             }
             _ => return None,

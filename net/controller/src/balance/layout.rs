@@ -1,5 +1,6 @@
 //! The cluster layout that results from the plan so far, with the counts that placement decisions use.
 
+use super::drives::Drives;
 use super::{PlanInput, Reassignment, Weight, for_each_partition};
 use flumen_engine::metadata::{MetadataView, Node, Partition, Places, ReplicationFactor, ShardAddress};
 use flumen_model::{NodeId, ShardId};
@@ -18,6 +19,11 @@ pub(super) struct PlannedPartition<'a> {
 }
 
 impl PlannedPartition<'_> {
+    /// The size of each replica.
+    pub(super) fn bytes(&self) -> i128 {
+        self.weight.unwrap_or_default().bytes.into()
+    }
+
     pub(super) fn is_on(&self, node: NodeId) -> bool {
         self.places.iter().any(|(other, _)| *other == node)
     }
@@ -59,6 +65,7 @@ pub(super) struct Layout<'a> {
     pub(super) by_node: Counts<NodeId>,
     pub(super) by_core: Counts<ShardAddress>,
     pub(super) by_topic: Counts<(usize, NodeId)>,
+    pub(super) drives: Drives<'a>,
 }
 
 impl<'a> Layout<'a> {
@@ -81,7 +88,15 @@ impl<'a> Layout<'a> {
             })
         });
         let (by_node, by_core, by_topic) = Default::default();
-        let mut layout = Layout { view, input, parts: Vec::new(), by_node, by_core, by_topic };
+        let mut layout = Layout {
+            view,
+            input,
+            parts: Vec::new(),
+            by_node,
+            by_core,
+            by_topic,
+            drives: Drives::new(&input.drives),
+        };
         for_each_partition(view.partition_count(), pause, |part| {
             layout.parts.extend(parts.next());
             layout.count(part, 1);
@@ -91,6 +106,7 @@ impl<'a> Layout<'a> {
     }
 
     fn count(&mut self, part: usize, more: i64) {
+        self.drives.count(&self.parts[part], more);
         let PlannedPartition { topic, places, .. } = &self.parts[part];
         for (at, place) in places.iter().enumerate() {
             self.by_node.add(place.0, at == 0, more);
@@ -111,17 +127,31 @@ impl<'a> Layout<'a> {
         self.view.node(id).expect("a node is removed only when it has no replicas")
     }
 
-    /// The partition's shard on a node: the shard of its existing replica, or else the emptiest one. `None`
-    /// if that shard is full.
-    pub(super) fn place_on(&self, part: &PlannedPartition<'_>, node: &Node) -> Option<ShardAddress> {
-        part.partition.on(node.id).map(|replica| replica.place()).or_else(|| {
-            let places = (0..node.shards).map(|shard| (node.id, ShardId(shard)));
-            let (held, place) = places
-                .filter(|place| !self.view.is_low_on_space(*place))
-                .map(|place| (self.by_core.of(place).replicas, place))
-                .min()?;
-            ((held as usize) < self.input.per_shard_max).then_some(place)
-        })
+    /// The partition's shard on a node: the shard of its existing replica, or else the emptiest one.
+    pub(super) fn place_on(
+        &self,
+        part: &PlannedPartition<'_>,
+        node: &Node,
+        has_space: impl Fn(ShardAddress) -> bool,
+    ) -> Option<ShardAddress> {
+        match part.partition.on(node.id) {
+            Some(replica) => Some(replica.place()).filter(|place| has_space(*place)),
+            None => self.emptiest_shard(node, has_space),
+        }
+    }
+
+    /// The shard with the fewest replicas among those with space. `None` if it has the maximum.
+    pub(super) fn emptiest_shard(
+        &self,
+        node: &Node,
+        has_space: impl Fn(ShardAddress) -> bool,
+    ) -> Option<ShardAddress> {
+        let (held, place) = (0..node.shards)
+            .map(|shard| (node.id, ShardId(shard)))
+            .filter(|place| !self.view.is_low_on_space(*place) && has_space(*place))
+            .map(|place| (self.by_core.of(place).replicas, place))
+            .min()?;
+        ((held as usize) < self.input.per_shard_max).then_some(place)
     }
 
     /// The number of `places`, other than the one at `except`, that are in the node's rack.

@@ -95,7 +95,11 @@ impl Layout<'_> {
                 own.replicas,
             )
         });
-        free.into_iter().find_map(|node| self.place_on(part, node))
+        let fits = |shard| part.partition.at(shard).is_some() || self.drives.fits(part.bytes(), shard);
+        let is_preferred = |node: &&&Node| self.input.is_eligible(node);
+        // Without a drive that is large enough, the reassignment waits for free space and says so.
+        let fitting = free.iter().filter(is_preferred).find_map(|node| self.place_on(part, node, fits));
+        fitting.or_else(|| free.iter().find_map(|node| self.place_on(part, node, |_| true)))
     }
 
     /// Moves replicas out of racks that hold several replicas of a partition, if another rack holds fewer.
@@ -119,7 +123,7 @@ impl Layout<'_> {
         };
         let (in_same_rack, _, at) =
             (0..places.len()).map(crowd).max().filter(|(in_same_rack, ..)| *in_same_rack > 0)?;
-        places[at] = self.best_place(part, &places, at)?;
+        places[at] = self.best_place(part, &places, at).filter(|new| self.drives.fits(part.bytes(), *new))?;
         let node = self.node(places[at].0);
         (self.input.is_eligible(node) && self.in_same_rack(&places, at, node) < in_same_rack)
             .then_some(places)

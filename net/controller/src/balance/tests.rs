@@ -1,6 +1,8 @@
 //! Tests that apply balancer plans to the metadata: how even the result is, how little moves, and that
 //! planning converges.
 
+mod drives;
+
 use super::*;
 use flumen_engine::metadata::*;
 use flumen_model::UnixMillis;
@@ -105,7 +107,7 @@ impl Cluster {
 
     fn begin(&mut self, input: &PlanInput) -> Vec<Reassignment> {
         self.run(TopologyChange::SetVoters(voters(&self.machine.view(), &input.dead)).into());
-        let steps = futures_lite::future::block_on(plan(&self.machine.view(), input, &async || ()));
+        let steps = futures_lite::future::block_on(plan(&self.machine.view(), input, &async || ())).steps;
         self.run(
             TopologyChange::Assign(
                 steps

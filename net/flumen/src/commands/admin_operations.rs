@@ -208,6 +208,9 @@ fn done(operation: &AdminOperation, progress: &ReassignmentProgress) -> String {
             label("the reassignment has finished", "the partition is there").to_owned()
         }
         AdminOperation::Finalize => "all features of this release are on".to_owned(),
+        AdminOperation::Balance if !progress.obstacles.is_empty() => {
+            "the cluster is balanced as far as possible".to_owned()
+        }
         AdminOperation::Balance => "the cluster is balanced".to_owned(),
         AdminOperation::Look | AdminOperation::StopBalance | AdminOperation::Replicate(..) => {
             label("no reassignment is running", "nothing moves any more").to_owned()

@@ -5,6 +5,7 @@ use super::{RpcFrame, malformed};
 use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
+use crate::drive::{DescribeDrive, DriveReport};
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -91,7 +92,7 @@ archived! {
     ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
     Compact, DescribeCompaction,
-    CommittedEnds,
+    CommittedEnds, DescribeDrive,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
     // Responses.
@@ -99,7 +100,7 @@ archived! {
     StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>,
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
-    Vec<ReplicaReport>, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
+    Vec<ReplicaReport>, DriveReport, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
     Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<PartitionDescription>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,

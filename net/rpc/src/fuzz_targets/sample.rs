@@ -5,6 +5,7 @@ use crate::FetchId;
 use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
+use crate::drive::{DescribeDrive, DriveReport};
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -127,6 +128,7 @@ structs! {
         ordered_up_to ordered_horizon passed cleaned horizon bytes dirty_bytes is_pending pass_bytes_done pass_bytes_total last_pass
         last_pass_bytes_freed hold hold_detail
     }
+    DriveReport { directory free_bytes low_bytes full_bytes }
     DefaultsRequest { announcement digest }
     DefaultsResponse { time announcements holds }
     Announcement { node version retention offsets_retention_ms grace_ms settings }
@@ -326,6 +328,12 @@ impl Sample for TransferLeadership {
 impl Sample for MissingRecords {
     fn draw(rng: &mut Rng) -> MissingRecords {
         MissingRecords(Sample::draw(rng), Sample::draw(rng))
+    }
+}
+
+impl Sample for DescribeDrive {
+    fn draw(_: &mut Rng) -> DescribeDrive {
+        DescribeDrive
     }
 }
 

@@ -30,11 +30,10 @@ impl Nodes {
         }
     }
 
-    async fn assert_one_partition_per_shard(&self, records: usize) {
+    async fn assert_shards(&self, expected: [u16; 4], records: usize) {
         self.backend.sleep(ms(30_000)).await;
-        // A replica on a full drive does not take its leadership back.
         let progress = self.admin_operation(AdminOperation::Look).await.unwrap();
-        assert_eq!(ReassignmentProgress { leaders_astray: 0, ..progress }, ReassignmentProgress::default());
+        assert_eq!(progress, ReassignmentProgress::default());
         let mut shards = Vec::new();
         for topic in TOPICS {
             let placed = self.call_with_retry(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
@@ -44,7 +43,7 @@ impl Nodes {
             assert!(self.count(topic).await >= records);
         }
         shards.sort_unstable();
-        assert_eq!(shards, [0, 1, 2, 3]);
+        assert_eq!(shards, expected);
     }
 }
 
@@ -64,7 +63,7 @@ fn partitions_move_to_added_shards_while_clients_write_and_the_node_loses_power(
                 nodes.start_expanded();
             }
         }
-        nodes.assert_one_partition_per_shard(30).await;
+        nodes.assert_shards([0, 1, 2, 3], 30).await;
         nodes.wait_equal().await;
     });
 }
@@ -76,7 +75,7 @@ fn a_new_drive_relieves_a_full_one() {
         nodes.machine(0).world().mount("/data", 131 << 20);
         nodes.expand().await;
         nodes.start_expanded();
-        nodes.assert_one_partition_per_shard(10).await;
+        nodes.assert_shards([2, 2, 3, 3], 10).await;
     });
 }
 
@@ -92,6 +91,21 @@ fn a_full_standalone_node_moves_its_partitions_as_a_cluster_of_one() {
             config.data = paths("/data /more");
             config.cluster.as_mut().unwrap().members.clear();
         });
-        nodes.assert_one_partition_per_shard(10).await;
+        nodes.assert_shards([2, 2, 3, 3], 10).await;
+    });
+}
+
+#[test]
+fn a_rebalance_names_a_drive_that_it_cannot_relieve_until_that_has_space() {
+    each(1, |nodes| async move {
+        nodes.create_topics().await;
+        nodes.machine(0).world().mount("/data", 131 << 20);
+        nodes.backend.sleep(ms(5_000)).await;
+        nodes.admin_operation(AdminOperation::Balance).await.unwrap();
+        nodes.backend.sleep(ms(10_000)).await;
+        nodes.wait_blocked_by("/data on node 1 is still full").await;
+        nodes.machine(0).world().mount("/data", 1 << 30);
+        nodes.backend.sleep(ms(10_000)).await;
+        assert_eq!(nodes.admin_operation(AdminOperation::Look).await.unwrap().obstacles, []);
     });
 }
