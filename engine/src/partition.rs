@@ -49,6 +49,7 @@ use share_groups::ShareState;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 use std::rc::Rc;
 use transactions::TransactionState;
 use waiters::{Requirement, Waiters};
@@ -261,7 +262,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// The term in which a batch can be appended now, or the reason why it cannot.
-    fn check_writable(&self, full: bool) -> Result<Term> {
+    fn check_writable(&self, full: Option<&Path>) -> Result<Term> {
         self.check_open()?;
         if let Some(corruption) = self.corruption() {
             return Err(self.error(
@@ -273,10 +274,10 @@ impl<B: IoBackend> Partition<B> {
                 ),
             ));
         }
-        if full {
+        if let Some(directory) = full.map(Path::display) {
             return Err(self.error(
                 Code::DiskFull,
-                "the disk is full; delete topics, shorten retention or add space (reads still work)",
+                &format!("the disk is full at {directory}; delete topics, shorten retention or add space (reads still work)"),
             ));
         }
         match self.role.get() {
@@ -330,7 +331,7 @@ impl<B: IoBackend> Partition<B> {
         mut batch: BytesMut,
         now: UnixMillis,
         limits: &Limits,
-        full: bool,
+        full: Option<&Path>,
         freeze: impl FnOnce(BytesMut) -> Bytes,
         ack: Option<(Acks, Ack)>,
     ) -> Result<bool> {

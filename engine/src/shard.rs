@@ -341,7 +341,7 @@ impl<B: IoBackend> Shard<B> {
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
         let now = self.timestamp();
-        let full = self.prepare_append(&partition);
+        let full = self.prepare_append(&partition).then(|| self.log.data_dir());
         let traffic = Traffic::produced(&batch);
         if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
             self.count_traffic(raft_group, traffic);

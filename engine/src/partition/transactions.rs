@@ -195,7 +195,7 @@ impl<B: IoBackend> Partition<B> {
         decision: Decision,
         now: UnixMillis,
     ) -> Result<Receiver<Result<()>>> {
-        let term = self.check_writable(false)?;
+        let term = self.check_writable(None)?;
         let (mut state, mut driver) = (self.transactions.borrow_mut(), self.driver.borrow_mut());
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;

@@ -90,7 +90,7 @@ fn assert_full(node: &Node, errors: &[Error]) {
     let refused = node.feed(&["produce", "big"], b"one more\n");
     assert_eq!(refused.status.code(), Some(74), "{}", output_text(&refused));
     let sentence = String::from_utf8(refused.stderr).unwrap();
-    assert!(sentence.contains("error: ") && sentence.contains("disk is full"), "{sentence}");
+    assert!(sentence.contains("error: ") && sentence.contains("disk is full at /"), "{sentence}");
     let topics = node.json(&["topic", "list"]);
     let states = topics["topics"].as_array().unwrap().iter().map(|topic| &topic["state"]);
     assert!(states.clone().all(|state| state == "full"), "{topics}");
