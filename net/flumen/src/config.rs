@@ -2,6 +2,7 @@
 //! one table (`config/keys.rs`). After startup, only the live settings change.
 
 mod cluster;
+mod directory_list;
 mod file;
 mod keys;
 mod live;
@@ -14,6 +15,7 @@ pub(crate) mod units;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use directory_list::{comma_warning, split_directories};
 pub(crate) use file::{PATH_SEPARATOR, unquoted};
 pub(crate) use keys::to_plain_number;
 pub(crate) use live::{documented_key, with_unit};
@@ -258,19 +260,21 @@ impl LoadedConfig {
     /// Applies the defaults, then the file, then the flags, and validates the result.
     pub(crate) fn read(file: Option<&Path>, overrides: &[Override]) -> Result<LoadedConfig> {
         let Some(path) = file else { return LoadedConfig::from_text("", "", overrides) };
-        // Uses `std::fs` because no I/O backend exists yet.
-        let bytes = std::fs::read(path).map_err(|error| {
-            Error::new(
-                Code::InvalidSetting,
-                format!("failed to read the configuration file {}: {error}; check --config", path.display()),
-            )
-        })?;
-        let name = path.display().to_string();
-        LoadedConfig::from_text(&name, file::text(&name, &bytes)?, overrides)
+        LoadedConfig::from_text(&path.display().to_string(), &file::read(path)?, overrides)
+    }
+
+    /// Reads a file without checking the constraints between its values, which the node's flags may satisfy.
+    pub(crate) fn read_partial(path: &Path) -> Result<Config> {
+        Ok(LoadedConfig::parse(&path.display().to_string(), &file::read(path)?, &[])?.config)
     }
 
     /// Like [`LoadedConfig::read`], from the text of a file called `name`.
     pub(crate) fn from_text(name: &str, text: &str, overrides: &[Override]) -> Result<LoadedConfig> {
+        let loaded = LoadedConfig::parse(name, text, overrides)?;
+        loaded.config.check().map(|()| loaded)
+    }
+
+    fn parse(name: &str, text: &str, overrides: &[Override]) -> Result<LoadedConfig> {
         let keys = keys();
         let mut loaded = LoadedConfig::default();
         for entry in file::entries(name, text)? {
@@ -280,7 +284,6 @@ impl LoadedConfig {
         for given in overrides {
             loaded.set(&keys, &given.path, &given.text, &given.flag, Source::Flag(given.flag.clone()))?;
         }
-        loaded.config.check()?;
         Ok(loaded)
     }
 

@@ -3,6 +3,7 @@
 
 use flumen_model::{Code, Error, Result};
 use std::borrow::Cow;
+use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -23,6 +24,18 @@ pub(super) struct Entry {
     pub(super) text: String,
     /// The key's line number, starting at 1.
     pub(super) line: usize,
+}
+
+/// Reads the file with `std::fs`, because no I/O backend exists yet.
+pub(super) fn read(path: &Path) -> Result<String> {
+    let name = path.display().to_string();
+    let bytes = std::fs::read(path).map_err(|error| {
+        Error::new(
+            Code::InvalidSetting,
+            format!("failed to read the configuration file {name}: {error}; check --config"),
+        )
+    })?;
+    text(&name, &bytes).map(str::to_owned)
 }
 
 /// Decodes the file as UTF-8. The error names the likely encoding.

@@ -178,8 +178,9 @@ pub(super) struct Directories;
 impl ValueType<DataPaths> for Directories {
     const NAME: &'static str = "path or list of paths";
     fn parse(text: &str) -> Result<DataPaths, String> {
-        let paths = text.split(super::PATH_SEPARATOR).map(path).collect::<Result<_, _>>()?;
-        DataPaths::new(paths).map_err(|error| format!("is invalid: {}", error.message))
+        let paths = text.split(super::PATH_SEPARATOR).map(path).collect::<Result<Vec<_>, _>>()?;
+        DataPaths::new(super::split_directories(&paths))
+            .map_err(|error| format!("is invalid: {}", error.message))
     }
     fn literal(value: &DataPaths) -> String {
         match value.all() {

@@ -1,7 +1,7 @@
 //! Checks of the data directory and the listen addresses before any core starts. Errors say what to allow,
 //! including in a systemd unit.
 
-use crate::config::Config;
+use crate::config::{Config, comma_warning};
 use flumen_model::{Code, Error, Result};
 use flumen_node::{DataPaths, code_of};
 use std::fs;
@@ -10,10 +10,11 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// Checks the data directories after the first, and returns a warning for each that shares a filesystem. The node detects a
+/// Checks the data directories after the first, and returns warnings on commas and shared filesystems. The node detects a
 /// missing mount by itself, so a directory that is missing or empty is left to it.
 pub(crate) fn prepare_other_drives(config: &Config) -> Result<Vec<String>> {
-    let (all, mut warnings) = (config.data.all(), Vec::new());
+    let all = config.data.all();
+    let mut warnings = Vec::from_iter(all.iter().filter_map(|path| comma_warning(path)));
     DataPaths::new(all.iter().map(|path| path.canonicalize().unwrap_or(path.clone())).collect())?;
     let device = |path: &Path| {
         std::path::absolute(path).ok()?.ancestors().find_map(|dir| Some(dir.metadata().ok()?.dev()))

@@ -41,3 +41,17 @@ fn a_drive_is_added_and_every_tool_knows_it() {
         Node::start(backup.as_ref()).ok(&["consume", "orders", "--from", "start", "--count", "100"]);
     assert_eq!(sorted(&restored), Vec::from_iter(0..100));
 }
+
+#[test]
+fn a_comma_list_of_absolute_paths_is_split_unless_it_exists_as_one_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let at = |text: &str| text.replace('@', root.path().to_str().unwrap());
+    std::fs::create_dir_all(at("@/old,@/other")).unwrap();
+    for (list, second_shard) in [("@/a, @/b", "@/b"), ("@/old,@/other", "@/old,@/other"), ("@/c,d", "@/c,d")]
+    {
+        let log = Node::start(at(list).as_ref()).terminate().2;
+        assert!(std::fs::exists(at(second_shard) + "/shard-01").unwrap(), "{list}");
+        assert_eq!(log.contains("is used as one data directory"), list == second_shard, "{log}");
+        assert_output(&flumen(&["check", &at(list)]), 0, "2 shards");
+    }
+}
