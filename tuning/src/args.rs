@@ -1,6 +1,7 @@
 //! The command-line arguments of `flumen tune`.
 
 use crate::probe::Effort;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use flumen_model::units;
 use std::collections::BTreeSet;
@@ -62,6 +63,11 @@ pub enum TuneArea {
     Limits,
 }
 
+fn directory() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new()
+        .try_map(|path| if path.is_dir() { Ok(path) } else { Err("must be an existing directory") })
+}
+
 fn cpu_list(text: &str) -> Result<BTreeSet<u16>, &'static str> {
     crate::check::cpu::parse_list(text).ok_or("must be a list of CPUs, such as 2-7,10")
 }
@@ -70,17 +76,22 @@ fn cpu_list(text: &str) -> Result<BTreeSet<u16>, &'static str> {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 The settings affect all programs on the machine. Exit codes: 0 done, 1 the kernel refused a change, 74 the
-undo log in /var/lib/flumen-tune is unusable.
+undo log in /var/lib/flumen-tune is unusable, 78 the file of --config is invalid.
 
 Examples:
+  flumen tune plan --config flumen.toml
   flumen tune plan --profile latency --cores 2-7
   flumen tune apply --profile throughput --data /mnt/nvme/flumen --skip irq")]
 pub struct PlanArgs {
+    /// The node's configuration file, for `cores` and `data` [default: /etc/flumen/flumen.toml, if it exists].
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// What to optimize.
     #[arg(long, value_enum, default_value = "latency")]
     pub profile: TuneProfile,
-    /// The data directory, whose disks are tuned. It need not exist yet. Can be repeated.
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/flumen")]
+    /// The data directory, whose disks are tuned. It need not exist yet. Can be repeated [default: `data` in the
+    /// configuration, or /var/lib/flumen].
+    #[arg(long, value_name = "DIR")]
     pub data: Vec<PathBuf>,
     /// The node's `cores` setting. The latency profile moves network interrupts to the other CPUs.
     #[arg(long, value_name = "LIST", value_parser = cpu_list)]
@@ -97,7 +108,7 @@ pub struct PlanArgs {
 #[derive(Args, Clone, Debug)]
 pub struct RootArgs {
     /// Use /proc, /sys and the undo log below this directory instead of /.
-    #[arg(long, value_name = "DIR", default_value = "/")]
+    #[arg(long, value_name = "DIR", default_value = "/", value_parser = directory())]
     pub root: PathBuf,
 }
 
@@ -110,14 +121,18 @@ Examples:
   flumen tune check --data /var/lib/flumen
   flumen --json tune check --data /var/lib/flumen > machine.json")]
 pub struct CheckArgs {
-    /// The data directory, whose filesystem and disks are checked. It need not exist yet. Can be repeated.
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/flumen")]
+    /// The node's configuration file, for `data`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The data directory, whose filesystem and disks are checked. It need not exist yet. Can be repeated [default: `data` in the
+    /// configuration, or /var/lib/flumen].
+    #[arg(long, value_name = "DIR")]
     pub data: Vec<PathBuf>,
     /// Exit with code 1 if there is a warning.
     #[arg(long)]
     pub strict: bool,
     /// Read /proc and /sys below this directory instead of /, to check a copy from another machine.
-    #[arg(long, value_name = "DIR", default_value = "/")]
+    #[arg(long, value_name = "DIR", default_value = "/", value_parser = directory())]
     pub root: PathBuf,
 }
 

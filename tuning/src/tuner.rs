@@ -2,6 +2,7 @@
 
 mod apply;
 mod command;
+mod housekeeping;
 mod interrupts;
 mod plan;
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod print;
 mod quickstart;
 mod sizing;
 mod start;
+mod tune;
 
 use cli::Command;
 use cli::node::{ConfigArgs, ShowConfigArgs};
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
         }
     };
     match &cli.command {
-        Command::Tune(args) => ExitCode::from(flumen_tuning::run(args, cli.json)),
+        Command::Tune(args) => tune::run(args.clone(), cli.json),
         Command::Config(args) if args.command.is_none() => show_config(args, cli.json).into(),
         Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),

@@ -114,6 +114,15 @@ impl Planner<'_> {
                 continue;
             }
             let queue = disk.path("queue").display().to_string();
+            if matches!(
+                read(self.root, &format!("{queue}/scheduler")).as_deref(),
+                Some("bfq" | "mq-deadline")
+            ) {
+                self.notes.push(format!(
+                    "without a scheduler, {} ignores I/O priorities (ionice, the scrub); --skip disk keeps them",
+                    disk.name
+                ));
+            }
             self.set(
                 &format!("{queue}/scheduler"),
                 "none",

@@ -57,6 +57,7 @@ impl Machine {
     fn apply(&self, profile: TuneProfile, write: Writer<'_>) -> io::Result<Vec<Change>> {
         let machine = RootArgs { root: self.root.path("/") };
         let args = PlanArgs {
+            config: None,
             profile,
             data: vec!["/data".into(), "/data/same-disk".into()],
             cores: Some([4, 5].into()),

@@ -1,7 +1,7 @@
-//! A test of `flumen tune` on the real kernel. Its root directory links only to a loop device and a network namespace of its
-//! own. Without the privileges for those it is skipped.
+//! Tests of `flumen tune`. The one on the real kernel has a root directory that links only to a loop device and a network
+//! namespace of its own. Without the privileges for those it is skipped.
 
-use crate::common::{FLUMEN, output_text};
+use crate::common::{FLUMEN, assert_output, flumen, output_text};
 use std::process::Command;
 
 const SCRIPT: &str = r#"
@@ -47,4 +47,36 @@ fn a_real_kernel_takes_the_settings_and_undo_restores_them_after_kills() {
     }
     let expected = ["somaxconn: 128 → 4096", "\n4096\n4096\t8192\t16777216\n0\n", "[none]"];
     assert!(output.status.success() && expected.iter().all(|part| text.contains(part)), "{text}");
+}
+
+#[test]
+fn cores_and_data_come_from_the_nodes_configuration_unless_flags_set_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().to_str().unwrap();
+    let put = |path: &str, text: &str| {
+        let file = directory.path().join(path);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(&file, text).unwrap();
+        file.display().to_string()
+    };
+    let plan = |flags: &[&str]| flumen(&[&["tune", "plan", "--root", root], flags].concat());
+    put("sys/devices/system/cpu/online", "0-7");
+    put("sys/class/net/eth0/device/msi_irqs/9", "msix");
+    put("proc/irq/9/smp_affinity_list", "0-7");
+    assert_output(&plan(&[]), 0, "under /var/lib/flumen;");
+    put("etc/flumen/flumen.toml", "cores = '0-2'");
+    assert_output(&plan(&[]), 0, "0-7 → 3");
+    // A node would need --http for this file.
+    let file = put("node.toml", "cores = [0, 1]\ndata = ['/a', '/b']\nconsole = 'on'");
+    assert_output(&plan(&["--config", &file]), 0, "0-7 → 2");
+    assert_output(&plan(&["--config", &file]), 0, "under /b;");
+    assert_output(&plan(&["--config", &file, "--cores", "0-4"]), 0, "0-7 → 5");
+    assert_output(&plan(&["--config", &file, "--data", "/c,/d"]), 0, "under /d;");
+    assert!(
+        output_text(&flumen(&["tune", "check", "--root", root, "--config", &file])).contains("--data /b")
+    );
+    let invalid = put("etc/flumen/flumen.toml", "coers = 1");
+    assert_output(&plan(&[]), 0, "ignoring the node's configuration");
+    assert_output(&plan(&["--config", &invalid]), 78, "unknown key");
+    assert_output(&flumen(&["tune", "plan", "--root", &format!("{root}/missing")]), 64, "existing directory");
 }
