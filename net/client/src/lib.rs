@@ -1,7 +1,7 @@
 //! The client for Flumen's native protocol: producer, subscriber, queue worker and admin client. Its three
 //! APIs share one sans-I/O [`core`], which never reads a clock or a socket.
 //!
-//! - Async, with the default feature `tokio`: [`Client`], [`Producer`], [`Subscriber`], [`Worker`], [`Admin`].
+//! - Async, on tokio: [`Client`], [`Producer`], [`Subscriber`], [`Worker`], [`Admin`].
 //! - Blocking, for the lowest latency: [`blocking::Client`] and the types that it creates.
 //!   [`blocking::RawConnection`] is for callers that do their own routing and retries.
 //! - Non-blocking, for the caller's own event loop: [`nonblocking::Client`]. It allocates nothing per record.
@@ -53,7 +53,6 @@
 //! end. Only `Timeout` leaves the outcome unknown. After any failure, all later records for that partition fail without
 //! being sent, until the application calls `resume`.
 #![forbid(unsafe_code)]
-#![cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "parts of the core serve only the async API"))]
 
 pub mod blocking;
 pub mod core;
@@ -63,7 +62,6 @@ mod security;
 mod servers;
 mod settings;
 mod target;
-#[cfg(feature = "tokio")]
 mod tokio_api;
 mod transaction;
 
@@ -75,7 +73,6 @@ pub use record::{Header, NewRecord, Record, RecordMetadata};
 pub use security::{PasswordMechanism, Security};
 pub use servers::Servers;
 pub use settings::Settings;
-#[cfg(feature = "tokio")]
 pub use tokio_api::{Admin, Client, Delivery, Job, Producer, Subscriber, TransactionalProducer, Worker};
 pub use transaction::{CommitError, TransactionSettings};
 

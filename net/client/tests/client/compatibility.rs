@@ -29,3 +29,11 @@ fn topic_settings_use_the_given_limits_and_survive_encoding() {
     settings.encode(&mut bytes);
     assert_eq!(TopicSettings::decode(&bytes).unwrap().0.retention_ms(), Some(5));
 }
+
+/// Release 0.1.0 had no features, so `default-features = false` must remove nothing.
+#[test]
+fn the_api_depends_on_no_feature_and_the_released_feature_exists() {
+    let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
+    assert_eq!(manifest["features"]["tokio"].as_array(), Some(&Vec::new()));
+    assert!(!include_str!("../../src/lib.rs").contains("feature ="));
+}
