@@ -7,7 +7,8 @@ use crate::blocking::socket::{failed, gone, read_error, write_all};
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
 use crate::target::Target;
-use flumen_model::{Error, Result};
+use bytes::Buf;
+use flumen_model::{Code, Error, Result};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -17,11 +18,16 @@ use std::time::{Duration, Instant};
 /// The shortest wait.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 
+/// How long a write blocks before the engine runs again.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(20);
+
 #[derive(Debug)]
 struct Socket {
     stream: TcpStream,
     /// The read timeout that is currently set on the socket.
     read_timeout: Duration,
+    /// Since when the socket has accepted no bytes.
+    full_since: Option<Instant>,
 }
 
 /// An engine with its sockets and its clock.
@@ -61,8 +67,7 @@ impl<E: Engine> Driver<E> {
             let now = self.now();
             self.engine.step(now);
             let found = ready(&mut self.engine, now);
-            let changed = self.open_and_close(now);
-            self.write();
+            let changed = self.open_and_close(now) | self.write();
             if found.is_some() {
                 return found;
             }
@@ -135,11 +140,10 @@ impl<E: Engine> Driver<E> {
                 return Ok(());
             }
         };
-        let wait = self.engine.session().settings().request_timeout;
-        stream.set_write_timeout(Some(wait)).map_err(|error| failed("configure", &error))?;
+        stream.set_write_timeout(Some(WRITE_TIMEOUT)).map_err(|error| failed("configure", &error))?;
         let now = self.now();
         if self.engine.session().connected(socket, now) {
-            self.sockets.insert(socket, Socket { stream, read_timeout: Duration::ZERO });
+            self.sockets.insert(socket, Socket { stream, read_timeout: Duration::ZERO, full_since: None });
         }
         Ok(())
     }
@@ -150,16 +154,39 @@ impl<E: Engine> Driver<E> {
         self.engine.session().lost(socket, error, now);
     }
 
-    /// Writes all queued bytes.
-    pub(crate) fn write(&mut self) {
-        let mut lost = Vec::new();
+    /// Writes all queued bytes. While a socket is full the engine runs, so that it can fail over. Returns whether it ran.
+    pub(crate) fn write(&mut self) -> bool {
+        let mut has_run = false;
+        while !self.try_write() {
+            self.poll_ready();
+            let now = self.now();
+            self.engine.step(now);
+            self.open_and_close(now);
+            has_run = true;
+        }
+        has_run
+    }
+
+    /// Returns false if a socket is full.
+    fn try_write(&mut self) -> bool {
+        let timeout = self.engine.session().settings().request_timeout;
+        let (mut lost, mut is_done) = (Vec::new(), true);
         for (id, socket) in &mut self.sockets {
             let Some(out) = self.engine.session().outgoing(*id) else { continue };
-            if let Err(error) = write_all(&mut socket.stream, out) {
+            let bytes = out.remaining();
+            let written = write_all(&mut socket.stream, out);
+            socket.full_since.take_if(|_| out.remaining() < bytes);
+            let Err(error) = written else { continue };
+            if error.code == Code::Timeout
+                && socket.full_since.get_or_insert_with(Instant::now).elapsed() < timeout
+            {
+                is_done = false;
+            } else {
                 lost.push((*id, error));
             }
         }
         lost.into_iter().for_each(|(id, error)| self.lost(id, error));
+        is_done
     }
 
     /// Waits for data or the timeout.

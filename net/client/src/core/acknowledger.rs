@@ -52,8 +52,10 @@ pub(crate) struct Acknowledger {
 
 impl Acknowledger {
     pub(crate) fn new(settings: Settings, queue: &str, worker: u64) -> Result<Acknowledger> {
+        let mut session = Session::new(settings)?;
+        session.probe_when_idle();
         Ok(Acknowledger {
-            session: Session::new(settings)?,
+            session,
             queue: queue.to_owned(),
             request: SettleRequest { group: RaftGroupId(0), worker, settlements: Vec::new() },
             held: VecDeque::new(),

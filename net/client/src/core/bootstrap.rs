@@ -46,6 +46,19 @@ impl BootstrapNodes {
         self.all.get(self.at).cloned()
     }
 
+    /// The address of another node, a different one for each attempt. `alias` is the current node's advertised address.
+    pub(crate) fn other(&self, attempt: u32, alias: Option<&Arc<str>>) -> Option<Arc<str>> {
+        let others = self.all.iter().skip(self.at + 1).chain(self.all.iter().take(self.at));
+        let mut others = others.filter(|address| Some(*address) != alias);
+        let index = (attempt as usize).checked_rem(others.clone().count())?;
+        others.nth(index).cloned()
+    }
+
+    /// Makes a node the current one.
+    pub(crate) fn select(&mut self, address: Option<&Arc<str>>) {
+        self.at = self.all.iter().position(|one| Some(one) == address).unwrap_or(self.at);
+    }
+
     /// Whether the current address was advertised rather than configured.
     pub(crate) fn is_discovered(&self) -> bool {
         self.configured > 0 && self.at >= self.configured

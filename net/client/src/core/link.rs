@@ -8,6 +8,12 @@ use crate::settings::Settings;
 use flumen_model::{Code, Error, NodeId, ShardId};
 use flumen_wire::PingRequest;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A node that owes a response and sends nothing for this long is silent. An election takes longer.
+pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client without a thread reads its sockets only during calls, so the response may be waiting there.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a socket between the core and the I/O layer; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,6 +36,13 @@ impl Endpoint {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Silence {
+    None,
+    SuspectedAt(Moment),
+    Confirmed,
+}
+
 /// A socket that is connecting or connected.
 #[derive(Debug)]
 pub(crate) struct OpenSocket {
@@ -45,6 +58,54 @@ pub(crate) struct OpenSocket {
     pub(crate) last_activity: Moment,
     /// Received data has not been parsed yet.
     pub(crate) has_unread: bool,
+    /// When data last arrived.
+    pub(crate) received_at: Moment,
+    /// The node has lost the leadership of a partition since the last activity.
+    pub(crate) has_lost_leadership: bool,
+    silence: Silence,
+}
+
+impl OpenSocket {
+    /// Restarts the timeouts.
+    pub(crate) fn note_activity(&mut self, now: Moment) {
+        (self.last_activity, self.has_lost_leadership, self.silence) = (now, false, Silence::None);
+    }
+
+    /// Since when the client has been waiting for the node to respond or to read.
+    pub(crate) fn waiting_since(&self) -> Option<Moment> {
+        let is_busy = |connection: &Connection| connection.in_flight() > 0 || connection.unsent_bytes() > 0;
+        (!self.up || self.connection.as_ref().is_some_and(is_busy)).then_some(self.last_activity)
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silence == Silence::Confirmed && self.waiting_since().is_some()
+    }
+
+    /// When to call [`OpenSocket::check_silence`].
+    pub(crate) fn silence_deadline(&self) -> Option<Moment> {
+        let since = self.waiting_since()?;
+        match self.silence {
+            Silence::None => Some(since.plus(SILENCE_TIMEOUT)),
+            Silence::SuspectedAt(at) => Some(at.plus(CONFIRMATION_DELAY)),
+            Silence::Confirmed => None,
+        }
+    }
+
+    pub(crate) fn check_silence(&mut self, now: Moment) {
+        if self.silence_deadline().is_some_and(|at| at <= now) {
+            self.silence =
+                if self.silence == Silence::None { Silence::SuspectedAt(now) } else { Silence::Confirmed };
+        }
+    }
+
+    #[cold]
+    pub(crate) fn silence_error(&self, now: Moment) -> Error {
+        let (node, time) = (self.address.as_deref().unwrap_or("the node"), self.last_activity.until(now));
+        Error::new(
+            Code::Timeout,
+            format!("{node} has not responded for {time:.1?}; check the node and the network"),
+        )
+    }
 }
 
 /// The link to one shard.
@@ -92,6 +153,9 @@ impl Link {
             up: false,
             last_activity: now,
             has_unread: false,
+            received_at: now,
+            has_lost_leadership: false,
+            silence: Silence::None,
         });
     }
 
@@ -118,11 +182,10 @@ impl Link {
     /// The connection, if requests can be sent. Starts the request timeout unless it is already running.
     pub(crate) fn for_request(&mut self, now: Moment) -> Option<&mut Connection> {
         let live = self.live.as_mut().filter(|live| live.up)?;
-        let connection = live.connection.as_mut()?;
-        if connection.in_flight() == 0 {
-            live.last_activity = now;
+        if live.connection.as_ref()?.in_flight() == 0 {
+            live.note_activity(now);
         }
-        Some(connection)
+        live.connection.as_mut()
     }
 
     /// Records the end of the handshake.
@@ -160,8 +223,8 @@ impl Link {
             return late.then(|| timed_out("the node did not respond", settings.request_timeout));
         }
         if silent >= settings.request_timeout / 2 {
-            live.last_activity = now;
             connection.send(&PingRequest {}).expect("a ping is far below the frame limit");
+            live.note_activity(now);
         }
         None
     }
@@ -182,6 +245,6 @@ impl Link {
 }
 
 #[cold]
-fn timed_out(what: &str, wait: std::time::Duration) -> Error {
+fn timed_out(what: &str, wait: Duration) -> Error {
     Error::new(Code::Timeout, format!("{what} within {wait:?}; retrying"))
 }

@@ -50,6 +50,12 @@ impl KnownLeader {
         KnownLeader { place, epoch: leader.epoch }
     }
 
+    /// This leader's node, if `next` is on another.
+    fn replaced_by(self, next: KnownLeader) -> Option<NodeId> {
+        let (old, new) = (self.place?.node, next.place?.node);
+        (old != new).then_some(old)
+    }
+
     /// Merges an update into the cached leader. A node that lags or is partitioned reports an older leader or
     /// none, which is ignored.
     fn or_newer(self, update: KnownLeader) -> KnownLeader {
@@ -125,6 +131,8 @@ pub(crate) struct Routes {
     leaderless: BTreeSet<RaftGroupId>,
     /// The first of them, as an error.
     missing_leader: Option<Error>,
+    /// The nodes that have lost a leadership, until the session takes them.
+    former_leaders: BTreeSet<NodeId>,
     /// The cache may be stale.
     stale: bool,
     /// A requested topic is missing from the cache.
@@ -183,6 +191,27 @@ impl Routes {
         self.is_named(self.bootstrap_node.unwrap_or(BOOTSTRAP))
     }
 
+    pub(crate) fn bootstrap_node(&self) -> Option<NodeId> {
+        self.bootstrap_node
+    }
+
+    /// Whether the records of any partition use a connection to the bootstrap node.
+    pub(crate) fn uses_bootstrap_link(&self) -> bool {
+        self.leaders
+            .keys()
+            .filter_map(|raft_group| self.endpoint(*raft_group))
+            .any(|place| place.node == BOOTSTRAP)
+    }
+
+    pub(crate) fn take_former_leader(&mut self) -> Option<NodeId> {
+        self.former_leaders.pop_first()
+    }
+
+    /// The topics in use.
+    pub(crate) fn topic_names(&self) -> Vec<String> {
+        self.interest.iter().map(|name| name.to_string()).collect()
+    }
+
     /// A partition in use for which the bootstrap node knows no leader.
     pub(crate) fn missing_leader(&self) -> Option<&Error> {
         self.missing_leader.as_ref()
@@ -235,7 +264,7 @@ impl Routes {
     /// The topics for the next refresh; `None` while no refresh is due.
     pub(crate) fn due(&self, now: Moment) -> Option<Vec<String>> {
         let is_due = self.due_at().is_some_and(|at| now >= at);
-        is_due.then(|| self.interest.iter().map(|name| name.to_string()).collect())
+        is_due.then(|| self.topic_names())
     }
 
     /// When the next refresh is due.
@@ -287,6 +316,7 @@ impl Routes {
         for raft_group in self.topics.values().flat_map(|topic| &topic.partitions) {
             let before = known.get(raft_group).copied().unwrap_or_default();
             let cached = fresh.get(raft_group).map_or(before, |update| before.or_newer(*update));
+            self.former_leaders.extend(before.replaced_by(cached));
             self.leaders.insert(*raft_group, cached);
         }
         (self.bootstrap_node, self.nodes) = (update.source, update.nodes);
@@ -302,6 +332,7 @@ impl Routes {
             let Some(known) = self.leaders.get_mut(&leader.group) else { continue };
             let now = known.or_newer(KnownLeader::of(leader));
             is_new |= now != *known;
+            self.former_leaders.extend(known.replaced_by(now));
             *known = now;
             // The node may have joined after the last refresh.
             self.stale |=

@@ -4,6 +4,7 @@
 //! session does not interpret batches or subscriptions.
 
 mod disconnect;
+mod silence;
 
 use crate::core::backoff::Rng;
 use crate::core::bootstrap::BootstrapNodes;
@@ -27,6 +28,8 @@ use flumen_wire::{
     FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
     decode_reply,
 };
+pub(crate) use silence::PROBE_INTERVAL;
+use silence::{STANDBY, Standby};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -82,6 +85,9 @@ pub struct Session {
     /// The error of the latest batch, if that batch is being retried.
     batch_error: Option<Error>,
     stall: Option<Stall>,
+    standby: Standby,
+    /// The engine depends on the bootstrap node even while it awaits no response.
+    probes_when_idle: bool,
     notices: VecDeque<Notice>,
     node: Option<Uuid>,
     shards: u16,
@@ -113,6 +119,8 @@ impl Session {
             calls: Calls::default(),
             batch_error: None,
             stall: None,
+            standby: Standby::default(),
+            probes_when_idle: false,
             notices: VecDeque::new(),
             node: None,
             shards: 0,
@@ -157,7 +165,11 @@ impl Session {
         let (place, link) = self.links.iter_mut().find(|(place, link)| is_due(place, link))?;
         self.last_socket += 1;
         let socket = SocketId(self.last_socket);
-        let address = self.routes.address(place.node).or_else(|| self.bootstrap.address());
+        let address = match *place {
+            STANDBY => self.standby.address(&self.bootstrap, &self.routes),
+            _ => self.routes.address(place.node),
+        };
+        let address = address.or_else(|| self.bootstrap.address());
         link.connecting(socket, address, now);
         Some((socket, place.shard))
     }
@@ -178,7 +190,8 @@ impl Session {
         match Connection::open_with_gap_frames(hello, &self.security, self.address(socket).as_deref(), now) {
             Ok(connection) => {
                 let live = self.live_mut(place);
-                (live.connection, live.last_activity) = (Some(connection), now);
+                live.connection = Some(connection);
+                live.note_activity(now);
                 true
             }
             Err(error) => {
@@ -211,8 +224,8 @@ impl Session {
         let live = self.live_mut(place);
         if let Some(connection) = &mut live.connection {
             connection.received(bytes);
-            live.last_activity = now;
-            live.has_unread = true;
+            live.note_activity(now);
+            (live.received_at, live.has_unread) = (now, true);
         }
     }
 
@@ -259,7 +272,8 @@ impl Session {
 
     /// What keeps requests from reaching their leaders, if anything.
     pub(crate) fn connection_error(&self) -> Option<&Error> {
-        self.missing_leader().or_else(|| self.links.values().find_map(Link::blocking_error))
+        self.missing_leader()
+            .or_else(|| self.links.range(..STANDBY).find_map(|(_, link)| link.blocking_error()))
     }
 
     /// Starts a call; `CallCompleted` follows.
@@ -358,6 +372,7 @@ impl Session {
         for (call, error) in self.calls.expire(now) {
             self.complete_call(call, Err(error), now);
         }
+        self.check_silence(now);
         self.run_refresh(now);
         self.run_calls(now);
     }
@@ -388,6 +403,7 @@ impl Session {
         let links =
             links.filter(|(place, link)| link.live.is_some() || may_connect(self.is_suspended, place, link));
         let links = links.fold(None, |first, (_, link)| earlier(first, link.deadline(&self.settings)));
+        let links = earlier(links, self.silence_deadline());
         let refresh = if self.refresh.is_some() { None } else { self.routes.due_at() };
         let stall = self.stall.as_ref().and_then(|stall| stall.deadline(now));
         earlier(earlier(links, self.calls.deadline(now)), earlier(refresh, stall))
@@ -544,6 +560,7 @@ impl Session {
         let notice = match event {
             Event::Opened(hello) => return self.opened(place, &hello, now),
             Event::Reply { kind: FrameKind::Ping, .. } => return,
+            Event::Reply { body, .. } if place == STANDBY => return self.on_standby_routes(&body),
             Event::Reply { correlation, body, .. } => return self.reply(place, correlation, body, now),
             Event::Appended { correlation, result } => {
                 self.batch_error = result.as_ref().err().filter(|error| is_retriable(error)).cloned();
@@ -566,6 +583,9 @@ impl Session {
             let message =
                 "a node of another cluster responded at the advertised address of a node of this cluster";
             return self.close_link(place, Error::new(Code::Closed, message), now);
+        }
+        if place == STANDBY {
+            return self.on_standby_opened(now);
         }
         if is_other {
             // Another cluster: the same Raft group ids belong to other topics there.

@@ -6,7 +6,7 @@ use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::routes::Lookup;
-use crate::core::session::{Engine, Notice, Session};
+use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
 use crate::core::subscriber::open;
 use crate::record::Record;
 use crate::security::is_security_refusal;
@@ -133,6 +133,12 @@ impl WorkerEngine {
         })
     }
 
+    /// The next record, for a simulation that acknowledges none.
+    #[doc(hidden)]
+    pub fn next_record(&mut self) -> Option<Result<Record>> {
+        self.next().map(|next| next.map(|acquired| acquired.record))
+    }
+
     /// The next buffered record. If there is none, more are requested.
     pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
         let next = self.acquired.pop_front();
@@ -207,9 +213,15 @@ impl WorkerEngine {
         self.scratch.leaders = leaders;
     }
 
+    /// How long a leader may hold a request. In a cluster, a longer wait would hide a silent node, and delay the request for
+    /// a partition that the leader has just taken over.
+    pub(crate) fn long_poll(&self) -> Duration {
+        let wait = if self.session.can_fail_over() { PROBE_INTERVAL } else { REFRESH_INTERVAL };
+        wait.min(self.session.settings().request_timeout / 2)
+    }
+
     fn send_request(&mut self, place: Endpoint, raft_groups: impl Iterator<Item = RaftGroupId>, now: Moment) {
-        // Shorter than the request timeout of the connection.
-        let wait = (self.session.settings().request_timeout / 2).min(REFRESH_INTERVAL);
+        let wait = self.long_poll();
         let mut request = TakeRequest {
             groups: std::mem::take(&mut self.scratch.raft_groups),
             worker: self.worker,

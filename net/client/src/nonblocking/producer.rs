@@ -113,7 +113,7 @@ impl Producer {
 
     /// The error that currently delays records, if any. The producer retries until the delivery timeout.
     pub fn connection_error(&mut self) -> Option<Error> {
-        self.0.engines.session().connection_error().cloned()
+        self.0.engines.session().connection_error().cloned().or_else(|| self.0.silent_node(Duration::ZERO))
     }
 }
 

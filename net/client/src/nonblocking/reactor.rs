@@ -82,6 +82,12 @@ impl<E: Engines> Reactor<E> {
         self.process != std::process::id()
     }
 
+    /// The error for a node that owes a response, which it may delay by `long_poll`.
+    pub(super) fn silent_node(&mut self, long_poll: Duration) -> Option<Error> {
+        (0..E::COUNT)
+            .find_map(|index| self.engines.engine(index).session().silent_node(self.read_at, long_poll))
+    }
+
     /// The time until the engines must run without an event.
     pub(super) fn timeout(&mut self) -> Duration {
         let now = self.now();

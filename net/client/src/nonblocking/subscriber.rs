@@ -118,7 +118,7 @@ impl Subscriber {
 
     /// The connection error that currently blocks a partition, if any. The subscriber retries forever.
     pub fn connection_error(&mut self) -> Option<Error> {
-        self.reactor.engines.trouble()
+        self.reactor.engines.trouble().or_else(|| self.reactor.silent_node(Duration::ZERO))
     }
 
     /// The position, the next offset to read, of each partition for which it is known.

@@ -136,7 +136,9 @@ impl Worker {
 
     /// The error that currently keeps the worker from a leader, if any.
     pub fn connection_error(&mut self) -> Option<Error> {
-        self.reactor.engines.acquirer.session().connection_error().cloned()
+        let acquirer = &mut self.reactor.engines.acquirer;
+        let long_poll = acquirer.long_poll();
+        acquirer.session().connection_error().cloned().or_else(|| self.reactor.silent_node(long_poll))
     }
 }
 

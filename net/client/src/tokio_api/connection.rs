@@ -69,8 +69,12 @@ impl Socket {
         self.over.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocked.load(Ordering::Relaxed)
+    }
+
     async fn wait(&self) -> Result<()> {
-        let interest = match self.blocked.load(Ordering::Relaxed) {
+        let interest = match self.is_blocked() {
             true => Interest::READABLE | Interest::WRITABLE,
             false => Interest::READABLE,
         };

@@ -192,6 +192,8 @@ impl<E: AsyncEngine> Shared<E> {
             return false;
         };
         match open_socket.read(buffer) {
+            // The socket may have become writable.
+            Ok(0) if open_socket.is_blocked() => {}
             Ok(0) => return true,
             Ok(bytes) => state.engine.session().received(socket, bytes, now),
             Err(error) => drop_socket(&mut state, socket, error, now),

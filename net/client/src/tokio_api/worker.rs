@@ -103,6 +103,7 @@ impl Worker {
         let engine = WorkerEngine::new(settings.clone(), queue, number, own)?;
         let owner = Owner(Shared::start(target, engine)?);
         let acknowledger = Arc::new(Admin::new(target, settings)?);
+        acknowledger.probe_when_idle();
         let (queue, held): (Arc<str>, Arc<Held>) = (queue.into(), Arc::default());
         let renewer = LockRenewer {
             acquirer: owner.0.clone(),

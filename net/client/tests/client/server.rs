@@ -17,6 +17,8 @@ pub(crate) struct Server {
     /// The incarnation; connections of earlier ones are closed.
     incarnation: Arc<AtomicUsize>,
     down: Arc<AtomicBool>,
+    /// While a test holds it, this listener's connections neither read nor respond.
+    pub(crate) freeze: Arc<Mutex<()>>,
 }
 
 impl Server {
@@ -37,6 +39,7 @@ impl Server {
             node,
             incarnation: Arc::default(),
             down: Arc::default(),
+            freeze: Arc::default(),
         };
         let acceptor = server.clone();
         std::thread::spawn(move || {
@@ -78,6 +81,7 @@ impl Server {
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => 0,
                 Err(_) => return,
             };
+            drop(self.freeze.lock());
             if !alive() || self.node().feed(&mut peer, &received[..bytes]).is_err() {
                 return;
             }

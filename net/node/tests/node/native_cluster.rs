@@ -5,6 +5,7 @@ mod client;
 mod failover;
 mod nodes;
 mod routing;
+mod silence;
 mod workers;
 
 use crate::common::{NativeClient, values_of};

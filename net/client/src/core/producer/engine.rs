@@ -84,8 +84,12 @@ impl ProducerEngine {
         producer.check()?;
         // Fails early if this build lacks the compression codec.
         SendQueue::new(&producer, Backoff::new(&settings), None)?;
+        let mut session = Session::new(settings)?;
+        if producer.acks == Acks::None {
+            session.probe_when_idle();
+        }
         Ok(ProducerEngine {
-            session: Session::new(settings)?,
+            session,
             // A buffer grows by doubling.
             pool: BatchPool::new(producer.buffer_bytes_max.saturating_mul(2)),
             settings: producer,
@@ -146,7 +150,15 @@ impl ProducerEngine {
             }
         }
         self.flushes.batches_closed(batches_before..self.pool.next_id);
-        self.waiting.is_empty() && self.buffered_bytes == 0 && !self.session.has_unsent_bytes()
+        self.waiting.is_empty()
+            && self.buffered_bytes == 0
+            && !self.session.has_unsent_bytes()
+            && self.may_close()
+    }
+
+    /// A response that arrives at a closed socket resets it, which discards the records that the kernel has yet to send.
+    fn may_close(&self) -> bool {
+        self.settings.acks != Acks::None || !self.session.awaits_bootstrap_node()
     }
 
     /// Chooses the partition for a record, creates its send queue if needed, and returns its Raft group.
@@ -483,7 +495,9 @@ impl Engine for ProducerEngine {
         if self.buffered_bytes > 0 || !self.waiting.is_empty() {
             self.session.resume();
         }
-        while let Some(tag) = self.flushes.next_ended() {
+        while self.may_close()
+            && let Some(tag) = self.flushes.next_ended()
+        {
             self.done.push_back(Done::Flushed { tag });
         }
     }

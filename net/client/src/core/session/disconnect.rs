@@ -1,6 +1,6 @@
 //! What a session does when a connection ends: it reconnects, fails over, falls back to proxying, or gives up.
 
-use super::{Notice, Session};
+use super::{Notice, STANDBY, Session};
 use crate::core::link::{BOOTSTRAP, Endpoint};
 use crate::core::moment::Moment;
 use crate::security::is_security_refusal;
@@ -21,6 +21,9 @@ impl Session {
     }
 
     pub(super) fn went_down(&mut self, place: Endpoint, error: Error, now: Moment) {
+        if place == STANDBY {
+            return self.on_standby_lost(error, now);
+        }
         if place.node != BOOTSTRAP {
             return self.lost_leader(place, &error, now);
         }

@@ -85,8 +85,10 @@ impl SubscriberEngine {
     /// A subscriber without topics.
     pub fn new(settings: Settings, subscriber: SubscriberSettings) -> Result<SubscriberEngine> {
         subscriber.check()?;
+        let mut session = Session::new(settings)?;
+        session.probe_when_idle();
         Ok(SubscriberEngine {
-            session: Session::new(settings)?,
+            session,
             settings: subscriber,
             pending_topics: Vec::new(),
             whole_topics: BTreeMap::new(),

@@ -4,7 +4,8 @@ use super::{assert_all_once, settings};
 use crate::node::Node;
 use crate::server::Server;
 use flumen_client::blocking;
-use flumen_client::model::{Code, Offset};
+use flumen_client::model::{Code, Offset, PartitionNumber};
+use flumen_client::nonblocking::RecordRef;
 use flumen_client::{Client, NewRecord, ProducerSettings, Servers, Settings, SubscriberSettings};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -113,4 +114,43 @@ fn a_foreign_server_does_not_prevent_failover() {
     assert_eq!(client.admin().unwrap().list_topics().unwrap().len(), 1);
     let client = blocking::Client::of_servers(servers(&[&foreign]), settings());
     assert_ne!(client.admin().unwrap().list_topics().unwrap_err().code, Code::Timeout, "fails immediately");
+}
+
+/// Only a failover ends a wait before the delivery timeout.
+fn without_request_timeout() -> Settings {
+    Settings { request_timeout: Duration::from_secs(3600), ..settings() }
+}
+
+#[test]
+fn a_blocking_producer_with_a_full_socket_leaves_a_frozen_proxy() {
+    let (one, _other, all) = two();
+    one.node().version_max = 1;
+    let client = blocking::Client::of_servers(all, without_request_timeout());
+    let mut producer = client.producer(ProducerSettings::default()).unwrap();
+    producer.send_and_wait("t", 0, None, None).unwrap();
+    let _frozen = one.freeze.lock();
+    for _ in 0..5 {
+        producer.send(&NewRecord::to("t").partition(0).value(vec![0; 4_000_000])).unwrap();
+    }
+    producer.close().unwrap();
+    assert_eq!(one.node().group("t", 0).next, Offset(6));
+}
+
+#[test]
+fn a_slow_leader_is_reported_and_gets_no_duplicate() {
+    let (one, _other, all) = two();
+    let client = flumen_client::nonblocking::Client::new(all, without_request_timeout());
+    let mut producer =
+        client.producer(ProducerSettings { idempotence: false, ..Default::default() }).unwrap();
+    let record = RecordRef { partition: Some(PartitionNumber(0)), ..RecordRef::new("t", b"") };
+    producer.send(&record, 0).unwrap();
+    producer.poll(Duration::MAX).unwrap().1.unwrap();
+    let frozen = one.freeze.lock();
+    producer.send(&record, 1).unwrap();
+    assert!(producer.poll(Duration::from_secs(2)).is_none());
+    assert!(
+        producer.connection_error().unwrap().message.contains(&format!("{} has not responded", one.addr))
+    );
+    drop(frozen);
+    assert_eq!(producer.poll(Duration::MAX).unwrap().1.unwrap().offset, Some(Offset(1)));
 }

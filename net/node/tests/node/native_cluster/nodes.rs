@@ -96,6 +96,16 @@ impl Nodes {
         self.incarnations.borrow()[node].0.kill();
     }
 
+    /// As `kill -STOP`.
+    pub fn freeze(&self, node: usize) {
+        self.machines[node].pause();
+    }
+
+    /// As `kill -CONT`.
+    pub fn thaw(&self, node: usize) {
+        self.machines[node].resume();
+    }
+
     /// Starts a node that was killed, on its old disk.
     pub async fn restart(&self, node: usize) {
         let incarnation = self.begin(node);
