@@ -16,12 +16,14 @@ use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use slab::Slab;
 use std::cell::RefCell;
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// A call to a leader is retried after this time, or as soon as the leader changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a former leader still has to respond, and how often a waiting call checks for a new one.
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often a node checks whether it has applied a metadata change that another node made.
 const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The longest that a node with stale metadata delays its clients.
@@ -221,7 +223,7 @@ impl<B: IoBackend> Router<B> {
             loop {
                 let error = match call {
                     None => no_leader(),
-                    Some(call) => match call.outcome().await {
+                    Some((node, call)) => match this.leader_outcome(raft_group, node, call).await {
                         CallOutcome::Response(Err(error))
                             if is_retriable(&error) && is_idempotent(&request) =>
                         {
@@ -250,18 +252,38 @@ impl<B: IoBackend> Router<B> {
         })
     }
 
+    /// Waits for a call to a leader. A frozen one keeps its connection for seconds after its successor was elected.
+    async fn leader_outcome(&self, raft_group: RaftGroupId, node: NodeId, call: Call) -> CallOutcome {
+        if let Call::Local(_) = call {
+            return call.outcome().await;
+        }
+        let mut outcome = pin!(call.outcome());
+        loop {
+            let leader = self.leaders().of(raft_group).and_then(|known| known.leader);
+            let is_replaced = leader.is_some_and(|(leader, _)| leader != node);
+            match timeout(self.backend(), FORMER_LEADER_TIMEOUT, &mut outcome).await {
+                Ok(outcome) => return outcome,
+                Err(_) if is_replaced => {
+                    return CallOutcome::Lost { error: connection_lost(node, true), was_sent: true };
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Calls the leader of a Raft group according to this core's leader cache.
     fn try_leader(
         &self,
         remote: &RemoteCalls,
         raft_group: RaftGroupId,
         request: &AnyRequest,
-    ) -> Option<Call> {
+    ) -> Option<(NodeId, Call)> {
         let (node, shard) = self.leaders().of(raft_group)?.leader?;
-        Some(match node == remote.me {
+        let call = match node == remote.me {
             true => Call::Local(self.call_any(shard, request.clone())),
             false => Call::Remote(remote.call((node, shard), request.clone())),
-        })
+        };
+        Some((node, call))
     }
 
     /// Handles another node's request on a local shard, and passes the encoded response to `respond`.
