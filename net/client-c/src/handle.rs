@@ -1,8 +1,10 @@
-//! Opaque handles. They detect a handle of another type, concurrent calls, and use after a panic.
+//! Opaque handles. They detect a handle of another type, concurrent calls, and use after a fork or a panic.
 //!
 //! Each pointer must be null, or come from [`create`] and not be freed.
 
 use crate::arguments::{check_pointer, output};
+use crate::config::flumen_config;
+use crate::fork;
 use crate::status::{FLUMEN_ERROR_INTERNAL, Failure, Status, guard, invalid};
 use std::any::TypeId;
 use std::ffi::c_int;
@@ -15,6 +17,17 @@ const POISONED: u8 = 2;
 struct Head {
     kind: TypeId,
     state: AtomicU8,
+    generation: u32,
+}
+
+impl Head {
+    /// Settings have no connections, so a child may use them.
+    fn check_process(&self) -> Status {
+        if self.generation == fork::generation() || self.kind == TypeId::of::<flumen_config>() {
+            return Ok(());
+        }
+        Err(invalid("the handle belongs to the parent process; free it, and create a new one after fork"))
+    }
 }
 
 #[repr(C)]
@@ -28,7 +41,9 @@ pub(crate) unsafe fn create<T: Send + 'static>(out: *mut *mut T, make: impl FnOn
     guard(|| {
         // SAFETY: it is null or writable.
         let out = unsafe { output(out) }?.write(std::ptr::null_mut());
-        let head = Head { kind: TypeId::of::<T>(), state: AtomicU8::new(IDLE) };
+        fork::watch();
+        let head =
+            Head { kind: TypeId::of::<T>(), state: AtomicU8::new(IDLE), generation: fork::generation() };
         *out = Box::into_raw(Box::new(Handle { head, value: make()? })).cast();
         Ok(())
     })
@@ -52,7 +67,9 @@ pub(crate) unsafe fn with<T: 'static>(handle: *mut T, body: impl FnOnce(&mut T) 
     let mut acquired = None;
     let code = guard(|| {
         // SAFETY: the same contract.
-        let state = &unsafe { head(handle) }?.state;
+        let head = unsafe { head(handle) }?;
+        head.check_process()?;
+        let state = &head.state;
         match state.compare_exchange(IDLE, IN_USE, Ordering::Acquire, Ordering::Relaxed) {
             Ok(_) => acquired = Some(state),
             Err(IN_USE) => {

@@ -9,6 +9,8 @@
 
 mod arguments;
 pub mod config;
+/// cbindgen:ignore
+mod fork;
 mod handle;
 pub mod producer;
 pub mod record;

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub const FLUMEN_OK: c_int = 0;
 /// Not yet: there is no result, or a producer's buffer is full. Poll, and call again.
 pub const FLUMEN_AGAIN: c_int = -1;
-/// An argument is null, out of range, or a handle that another thread is using.
+/// An argument is null, out of range, or a handle that another thread is using or a parent process has created.
 pub const FLUMEN_ERROR_ARGUMENT: c_int = -2;
 /// A bug in the library. The handle can only be freed.
 pub const FLUMEN_ERROR_INTERNAL: c_int = -3;

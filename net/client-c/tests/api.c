@@ -189,14 +189,19 @@ static void test_fork(void) {
     produce(0);
     EXPECT(next_offset() == 0);
     if (fork() == 0) {
+        FAILS(flumen_producer_send(producer, topic, 0, &plain, 0), ARGUMENT, "fork");
+        FAILS(flumen_subscriber_poll(subscriber, 0, &record), ARGUMENT, "fork");
         flumen_subscriber_free(subscriber);
         flumen_producer_free(producer);
+        OK(flumen_config_set(config, "client.id", "child"));
+        OK(flumen_producer_new(config, &producer));
+        produce(0);
         _exit(0);
     }
     int status;
     EXPECT(wait(&status) > 0 && status == 0);
     produce(0);
-    EXPECT(next_offset() == 1);
+    EXPECT(delivery.offset == 2 && next_offset() == 1 && next_offset() == 2);
     OK(flumen_subscriber_commit(subscriber));
     OK(flumen_subscriber_close(subscriber, WAIT_MS));
 }

@@ -56,6 +56,7 @@
 
 pub mod blocking;
 pub mod core;
+mod fork;
 pub mod nonblocking;
 mod record;
 mod security;

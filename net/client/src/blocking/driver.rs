@@ -1,11 +1,12 @@
 //! The driver that runs an engine on the caller's thread: it opens the sockets, moves the bytes and waits on
-//! the sockets directly. A single connection is read with a plain blocking read, so a response costs one
-//! system call.
+//! the sockets directly. A single connection is read with a plain blocking read, so a response needs no
+//! poll.
 
 use crate::blocking::connecting::{ConnectState, Connecting};
 use crate::blocking::socket::{failed, gone, read_error, write_all};
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
+use crate::fork::Process;
 use crate::target::Target;
 use bytes::Buf;
 use flumen_model::{Code, Error, Result};
@@ -39,13 +40,21 @@ pub(crate) struct Driver<E> {
     connecting: BTreeMap<SocketId, Connecting>,
     /// The number of connection attempts that were abandoned without a response.
     timed_out_connects: usize,
+    pub(super) process: Process,
 }
 
 impl<E: Engine> Driver<E> {
     pub(crate) fn new(target: &Target, mut engine: E) -> Driver<E> {
         target.apply_to(engine.session());
         let (sockets, connecting) = (BTreeMap::new(), BTreeMap::new());
-        Driver { engine, origin: Instant::now(), sockets, connecting, timed_out_connects: 0 }
+        Driver {
+            engine,
+            origin: Instant::now(),
+            sockets,
+            connecting,
+            timed_out_connects: 0,
+            process: Process::current(),
+        }
     }
 
     pub(crate) fn engine(&mut self) -> &mut E {
@@ -116,7 +125,7 @@ impl<E: Engine> Driver<E> {
         while let Some((socket, _)) = self.engine.session().next_connect(now) {
             changed = true;
             let address = self.engine.session().address(socket).expect("the session has a bootstrap address");
-            match Connecting::begin(&address, self.timed_out_connects) {
+            match self.process.check().and_then(|()| Connecting::begin(&address, self.timed_out_connects)) {
                 Ok(connecting) => drop(self.connecting.insert(socket, connecting)),
                 Err(error) => self.lost(socket, error),
             }
@@ -126,7 +135,12 @@ impl<E: Engine> Driver<E> {
 
     /// Handles an event on a connecting socket.
     fn check_connecting(&mut self, socket: SocketId, connecting: Connecting) {
-        match connecting.check().and_then(|state| self.apply_connect_state(socket, state)) {
+        match self
+            .process
+            .check()
+            .and_then(|()| connecting.check())
+            .and_then(|state| self.apply_connect_state(socket, state))
+        {
             Ok(()) => {}
             Err(error) => self.lost(socket, error),
         }
@@ -172,9 +186,11 @@ impl<E: Engine> Driver<E> {
         let timeout = self.engine.session().settings().request_timeout;
         let (mut lost, mut is_done) = (Vec::new(), true);
         for (id, socket) in &mut self.sockets {
-            let Some(out) = self.engine.session().outgoing(*id) else { continue };
+            let Some(out) = self.engine.session().outgoing(*id).filter(|out| out.has_remaining()) else {
+                continue;
+            };
             let bytes = out.remaining();
-            let written = write_all(&mut socket.stream, out);
+            let written = self.process.check().and_then(|()| write_all(&mut socket.stream, out));
             socket.full_since.take_if(|_| out.remaining() < bytes);
             let Err(error) = written else { continue };
             if error.code == Code::Timeout
@@ -232,6 +248,9 @@ impl<E: Engine> Driver<E> {
         // A response on another socket may have closed this one.
         let Some(socket) = self.sockets.get_mut(&id) else { return };
         let Some(buffer) = self.engine.session().room(id) else { return };
+        if let Err(error) = self.process.check() {
+            return self.lost(id, error);
+        }
         if let Err(error) = socket.wait_at_most(wait) {
             return self.lost(id, failed("configure", &error));
         }

@@ -193,3 +193,20 @@ pub(crate) fn wall_clock() -> UnixMillis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_another_process_fails() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut producer = crate::blocking::Client::of_servers(address.into(), Settings::default())
+            .producer(ProducerSettings::default())
+            .unwrap();
+        producer.driver.process.0 += 1;
+        let error = producer.send_and_wait("t", 0, None, None).unwrap_err();
+        assert!(error.message.contains("after fork"), "{error}");
+    }
+}

@@ -8,6 +8,7 @@ use crate::core::moment::{Moment, earlier};
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
 use crate::core::subscriber::open;
+use crate::fork::is_fork_refusal;
 use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
@@ -356,7 +357,10 @@ impl Engine for WorkerEngine {
                 Notice::Down(place) => self
                     .in_flight
                     .retain(|request| request.place != place || matches!(request.id, RequestId::Call(_))),
-                Notice::Refused(error) if is_security_refusal(&error) && self.acquired.is_empty() => {
+                Notice::Refused(error)
+                    if (is_security_refusal(&error) || is_fork_refusal(&error))
+                        && self.acquired.is_empty() =>
+                {
                     self.acquired.push_back(Err(error))
                 }
                 _ => {}

@@ -122,3 +122,20 @@ impl AsFd for Producer {
         self.0.epoll.as_fd()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_another_process_fails() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut producer =
+            Client::new(address.into(), Default::default()).producer(ProducerSettings::default()).unwrap();
+        producer.0.process.0 += 1;
+        producer.send(&RecordRef::new("t", b""), 0).unwrap();
+        let error = producer.poll(Duration::MAX).unwrap().1.unwrap_err();
+        assert!(error.message.contains("after fork"), "{error}");
+    }
+}

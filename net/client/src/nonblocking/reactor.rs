@@ -5,6 +5,7 @@ use super::{Client, Resolver};
 use crate::blocking::socket::failed;
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
+use crate::fork::Process;
 use bytes::Buf;
 use flumen_model::{Code, Error, Result};
 use rustix::event::Timespec;
@@ -48,7 +49,7 @@ pub(super) struct Reactor<E> {
     origin: Instant,
     read_at: Moment,
     abandoned_connects: usize,
-    process: u32,
+    pub(super) process: Process,
 }
 
 impl<E: Engines> Reactor<E> {
@@ -69,17 +70,12 @@ impl<E: Engines> Reactor<E> {
             origin: Instant::now(),
             read_at: Moment::default(),
             abandoned_connects: 0,
-            process: std::process::id(),
+            process: Process::current(),
         })
     }
 
     pub(super) fn now(&self) -> Moment {
         Moment(self.origin.elapsed())
-    }
-
-    /// Whether this is a forked child's copy, whose sockets the parent still uses.
-    pub(super) fn is_inherited(&self) -> bool {
-        self.process != std::process::id()
     }
 
     /// The error for a node that owes a response, which it may delay by `long_poll`.
@@ -147,7 +143,17 @@ impl<E: Engines> Reactor<E> {
         let ready = epoll::wait(&self.epoll, &mut events, Timespec::try_from(wait).ok().as_ref());
         let now = self.now();
         self.read_at = now;
-        for event in ready.map(|(ready, _)| ready).unwrap_or_default() {
+        let mut ready = ready.map(|(ready, _)| ready).unwrap_or_default();
+        if !ready.is_empty()
+            && let Err(error) = self.process.check()
+        {
+            // The events are the parent's, which still gets them: they are level-triggered.
+            ready = &mut [];
+            while let Some(&token) = self.sockets.keys().next() {
+                self.fail(token, error.clone(), now);
+            }
+        }
+        for event in ready {
             self.on_event(event.data.u64(), now);
         }
         let is_late = |socket: &Socket| socket.deadline().is_some_and(|deadline| deadline <= now);
@@ -211,6 +217,12 @@ impl<E: Engines> Reactor<E> {
             let session = self.engines.engine(token % E::COUNT).session();
             let Some(out) = session.outgoing(SocketId(token / E::COUNT)) else { continue };
             let (bytes, interest) = (out.remaining(), socket.interest());
+            if bytes > 0
+                && let Err(error) = self.process.check()
+            {
+                failures.push((token, error));
+                continue;
+            }
             let mut written = socket.write(out);
             if socket.interest() != interest {
                 let modified =
@@ -225,7 +237,7 @@ impl<E: Engines> Reactor<E> {
     }
 
     fn insert(&mut self, token: u64, socket: Result<Socket>, now: Moment) {
-        let watched = socket.and_then(|socket| {
+        let watched = self.process.check().and(socket).and_then(|socket| {
             let added = epoll::add(&self.epoll, &socket, EventData::new_u64(token), socket.interest());
             added.map(|()| socket).map_err(|error| failed("watch", &error.into()))
         });
@@ -242,8 +254,10 @@ impl<E: Engines> Reactor<E> {
 
     fn remove(&mut self, token: u64) -> Option<Socket> {
         let socket = self.sockets.remove(&token)?;
-        // Closing is not enough while a forked child has a copy of the descriptor.
-        let _ = epoll::delete(&self.epoll, &socket);
+        // Closing is not enough while a forked child has a copy of the descriptor. The child shares the epoll instance too.
+        if self.process.check().is_ok() {
+            let _ = epoll::delete(&self.epoll, &socket);
+        }
         Some(socket)
     }
 

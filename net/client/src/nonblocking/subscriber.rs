@@ -141,7 +141,7 @@ impl AsFd for Subscriber {
 impl Drop for Subscriber {
     /// Tries to leave the consumer group, without waiting.
     fn drop(&mut self) {
-        if !self.reactor.is_inherited() {
+        if self.reactor.process.check().is_ok() {
             self.reactor.update(SubscriberEngine::leave);
         }
     }
