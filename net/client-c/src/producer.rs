@@ -6,9 +6,8 @@ use crate::handle;
 use crate::record::{RecordInput, flumen_message};
 use crate::status::{FLUMEN_OK, Failure, c_string, done};
 use crate::wait::{flumen_wait_info, timeout, wait_info};
-use flumen_client::RecordMetadata;
-use flumen_client::model::{Offset, PartitionNumber, Result};
-use flumen_client::nonblocking::{Producer, SendError};
+use flumen_client::model::{Offset, PartitionNumber};
+use flumen_client::nonblocking::{Delivery, Producer, SendError};
 use std::ffi::{CString, c_char, c_int};
 
 /// A producer chooses the partition by key, as Kafka's Java client does. A subscriber reads all partitions.
@@ -28,7 +27,7 @@ pub struct flumen_delivery {
     pub tag: u64,
     /// FLUMEN_OK, or the error. After FLUMEN_ERROR_TIMEOUT, the records may or may not be stored.
     pub code: c_int,
-    /// The partition.
+    /// The partition. It is -1 only if a record with FLUMEN_PARTITION_ANY failed before one was chosen.
     pub partition: i32,
     /// The offset of the first record.
     pub offset: i64,
@@ -41,12 +40,12 @@ pub struct flumen_delivery {
 }
 
 impl flumen_producer {
-    fn delivery(&mut self, tag: u64, result: Result<RecordMetadata>) -> flumen_delivery {
+    fn delivery(&mut self, Delivery { tag, partition, result, .. }: Delivery) -> flumen_delivery {
         let number = |offset: Option<Offset>| offset.map_or(-1, |offset| offset.0 as i64);
         let empty = flumen_delivery {
             tag,
             code: FLUMEN_OK,
-            partition: -1,
+            partition: partition.map_or(-1, |partition| partition.0 as i32),
             offset: -1,
             end_offset: -1,
             append_time_ms: -1,
@@ -54,7 +53,6 @@ impl flumen_producer {
         };
         match result {
             Ok(stored) => flumen_delivery {
-                partition: stored.partition.0 as i32,
                 offset: number(stored.offset),
                 append_time_ms: stored.append_time.map_or(-1, |time| time.0),
                 ..empty
@@ -175,8 +173,8 @@ pub unsafe extern "C" fn flumen_producer_poll(
     unsafe {
         handle::with(producer, |producer| {
             let out = output(out)?;
-            let (tag, result) = producer.inner.poll(timeout(timeout_ms)?).ok_or(Failure::Again)?;
-            out.write(producer.delivery(tag, result));
+            let delivery = producer.inner.poll_delivery(timeout(timeout_ms)?).ok_or(Failure::Again)?;
+            out.write(producer.delivery(delivery));
             Ok(())
         })
     }

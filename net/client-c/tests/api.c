@@ -89,7 +89,7 @@ static void test_arguments(void) {
     FAILS(flumen_producer_send_at(producer, topic, 0, -1, &plain, 1, 0), ARGUMENT, "offset");
     FAILS(flumen_producer_send_at(producer, topic, 0, 0, NULL, 0, 0), INVALID_REQUEST, "one record");
     OK(flumen_producer_send(producer, "missing", 0, &plain, 9));
-    EXPECT(delivered() == FLUMEN_ERROR_UNKNOWN_TOPIC && delivery.tag == 9 && strstr(delivery.error, "missing"));
+    EXPECT(delivered() == FLUMEN_ERROR_UNKNOWN_TOPIC && delivery.tag == 9 && delivery.partition == 0 && strstr(delivery.error, "missing"));
     subscriber = subscribed();
     FAILS(flumen_subscriber_commit(subscriber), INVALID_REQUEST, "name");
     FAILS(flumen_subscriber_seek(subscriber, topic, 99, 0), INVALID_REQUEST, "not assigned");
@@ -107,7 +107,9 @@ static void test_contents(void) {
     OK(flumen_producer_send_at(producer, topic, 0, 0, two, 2, UINT64_MAX));
     EXPECT(delivered() == FLUMEN_OK && delivery.tag == UINT64_MAX && delivery.offset == 0);
     OK(flumen_producer_send_at(producer, topic, 0, 1, two, 2, 0));
-    EXPECT(delivered() == FLUMEN_ERROR_OFFSET_MISMATCH && delivery.end_offset == 2);
+    EXPECT(delivered() == FLUMEN_ERROR_OFFSET_MISMATCH && delivery.end_offset == 2 && delivery.partition == 0);
+    OK(flumen_producer_send(producer, topic, FLUMEN_PARTITION_ANY, &plain, 0));
+    EXPECT(delivered() == FLUMEN_ERROR_OFFSET_MISMATCH && delivery.partition == 0);
     OK(flumen_config_set(config, "busy.poll.us", "1000"));
     subscriber = subscribed();
     const flumen_message *read = &record.message;

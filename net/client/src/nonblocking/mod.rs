@@ -30,7 +30,7 @@ mod worker;
 
 pub use crate::core::producer::RecordRef;
 pub use client::Client;
-pub use producer::{Producer, SendError};
+pub use producer::{Delivery, Producer, SendError};
 pub use resolver::Resolver;
 pub use subscriber::Subscriber;
 pub use worker::{Outcome, Worker};

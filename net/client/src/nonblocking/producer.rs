@@ -48,6 +48,18 @@ impl fmt::Display for SendError {
 
 impl std::error::Error for SendError {}
 
+/// The result of a send.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// The tag of the send.
+    pub tag: u64,
+    /// The partition, unless the record named none and failed before one was chosen.
+    pub partition: Option<PartitionNumber>,
+    /// The location of the first record, or the error.
+    pub result: Result<RecordMetadata>,
+}
+
 /// Sends records without blocking. Dropping it abandons those that have no result, so flush first.
 #[derive(Debug)]
 pub struct Producer(Reactor<ProducerEngine>);
@@ -94,9 +106,14 @@ impl Producer {
 
     /// The next result and its tag, or `None` after `wait`.
     pub fn poll(&mut self, wait: Duration) -> Option<(u64, Result<RecordMetadata>)> {
-        self.0.run(wait, |engine, _| match engine.next_done()? {
-            Done::Record { tag, result } => Some((tag, result)),
-            Done::Flushed { .. } => None,
+        self.poll_delivery(wait).map(|delivery| (delivery.tag, delivery.result))
+    }
+
+    /// Like [`Producer::poll`], with the partition of a failed record.
+    pub fn poll_delivery(&mut self, wait: Duration) -> Option<Delivery> {
+        self.0.run(wait, |engine, _| match engine.next_done_with_partition()? {
+            (Done::Record { tag, result }, partition) => Some(Delivery { tag, partition, result }),
+            (Done::Flushed { .. }, _) => None,
         })
     }
 

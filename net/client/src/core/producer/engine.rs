@@ -38,6 +38,8 @@ enum Obstacle {
     NotYet,
     /// A permanent error.
     Never(Error),
+    /// A permanent error after the partition was chosen.
+    NeverIn(PartitionNumber, Error),
 }
 
 /// A send queue and its partition.
@@ -75,7 +77,7 @@ pub struct ProducerEngine {
     /// The number of records accepted, and how many of those are enqueued or complete.
     accepted: u64,
     enqueued: u64,
-    done: VecDeque<Done>,
+    done: VecDeque<(Done, Option<PartitionNumber>)>,
     transaction: Option<Box<transaction::TransactionState>>,
 }
 
@@ -133,6 +135,11 @@ impl ProducerEngine {
 
     /// The next completed record or flush.
     pub fn next_done(&mut self) -> Option<Done> {
+        self.done.pop_front().map(|(done, _)| done)
+    }
+
+    /// Like [`ProducerEngine::next_done`], with the partition that a record named or was assigned to.
+    pub(crate) fn next_done_with_partition(&mut self) -> Option<(Done, Option<PartitionNumber>)> {
         self.done.pop_front()
     }
 
@@ -365,7 +372,7 @@ impl ProducerEngine {
                 offset: found.base_offset.map(|base| base.plus(place as u64)),
                 append_time: found.append_time,
             });
-            self.done.push_back(Done::Record { tag, result });
+            self.done.push_back((Done::Record { tag, result }, Some(partition)));
         }
         self.pool.put(finished.memory);
         if let (true, Err(error)) = (finished.is_conditional, finished.result) {
@@ -499,7 +506,7 @@ impl Engine for ProducerEngine {
         while self.may_close()
             && let Some(tag) = self.flushes.next_ended()
         {
-            self.done.push_back(Done::Flushed { tag });
+            self.done.push_back((Done::Flushed { tag }, None));
         }
     }
 

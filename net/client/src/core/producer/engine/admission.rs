@@ -7,7 +7,7 @@ use crate::core::link::Endpoint;
 use crate::core::moment::Moment;
 use crate::core::producer::values::{Append, Done, RecordRef, borrow_all};
 use crate::record::NewRecord;
-use flumen_model::{Error, Offset, ShardId, UnixMillis};
+use flumen_model::{Error, Offset, PartitionNumber, ShardId, UnixMillis};
 
 /// An owned [`Append`].
 #[derive(Debug)]
@@ -41,7 +41,8 @@ impl ProducerEngine {
         };
         match enqueued {
             Ok(()) => self.enqueued += 1,
-            Err(Obstacle::Never(error)) => self.refuse(append, error),
+            Err(Obstacle::Never(error)) => self.refuse(append, None, error),
+            Err(Obstacle::NeverIn(chosen, error)) => self.refuse(append, Some(chosen), error),
             Err(Obstacle::NotYet) => {
                 let Append { records, bytes, expected, tag } = *append;
                 let records = records.iter().map(RecordRef::keep).collect();
@@ -51,13 +52,14 @@ impl ProducerEngine {
         }
     }
 
-    fn refuse(&mut self, append: &Append<'_>, error: Error) {
+    fn refuse(&mut self, append: &Append<'_>, chosen: Option<PartitionNumber>, error: Error) {
         if let (Some(_), Some(partition)) = (append.expected, append.records[0].partition) {
             self.halt_later_records(append.records[0].topic, partition, &error);
         }
         self.fail_transaction(&error);
         self.enqueued += 1;
-        self.done.push_back(Done::Record { tag: append.tag, result: Err(self.session.explain(error)) });
+        let done = Done::Record { tag: append.tag, result: Err(self.session.explain(error)) };
+        self.done.push_back((done, chosen.or(append.records[0].partition)));
     }
 
     fn enqueue(&mut self, append: &Append<'_>, now: Moment) -> Result<(), Obstacle> {
@@ -71,11 +73,13 @@ impl ProducerEngine {
         }
         let raft_group = self.choose(&append.records[0])?;
         let queue = self.queues.get_mut(&raft_group).expect("the chosen partition has a send queue");
-        check_not_halted(&self.halts, &queue.topic, Some(queue.partition)).map_err(Obstacle::Never)?;
+        let partition = queue.partition;
+        let never = |error| Obstacle::NeverIn(partition, error);
+        check_not_halted(&self.halts, &queue.topic, Some(partition)).map_err(never)?;
         let batches_before = self.pool.next_id;
         let appended = queue.send_queue.append(append, now, &mut self.pool);
         self.flushes.batches_closed(batches_before..self.pool.next_id);
-        self.buffered_bytes += appended.map_err(Obstacle::Never)?;
+        self.buffered_bytes += appended.map_err(never)?;
         self.schedule.schedule(raft_group, now);
         Ok(())
     }
@@ -105,10 +109,11 @@ impl ProducerEngine {
                 let append = Append::new(records, first.expected, first.tag);
                 match first.failure.take() {
                     // Its partition is not halted again: the application may have resumed it.
-                    Some(error) => self.refuse(&Append { expected: None, ..append }, error),
+                    Some(error) => self.refuse(&Append { expected: None, ..append }, None, error),
                     None => match enqueue(self, &append, first.since) {
                         Ok(()) => self.enqueued += 1,
-                        Err(Obstacle::Never(error)) => self.refuse(&append, error),
+                        Err(Obstacle::Never(error)) => self.refuse(&append, None, error),
+                        Err(Obstacle::NeverIn(chosen, error)) => self.refuse(&append, Some(chosen), error),
                         Err(Obstacle::NotYet) => return None,
                     },
                 }
