@@ -98,6 +98,20 @@ impl OpenSocket {
         }
     }
 
+    /// A Kafka listener closes the connection without a response.
+    pub(crate) fn explain_loss(&self, error: Error) -> Error {
+        let awaits_hello = self.connection.as_ref().is_some_and(|connection| connection.hello().is_none());
+        let Some(address) = self.address.as_ref().filter(|_| awaits_hello && error.code == Code::Closed)
+        else {
+            return error;
+        };
+        let message = format!(
+            "{address} closed the connection during the handshake; if this is the Kafka port, use the \
+             native port, which is 9644 by default"
+        );
+        Error::new(error.code, message)
+    }
+
     #[cold]
     pub(crate) fn silence_error(&self, now: Moment) -> Error {
         let (node, time) = (self.address.as_deref().unwrap_or("the node"), self.last_activity.until(now));

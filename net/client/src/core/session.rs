@@ -204,6 +204,7 @@ impl Session {
     /// Reports that a socket failed to connect or was closed.
     pub fn lost(&mut self, socket: SocketId, error: Error, now: Moment) {
         if let Some(place) = self.place_of(socket) {
+            let error = self.live_mut(place).explain_loss(error);
             self.went_down(place, error, now);
         }
     }

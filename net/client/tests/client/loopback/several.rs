@@ -154,3 +154,20 @@ fn a_slow_leader_is_reported_and_gets_no_duplicate() {
     drop(frozen);
     assert_eq!(producer.poll(Duration::MAX).unwrap().1.unwrap().offset, Some(Offset(1)));
 }
+
+#[test]
+fn a_listener_that_closes_after_the_hello_may_be_the_kafka_port() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = flumen_client::nonblocking::Client::new(listener.local_addr().unwrap().into(), settings());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = std::io::Read::read(&mut stream, &mut [0; 4]);
+        }
+    });
+    let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
+    subscriber.add_topic("t");
+    while subscriber.connection_error().is_none_or(|error| error.code != Code::Closed) {
+        subscriber.poll(Duration::from_millis(10)).unwrap();
+    }
+    assert!(subscriber.connection_error().unwrap().message.contains("Kafka port"));
+}
