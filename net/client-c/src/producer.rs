@@ -89,7 +89,7 @@ pub unsafe extern "C" fn flumen_producer_new(
     unsafe {
         handle::create(out, || {
             let config = handle::shared(config)?;
-            let inner = config.client()?.producer(config.producer.clone())?;
+            let inner = config.client()?.producer(config.producer()?)?;
             Ok(flumen_producer { inner, input: RecordInput::default(), delivery_error: CString::default() })
         })
     }

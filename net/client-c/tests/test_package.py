@@ -69,6 +69,10 @@ def test_a_password_logs_in_and_a_wrong_one_is_reported(usr, cluster):
     refused = subprocess.run([*command, "hunter2"], capture_output=True, text=True, timeout=60, check=False)
     assert refused.returncode == 1 and "password" in refused.stderr and "hunter2" not in refused.stderr
     assert subprocess.check_output([*command, (admin / "password").read_text().strip()], timeout=60) == b"0 only\n"
+    padded = subprocess.run([*command, "hunter2 "], capture_output=True, text=True, timeout=60, check=False)
+    assert "ends with a space" in padded.stderr and "space" not in refused.stderr
+    command = [usr / "build/sequencer", "t", "2", "next", *cluster.settings, "ssl.ca.location", admin / "ca.pem"]
+    assert subprocess.check_output([*command, "security.protocol", "SASL_SSL"], timeout=60) == b"1 next\n"
 
 
 @pytest.mark.parametrize(("case", "flags"), [

@@ -62,6 +62,8 @@ pub struct Security {
     tls: Option<Arc<ClientConfig>>,
     server_name: Option<ServerName<'static>>,
     credentials: Option<CredentialSource>,
+    /// The password starts or ends with white space.
+    is_password_padded: bool,
     servers: Option<Servers>,
     next_nonce_seed: Option<Arc<AtomicU64>>,
 }
@@ -74,7 +76,14 @@ impl Security {
     /// No TLS. Credentials that are added to these settings cross the network unencrypted, and a node that
     /// enforces security refuses the connection.
     pub fn plaintext() -> Security {
-        Security { tls: None, server_name: None, credentials: None, servers: None, next_nonce_seed: None }
+        Security {
+            tls: None,
+            server_name: None,
+            credentials: None,
+            is_password_padded: false,
+            servers: None,
+            next_nonce_seed: None,
+        }
     }
 
     /// TLS to nodes whose certificates were issued by a CA in this PEM file.
@@ -119,7 +128,12 @@ impl Security {
     /// | `mechanism` | `SCRAM-SHA-256` (the default), `SCRAM-SHA-512`, `PLAIN`, `OAUTHBEARER` or `LOCAL-TOKEN` |
     /// | `tls` | `false` connects without TLS |
     pub fn from_file(path: impl AsRef<Path>) -> Result<Security> {
-        profile::read(path.as_ref())
+        profile::read(path.as_ref(), None)
+    }
+
+    /// Like [`Security::from_file`], with TLS and this CA file instead of the one in the settings.
+    pub fn from_file_with_ca(path: impl AsRef<Path>, ca: impl AsRef<Path>) -> Result<Security> {
+        profile::read(path.as_ref(), Some(ca.as_ref()))
     }
 
     /// Logs in with SCRAM-SHA-256.
@@ -129,11 +143,12 @@ impl Security {
 
     /// Logs in with a password and the given mechanism.
     pub fn with_password_using(self, mechanism: PasswordMechanism, user: &str, password: &str) -> Security {
-        self.with_credentials(CredentialSource::Fixed(match mechanism {
+        let security = self.with_credentials(CredentialSource::Fixed(match mechanism {
             PasswordMechanism::ScramSha256 => Credentials::scram(ScramMechanism::Sha256, user, password),
             PasswordMechanism::ScramSha512 => Credentials::scram(ScramMechanism::Sha512, user, password),
             PasswordMechanism::Plain => Credentials::plain(user, password),
-        }))
+        }));
+        Security { is_password_padded: password.trim() != password, ..security }
     }
 
     /// Logs in with an OAuth bearer token. The client cannot outlive the token; see [`Security::with_token_file`].
@@ -153,7 +168,7 @@ impl Security {
     }
 
     fn with_credentials(self, credentials: CredentialSource) -> Security {
-        Security { credentials: Some(credentials), ..self }
+        Security { credentials: Some(credentials), is_password_padded: false, ..self }
     }
 
     /// Expects this name in every node's certificate, instead of the host that the client connects to. For
@@ -178,7 +193,13 @@ impl Security {
         self.tls.is_some() || self.has_credentials()
     }
 
-    pub(crate) fn has_credentials(&self) -> bool {
+    /// Whether the client uses TLS.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Whether the client logs in with a password or a token.
+    pub fn has_credentials(&self) -> bool {
         self.credentials.is_some()
     }
 
@@ -191,6 +212,14 @@ impl Security {
                 Ok(Credentials::local_token(&secret_file::token(path)?))
             }
         }
+    }
+
+    /// Adds a likely cause to a refused login.
+    pub(crate) fn explain(&self, mut error: Error) -> Error {
+        if self.is_password_padded && error.code == Code::AuthenticationFailed {
+            error.message += "; the password starts or ends with a space: remove it unless it belongs there";
+        }
+        error
     }
 
     pub(crate) fn nonce(&self) -> [u8; 24] {

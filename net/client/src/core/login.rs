@@ -68,7 +68,8 @@ impl Login {
     /// Handles a response, and returns the next request unless the login is complete.
     pub(super) fn on_response(&mut self, body: &Bytes) -> Result<Option<AuthenticateRequest>> {
         let (mechanism, exchange) = self.exchange.as_mut().expect("a response belongs to an exchange");
-        let reply = decode_reply::<AuthenticateRequest>(body)?;
+        let reply =
+            decode_reply::<AuthenticateRequest>(body).map_err(|error| self.security.explain(error))?;
         match (exchange.step(&reply.token)?, reply.is_complete) {
             (Some(token), false) => return Ok(Some(request(*mechanism, token))),
             (None, true) => {}

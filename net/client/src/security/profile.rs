@@ -30,10 +30,20 @@ struct Profile {
     table: Table,
 }
 
-pub(super) fn read(path: &Path) -> Result<Security> {
+pub(super) fn read(path: &Path, ca: Option<&Path>) -> Result<Security> {
     let profile = Profile::parse(if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() })?;
-    let security = profile.add_login(profile.transport()?)?;
+    let security = profile.add_login(profile.transport(ca)?)?;
     Ok(Security { servers: profile.servers()?, ..security })
+}
+
+/// Names a hard-to-see character, as pasted from a web page or word processor.
+fn lookalike(character: char) -> Option<&'static str> {
+    match character {
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("a no-break space"),
+        '\u{2000}'..='\u{200d}' | '\u{3000}' => Some("a typographic space"),
+        '\u{2018}'..='\u{201e}' => Some("a typographic quote"),
+        _ => None,
+    }
 }
 
 impl Profile {
@@ -44,7 +54,10 @@ impl Profile {
         profile.table = text.parse().map_err(|error: toml::de::Error| {
             let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start.min(text.len()))];
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-            profile.invalid(format!(
+            if let Some(what) = text.lines().nth(line - 1).and_then(|line| line.chars().find_map(lookalike)) {
+return profile.invalid(format!("line {line} has {what}; replace it with a plain one"));
+}
+profile.invalid(format!(
                 "line {line} is not valid TOML; name the {FILE_NAME} that `flumen user add` writes, or its folder"
             ))
         })?;
@@ -95,9 +108,10 @@ impl Profile {
         list.parse().map(Some).map_err(|error| self.invalid(error))
     }
 
-    fn transport(&self) -> Result<Security> {
+    fn transport(&self, ca: Option<&Path>) -> Result<Security> {
         let uses_tls = self.table.get("tls").map_or(Some(true), Value::as_bool);
-        if !uses_tls.ok_or_else(|| self.invalid("tls must be true or false, without quotes"))? {
+        if !uses_tls.ok_or_else(|| self.invalid("tls must be true or false, without quotes"))? && ca.is_none()
+        {
             return match TLS_KEYS.iter().find(|key| self.table.contains_key(**key)) {
                 Some(key) => {
                     Err(self.invalid(format!("{key} has no effect with tls = false; remove one of them")))
@@ -105,7 +119,8 @@ impl Profile {
                 None => Ok(Security::plaintext()),
             };
         }
-        let ca = self.path("ca")?.or_else(|| Some(self.beside("ca.pem")).filter(|ca| ca.exists()));
+        let ca = ca.map(Path::to_owned).or(self.path("ca")?);
+        let ca = ca.or_else(|| Some(self.beside("ca.pem")).filter(|ca| ca.exists()));
         let ca = ca.ok_or_else(|| {
             self.invalid(
                 "TLS needs the certificate of the cluster's CA; copy ca.pem beside this file, or set ca",
@@ -169,7 +184,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(FILE_NAME), text).unwrap();
         std::fs::write(folder.path().join("secret"), "hunter2\r\n").unwrap();
-        read(folder.path())
+        read(folder.path(), None)
     }
 
     #[test]
@@ -187,6 +202,8 @@ mod tests {
             ("username = 'app'\npassword_file = 'secret'", "copy ca.pem"),
             ("password = 'hunter2'", "password_file"),
             ("tls = false\nhunter2", "line 2"),
+            ("\ntls\u{a0}= false", "line 2 has a no-break space"),
+            ("username = “hunter2”", "typographic quote"),
             ("usename = 'app'", "the keys are"),
             ("tls = 'false'", "without quotes"),
             ("tls = false\nca = 'secret'", "remove one"),

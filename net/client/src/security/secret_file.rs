@@ -18,9 +18,12 @@ pub(super) fn text(path: &Path) -> std::result::Result<String, String> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// A password. Spaces are part of it, and the line break at its end is not.
+/// A password. Spaces are part of it, and the line break and blank lines after it are not.
 pub(super) fn password(path: &Path) -> Result<String> {
-    one_line(path, "password", |text| text.trim_end_matches(['\r', '\n']))
+    one_line(path, "password", |text| {
+        let end = text.trim_end().len();
+        text[end..].find(['\r', '\n']).map_or(text, |spaces| &text[..end + spaces])
+    })
 }
 
 pub(super) fn token(path: &Path) -> Result<String> {
@@ -53,7 +56,8 @@ mod tests {
 
     #[test]
     fn a_password_keeps_its_spaces_and_loses_its_line_break() {
-        for saved in [" pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n\r\n"] {
+        for saved in [" pä ss \n \t\n ", " pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n\r\n"]
+        {
             assert_eq!(read(saved.as_bytes(), password).unwrap(), " pä ss ");
         }
         assert_eq!(read(b" a.b.c \r\n", token).unwrap(), "a.b.c");

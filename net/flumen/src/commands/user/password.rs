@@ -31,7 +31,9 @@ fn parse(bytes: &[u8]) -> std::result::Result<&str, &'static str> {
         return Err("it is larger than 1 KiB; it must hold only the password");
     }
     let text = std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8; save it in that encoding")?;
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    let end = text.trim_end().len();
+    let line = text[end..].find(['\r', '\n']).map_or(text, |spaces| &text[..end + spaces]);
+    match line.trim_start_matches('\u{feff}') {
         "" => Err("it is empty; omit the flag to generate a password"),
         password if password.contains(char::is_control) => {
             Err("it has several lines or a control character; it must hold only the password")
