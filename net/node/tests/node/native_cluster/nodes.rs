@@ -98,12 +98,12 @@ impl Nodes {
 
     /// As `kill -STOP`.
     pub fn freeze(&self, node: usize) {
-        self.machines[node].pause();
+        self.incarnations.borrow()[node].0.pause();
     }
 
     /// As `kill -CONT`.
     pub fn thaw(&self, node: usize) {
-        self.machines[node].resume();
+        self.incarnations.borrow()[node].0.resume();
     }
 
     /// Starts a node that was killed, on its old disk.
