@@ -81,6 +81,21 @@
 #define FLUMEN_ERROR_CONCURRENT_TRANSACTIONS 113
 #define FLUMEN_ERROR_OFFSET_MISMATCH 120
 
+// The subscriber reads the partition from now on.
+#define FLUMEN_EVENT_ASSIGNED 1
+
+// The consumer group takes the partition back. No more records follow, and a commit is possible for ten seconds.
+#define FLUMEN_EVENT_REVOKED 2
+
+// The partition is gone without that commit, or without a revocation. Its uncommitted records are read again.
+#define FLUMEN_EVENT_LOST 3
+
+// Records were deleted before they were read. Compaction does not count.
+#define FLUMEN_EVENT_GAP 4
+
+// The position was beyond the end of the log, and auto.offset.reset has moved it back.
+#define FLUMEN_EVENT_RESET 5
+
 // A producer chooses the partition by key, as Kafka's Java client does. A subscriber reads all partitions.
 #define FLUMEN_PARTITION_ANY -1
 
@@ -90,7 +105,7 @@
 // Not yet: there is no result, or a producer's buffer is full. Poll, and call again.
 #define FLUMEN_AGAIN -1
 
-// An argument is null, out of range, or a handle that another thread is using.
+// An argument is null, out of range, or a handle that another thread is using or a parent process has created.
 #define FLUMEN_ERROR_ARGUMENT -2
 
 // A bug in the library. The handle can only be freed.
@@ -125,6 +140,40 @@ typedef struct flumen_subscriber flumen_subscriber;
 
 // Acquires records from a queue.
 typedef struct flumen_worker flumen_worker;
+
+// A partition that a subscriber reads.
+typedef struct flumen_partition {
+  // The topic.
+  const char *topic;
+  // The partition.
+  int32_t partition;
+  // 1 if it is paused, and otherwise 0.
+  int is_paused;
+  // The next offset to read, or -1 while that is unknown.
+  int64_t position;
+} flumen_partition;
+
+// All partitions that a subscriber reads.
+typedef struct flumen_assignment {
+  // The partitions.
+  const struct flumen_partition *partitions;
+  // Their number.
+  size_t count;
+} flumen_assignment;
+
+// A change of a subscriber's partition.
+typedef struct flumen_event {
+  // The topic.
+  const char *topic;
+  // The partition.
+  int32_t partition;
+  // A FLUMEN_EVENT constant. Ignore those that you do not know.
+  int kind;
+  // The position before a gap or a reset; otherwise -1.
+  int64_t from_offset;
+  // The position after a gap or a reset; otherwise -1.
+  int64_t to_offset;
+} flumen_event;
 
 // Borrowed bytes. A null `data` with size 0 is a null key or value, which differs from an empty one.
 typedef struct flumen_bytes {
@@ -162,7 +211,7 @@ typedef struct flumen_delivery {
   uint64_t tag;
   // FLUMEN_OK, or the error. After FLUMEN_ERROR_TIMEOUT, the records may or may not be stored.
   int code;
-  // The partition.
+  // The partition. It is -1 only if a record with FLUMEN_PARTITION_ANY failed before one was chosen.
   int32_t partition;
   // The offset of the first record.
   int64_t offset;
@@ -199,6 +248,31 @@ typedef struct flumen_record {
 #ifdef __cplusplus
 extern "C" {
 #endif // __cplusplus
+
+// Returns FLUMEN_OK once every partition has its position, so that no later record is missed; or FLUMEN_AGAIN.
+// A member needs at least one partition. An error is one that a poll would have returned.
+int flumen_subscriber_wait_ready(struct flumen_subscriber *subscriber, int timeout_ms);
+
+// Returns the next offset to read in an assigned partition, or FLUMEN_AGAIN while that is unknown.
+int flumen_subscriber_position(struct flumen_subscriber *subscriber,
+                               const char *topic,
+                               int32_t partition,
+                               int timeout_ms,
+                               int64_t *out);
+
+// Asks the leader of any partition for its last stable offset: the position of a subscriber that has caught up.
+// After FLUMEN_AGAIN, the next call for the partition continues the same request.
+int flumen_subscriber_end_offset(struct flumen_subscriber *subscriber,
+                                 const char *topic,
+                                 int32_t partition,
+                                 int timeout_ms,
+                                 int64_t *out);
+
+// Returns the partitions that the subscriber reads now. They are valid until the next call of this function.
+int flumen_subscriber_assignment(struct flumen_subscriber *subscriber, struct flumen_assignment *out);
+
+// Returns the next event that the other calls have noticed, or FLUMEN_AGAIN. It is valid until the next one.
+int flumen_subscriber_next_event(struct flumen_subscriber *subscriber, struct flumen_event *out);
 
 // Creates the default settings.
 int flumen_config_new(struct flumen_config **out);
@@ -239,6 +313,10 @@ int flumen_producer_poll(struct flumen_producer *producer, int timeout_ms, struc
 // Sends all buffered records. FLUMEN_OK means that all deliveries are ready to be polled, not that they succeeded.
 int flumen_producer_flush(struct flumen_producer *producer, int timeout_ms);
 
+// Makes the poll that waits now, or else the next that finds nothing, return FLUMEN_AGAIN.
+// Any thread or signal handler may call it until the handle is freed.
+int flumen_producer_wake(const struct flumen_producer *producer);
+
 // Says when to poll again.
 int flumen_producer_wait_info(struct flumen_producer *producer, struct flumen_wait_info *out);
 
@@ -260,7 +338,19 @@ int flumen_subscriber_new(const struct flumen_config *config, struct flumen_subs
 // Subscribes to a partition, or with FLUMEN_PARTITION_ANY to the whole topic. A group member must use the latter.
 int flumen_subscriber_subscribe(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
 
+// Ends a subscription to a partition, or with FLUMEN_PARTITION_ANY all subscriptions to the topic.
+int flumen_subscriber_unsubscribe(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
+
+// Holds back the records of a partition until it is resumed or reassigned. FLUMEN_PARTITION_ANY pauses the topic,
+// including the partitions that are assigned later. A member must keep polling.
+int flumen_subscriber_pause(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
+
+// Continues a partition, or with FLUMEN_PARTITION_ANY the topic, after the last record that was polled.
+int flumen_subscriber_resume(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
+
 // Moves a partition that this subscriber reads to an offset, FLUMEN_OFFSET_EARLIEST or FLUMEN_OFFSET_LATEST.
+// Directly after a subscription to the whole topic, it takes effect with the topic's first assignment.
+// If that lacks the partition, a poll returns the error.
 int flumen_subscriber_seek(struct flumen_subscriber *subscriber, const char *topic, int32_t partition, int64_t offset);
 
 // Moves a partition to its first record at or after a time.
@@ -278,11 +368,23 @@ int flumen_subscriber_keep_alive(struct flumen_subscriber *subscriber);
 // Starts to commit the offsets after all records that were polled. It needs group.id or subscription.name.
 int flumen_subscriber_commit(struct flumen_subscriber *subscriber);
 
-// Returns the result of the latest commit, or FLUMEN_AGAIN.
+// Starts to commit an offset, that of the next record to read, in an assigned partition. The position stays.
+int flumen_subscriber_commit_offset(struct flumen_subscriber *subscriber,
+                                    const char *topic,
+                                    int32_t partition,
+                                    int64_t offset);
+
+// Returns the result of the commits since the last result, or FLUMEN_AGAIN.
+// FLUMEN_ERROR_UNKNOWN_MEMBER means that the member lost a partition before its records were committed.
 int flumen_subscriber_flush(struct flumen_subscriber *subscriber, int timeout_ms);
 
-// Flushes, and leaves the consumer group. It makes no commit of its own. Call it again after FLUMEN_AGAIN.
+// Flushes, and leaves the consumer group. Call it again after FLUMEN_AGAIN.
+// It makes a commit of its own only with subscription.name and enable.auto.commit=true.
 int flumen_subscriber_close(struct flumen_subscriber *subscriber, int timeout_ms);
+
+// Makes the poll that waits now, or else the next that finds nothing, return FLUMEN_AGAIN.
+// Any thread or signal handler may call it until the handle is freed.
+int flumen_subscriber_wake(const struct flumen_subscriber *subscriber);
 
 // Says when to poll again.
 int flumen_subscriber_wait_info(struct flumen_subscriber *subscriber, struct flumen_wait_info *out);
@@ -313,6 +415,10 @@ int flumen_worker_flush(struct flumen_worker *worker, int timeout_ms);
 
 // Returns prefetched records to the queue, and flushes. Call it again after FLUMEN_AGAIN.
 int flumen_worker_close(struct flumen_worker *worker, int timeout_ms);
+
+// Makes the poll that waits now, or else the next that finds nothing, return FLUMEN_AGAIN.
+// Any thread or signal handler may call it until the handle is freed.
+int flumen_worker_wake(const struct flumen_worker *worker);
 
 // Says when to poll again.
 int flumen_worker_wait_info(struct flumen_worker *worker, struct flumen_wait_info *out);

@@ -13,12 +13,15 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 namespace flumen {
 
 using Message = flumen_message;
 using Delivery = flumen_delivery;
 using Record = flumen_record;
+using Event = flumen_event;
+using Partition = flumen_partition;
 
 class Error : public std::runtime_error {
 public:
@@ -97,6 +100,7 @@ public:
     // A failed delivery is returned, not thrown.
     [[nodiscard]] std::optional<Delivery> poll(int timeout_ms = 0) { return detail::output<Delivery>(flumen_producer_poll, get(), timeout_ms); }
     bool flush(int timeout_ms) { return detail::check(flumen_producer_flush(get(), timeout_ms)); }
+    void wake() const noexcept { flumen_producer_wake(get()); }
     flumen_wait_info wait_info() { return detail::output<flumen_wait_info>(flumen_producer_wait_info, get()).value(); }
     std::optional<Error> connection_error() { return detail::error(flumen_producer_connection_error(get())); }
 };
@@ -108,6 +112,28 @@ public:
     void subscribe(const char *topic, int32_t partition = FLUMEN_PARTITION_ANY) {
         detail::check(flumen_subscriber_subscribe(get(), topic, partition));
     }
+    void unsubscribe(const char *topic, int32_t partition = FLUMEN_PARTITION_ANY) {
+        detail::check(flumen_subscriber_unsubscribe(get(), topic, partition));
+    }
+    void pause(const char *topic, int32_t partition = FLUMEN_PARTITION_ANY) {
+        detail::check(flumen_subscriber_pause(get(), topic, partition));
+    }
+    void resume(const char *topic, int32_t partition = FLUMEN_PARTITION_ANY) {
+        detail::check(flumen_subscriber_resume(get(), topic, partition));
+    }
+    [[nodiscard]] bool wait_ready(int timeout_ms) { return detail::check(flumen_subscriber_wait_ready(get(), timeout_ms)); }
+    std::optional<int64_t> position(const char *topic, int32_t partition, int timeout_ms) {
+        return detail::output<int64_t>(flumen_subscriber_position, get(), topic, partition, timeout_ms);
+    }
+    std::optional<int64_t> end_offset(const char *topic, int32_t partition, int timeout_ms) {
+        return detail::output<int64_t>(flumen_subscriber_end_offset, get(), topic, partition, timeout_ms);
+    }
+    // The topic names are valid until the next call of this function.
+    std::vector<Partition> assignment() {
+        auto all = detail::output<flumen_assignment>(flumen_subscriber_assignment, get()).value();
+        return std::vector<Partition>(all.partitions, all.partitions + all.count);
+    }
+    std::optional<Event> next_event() { return detail::output<Event>(flumen_subscriber_next_event, get()); }
     void seek(const char *topic, int32_t partition, int64_t offset) { detail::check(flumen_subscriber_seek(get(), topic, partition, offset)); }
     void seek_time(const char *topic, int32_t partition, int64_t timestamp_ms) {
         detail::check(flumen_subscriber_seek_time(get(), topic, partition, timestamp_ms));
@@ -115,8 +141,12 @@ public:
     [[nodiscard]] std::optional<Record> poll(int timeout_ms = 0) { return detail::output<Record>(flumen_subscriber_poll, get(), timeout_ms); }
     void keep_alive() { detail::check(flumen_subscriber_keep_alive(get())); }
     void commit() { detail::check(flumen_subscriber_commit(get())); }
+    void commit_offset(const char *topic, int32_t partition, int64_t offset) {
+        detail::check(flumen_subscriber_commit_offset(get(), topic, partition, offset));
+    }
     bool flush(int timeout_ms) { return detail::check(flumen_subscriber_flush(get(), timeout_ms)); }
     bool close(int timeout_ms) { return detail::check(flumen_subscriber_close(get(), timeout_ms)); }
+    void wake() const noexcept { flumen_subscriber_wake(get()); }
     flumen_wait_info wait_info() { return detail::output<flumen_wait_info>(flumen_subscriber_wait_info, get()).value(); }
     std::optional<Error> connection_error() { return detail::error(flumen_subscriber_connection_error(get())); }
 };
@@ -134,6 +164,7 @@ public:
     void keep_alive() { detail::check(flumen_worker_keep_alive(get())); }
     bool flush(int timeout_ms) { return detail::check(flumen_worker_flush(get(), timeout_ms)); }
     bool close(int timeout_ms) { return detail::check(flumen_worker_close(get(), timeout_ms)); }
+    void wake() const noexcept { flumen_worker_wake(get()); }
     flumen_wait_info wait_info() { return detail::output<flumen_wait_info>(flumen_worker_wait_info, get()).value(); }
     std::optional<Error> connection_error() { return detail::error(flumen_worker_connection_error(get())); }
 };

@@ -35,6 +35,9 @@ pub struct flumen_config {
     pub(crate) group_id: Option<String>,
     pub(crate) subscription: Option<String>,
     pub(crate) reading: GroupSettings,
+    /// `enable.auto.commit=true` was set explicitly. It is the default only for a member.
+    pub(crate) demands_auto_commit: bool,
+    pub(crate) stops_at_events: bool,
     pub(crate) worker: WorkerSettings,
 }
 
@@ -73,6 +76,8 @@ const ALIASES: [(&str, &str); 7] = [
 ];
 const NATIVE_PORT: u16 = 9644;
 
+impl handle::Value for flumen_config {}
+
 impl flumen_config {
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
         let millis = |min| number(value, min).map(|ms| Duration::from_millis(ms.into()));
@@ -109,7 +114,11 @@ impl flumen_config {
             "buffer.memory" => self.producer.buffer_bytes_max = number(value, 1)? as usize,
             "group.id" => self.group_id = Some(value.to_owned()),
             "subscription.name" => self.subscription = Some(value.to_owned()),
-            "enable.auto.commit" => self.reading.auto_commit = one_of(value, &SWITCH)?,
+            "enable.auto.commit" => {
+                self.reading.auto_commit = one_of(value, &SWITCH)?;
+                self.demands_auto_commit = self.reading.auto_commit;
+            }
+            "poll.stop.at.events" => self.stops_at_events = one_of(value, &SWITCH)?,
             "auto.offset.reset" => (self.reading.start, self.reading.out_of_range) = one_of(value, &RESETS)?,
             "max.poll.records" => self.worker.records_max = number(value, 1)?,
             "fetch.max.bytes" => self.worker.bytes_max = number(value, 1)?,

@@ -3,9 +3,9 @@
 //! Each pointer must be null, or come from [`create`] and not be freed.
 
 use crate::arguments::{check_pointer, output};
-use crate::config::flumen_config;
 use crate::fork;
 use crate::status::{FLUMEN_ERROR_INTERNAL, Failure, Status, guard, invalid};
+use flumen_client::nonblocking::Waker;
 use std::any::TypeId;
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -14,16 +14,24 @@ const IDLE: u8 = 0;
 const IN_USE: u8 = 1;
 const POISONED: u8 = 2;
 
+/// The value behind a handle.
+pub(crate) trait Value: Send + 'static {
+    /// `None` for a value without connections, which a forked child may use too.
+    fn waker(&self) -> Option<Waker> {
+        None
+    }
+}
+
 struct Head {
     kind: TypeId,
     state: AtomicU8,
     generation: u32,
+    waker: Option<Waker>,
 }
 
 impl Head {
-    /// Settings have no connections, so a child may use them.
     fn check_process(&self) -> Status {
-        if self.generation == fork::generation() || self.kind == TypeId::of::<flumen_config>() {
+        if self.generation == fork::generation() || self.waker.is_none() {
             return Ok(());
         }
         Err(invalid("the handle belongs to the parent process; free it, and create a new one after fork"))
@@ -37,14 +45,19 @@ struct Handle<T> {
 }
 
 /// Stores a new handle in `out`, or null after a failure.
-pub(crate) unsafe fn create<T: Send + 'static>(out: *mut *mut T, make: impl FnOnce() -> Status<T>) -> c_int {
+pub(crate) unsafe fn create<T: Value>(out: *mut *mut T, make: impl FnOnce() -> Status<T>) -> c_int {
     guard(|| {
         // SAFETY: it is null or writable.
         let out = unsafe { output(out) }?.write(std::ptr::null_mut());
         fork::watch();
-        let head =
-            Head { kind: TypeId::of::<T>(), state: AtomicU8::new(IDLE), generation: fork::generation() };
-        *out = Box::into_raw(Box::new(Handle { head, value: make()? })).cast();
+        let value = make()?;
+        let head = Head {
+            kind: TypeId::of::<T>(),
+            state: AtomicU8::new(IDLE),
+            generation: fork::generation(),
+            waker: value.waker(),
+        };
+        *out = Box::into_raw(Box::new(Handle { head, value })).cast();
         Ok(())
     })
 }
@@ -91,6 +104,17 @@ pub(crate) unsafe fn with<T: 'static>(handle: *mut T, body: impl FnOnce(&mut T) 
     code
 }
 
+/// Interrupts a poll. It reads only the head, so another call may have the value.
+pub(crate) unsafe fn wake<T: 'static>(handle: *const T) -> c_int {
+    guard(|| {
+        // SAFETY: the same contract.
+        let head = unsafe { head(handle) }?;
+        head.check_process()?;
+        head.waker.iter().for_each(Waker::wake);
+        Ok(())
+    })
+}
+
 /// Frees a handle. It ignores null, and leaks a handle that it cannot free safely.
 pub(crate) unsafe fn free<T: 'static>(handle: *mut T) {
     // SAFETY: the same contract.
@@ -107,6 +131,8 @@ pub(crate) unsafe fn free<T: 'static>(handle: *mut T) {
 mod tests {
     use super::*;
     use crate::status::{FLUMEN_ERROR_ARGUMENT, FLUMEN_OK, flumen_last_error};
+
+    impl Value for i32 {}
 
     #[test]
     fn a_concurrent_call_is_refused_and_a_panic_poisons_the_handle() {

@@ -8,6 +8,7 @@
 #![allow(clippy::missing_safety_doc, reason = "the crate states the one contract")]
 
 mod arguments;
+pub mod assignment;
 pub mod config;
 /// cbindgen:ignore
 mod fork;

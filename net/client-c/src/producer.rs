@@ -7,7 +7,7 @@ use crate::record::{RecordInput, flumen_message};
 use crate::status::{FLUMEN_OK, Failure, c_string, done};
 use crate::wait::{flumen_wait_info, timeout, wait_info};
 use flumen_client::model::{Offset, PartitionNumber};
-use flumen_client::nonblocking::{Delivery, Producer, SendError};
+use flumen_client::nonblocking::{Delivery, Producer, SendError, Waker};
 use std::ffi::{CString, c_char, c_int};
 
 /// A producer chooses the partition by key, as Kafka's Java client does. A subscriber reads all partitions.
@@ -76,6 +76,12 @@ impl From<SendError> for Failure {
             SendError::Full => Failure::Again,
             SendError::Invalid(error) => error.into(),
         }
+    }
+}
+
+impl handle::Value for flumen_producer {
+    fn waker(&self) -> Option<Waker> {
+        Some(self.inner.waker())
     }
 }
 
@@ -185,6 +191,14 @@ pub unsafe extern "C" fn flumen_producer_poll(
 pub unsafe extern "C" fn flumen_producer_flush(producer: *mut flumen_producer, timeout_ms: c_int) -> c_int {
     // SAFETY: the header's contract.
     unsafe { handle::with(producer, |producer| done(producer.inner.flush(timeout(timeout_ms)?))) }
+}
+
+/// Makes the poll that waits now, or else the next that finds nothing, return FLUMEN_AGAIN.
+/// Any thread or signal handler may call it until the handle is freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn flumen_producer_wake(producer: *const flumen_producer) -> c_int {
+    // SAFETY: the header's contract.
+    unsafe { handle::wake(producer) }
 }
 
 /// Says when to poll again.

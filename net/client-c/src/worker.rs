@@ -7,7 +7,7 @@ use crate::record::{RecordOutput, flumen_record};
 use crate::status::{Failure, Status, done, invalid};
 use crate::wait::{flumen_wait_info, timeout, wait_info};
 use flumen_client::model::{Offset, PartitionNumber};
-use flumen_client::nonblocking::{Outcome, Worker};
+use flumen_client::nonblocking::{Outcome, Waker, Worker};
 use std::ffi::{c_char, c_int};
 use std::time::Duration;
 
@@ -30,6 +30,12 @@ impl flumen_worker {
     fn acknowledge(&mut self, partition: i32, offset: i64, outcome: Outcome) -> Status {
         let partition = PartitionNumber(unsigned(partition, "the partition")?);
         Ok(self.inner.acknowledge(partition, Offset(unsigned(offset, "the offset")?), outcome)?)
+    }
+}
+
+impl handle::Value for flumen_worker {
+    fn waker(&self) -> Option<Waker> {
+        Some(self.inner.waker())
     }
 }
 
@@ -133,6 +139,14 @@ pub unsafe extern "C" fn flumen_worker_flush(worker: *mut flumen_worker, timeout
 pub unsafe extern "C" fn flumen_worker_close(worker: *mut flumen_worker, timeout_ms: c_int) -> c_int {
     // SAFETY: the header's contract.
     unsafe { handle::with(worker, |worker| done(worker.inner.close(timeout(timeout_ms)?)?)) }
+}
+
+/// Makes the poll that waits now, or else the next that finds nothing, return FLUMEN_AGAIN.
+/// Any thread or signal handler may call it until the handle is freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn flumen_worker_wake(worker: *const flumen_worker) -> c_int {
+    // SAFETY: the header's contract.
+    unsafe { handle::wake(worker) }
 }
 
 /// Says when to poll again.

@@ -31,6 +31,7 @@ static flumen_subscriber *subscriber;
 static flumen_worker *worker;
 static flumen_delivery delivery;
 static flumen_record record;
+static flumen_event event;
 static char filler[5 << 20];
 static const flumen_header headers[] = {{{"trace", 5}, {"a\0b", 3}}, {{"null", 4}, {NULL, 0}}};
 static const flumen_message plain = {.value = {"value", 5}};
@@ -92,6 +93,7 @@ static void test_arguments(void) {
     EXPECT(delivered() == FLUMEN_ERROR_UNKNOWN_TOPIC && delivery.tag == 9 && delivery.partition == 0 && strstr(delivery.error, "missing"));
     subscriber = subscribed();
     FAILS(flumen_subscriber_commit(subscriber), INVALID_REQUEST, "name");
+    OK(flumen_subscriber_wait_ready(subscriber, WAIT_MS));
     FAILS(flumen_subscriber_seek(subscriber, topic, 99, 0), INVALID_REQUEST, "not assigned");
     OK(flumen_worker_new(config, topic, &worker));
     FAILS(flumen_worker_acknowledge(worker, 0, 0, 77), ARGUMENT, "outcome");
@@ -193,6 +195,7 @@ static void test_fork(void) {
     if (fork() == 0) {
         FAILS(flumen_producer_send(producer, topic, 0, &plain, 0), ARGUMENT, "fork");
         FAILS(flumen_subscriber_poll(subscriber, 0, &record), ARGUMENT, "fork");
+        FAILS(flumen_subscriber_wake(subscriber), ARGUMENT, "fork");
         flumen_subscriber_free(subscriber);
         flumen_producer_free(producer);
         OK(flumen_config_set(config, "client.id", "child"));
@@ -232,6 +235,102 @@ static void test_group(void) {
             EXPECT(record.offset == next[record.partition]++);
         }
     }
+}
+
+static int64_t position(void) {
+    int64_t offset;
+    OK(flumen_subscriber_position(subscriber, topic, 0, WAIT_MS, &offset));
+    return offset;
+}
+
+static int next_event(void) { return flumen_subscriber_next_event(subscriber, &event) == FLUMEN_OK ? event.kind : 0; }
+
+static void test_offsets(void) {
+    int64_t end;
+    produce(0);
+    OK(flumen_config_set(config, "auto.offset.reset", "latest"));
+    OK(flumen_config_set(config, "subscription.name", topic));
+    subscriber = subscribed();
+    OK(flumen_subscriber_wait_ready(subscriber, WAIT_MS));
+    for (int at = 0; at < 4; at++) produce(0);
+    EXPECT(position() == 1 && next_offset() == 1 && next_offset() == 2);
+    OK(flumen_subscriber_end_offset(subscriber, topic, 0, WAIT_MS, &end));
+    EXPECT(end == 5);
+    FAILS(flumen_subscriber_end_offset(subscriber, "missing", 0, WAIT_MS, &end), UNKNOWN_TOPIC, "missing/0");
+    for (int at = 0; at <= 2; at++) OK(flumen_subscriber_commit_offset(subscriber, topic, 0, at));
+    OK(flumen_subscriber_close(subscriber, WAIT_MS));
+    flumen_subscriber_free(subscriber);
+    OK(flumen_config_set(config, "enable.auto.commit", "true"));
+    subscriber = subscribed();
+    EXPECT(next_offset() == 2);
+    OK(flumen_subscriber_close(subscriber, WAIT_MS));
+    flumen_subscriber_free(subscriber);
+    subscriber = subscribed();
+    EXPECT(next_offset() == 3 && next_event() == FLUMEN_EVENT_ASSIGNED);
+    OK(flumen_subscriber_seek(subscriber, topic, 0, 6));
+    while (!next_event()) EXPECT(flumen_subscriber_poll(subscriber, 10, &record) == FLUMEN_AGAIN);
+    EXPECT(event.kind == FLUMEN_EVENT_RESET && event.from_offset == 6 && event.to_offset == 5);
+}
+
+static void test_assignment(void) {
+    flumen_assignment all;
+    for (int at = 0; at < 3; at++) produce(0);
+    OK(flumen_config_set(config, "group.id", topic));
+    OK(flumen_config_set(config, "enable.auto.commit", "false"));
+    OK(flumen_config_set(config, "poll.stop.at.events", "true"));
+    subscriber = subscribed();
+    OK(flumen_subscriber_seek(subscriber, topic, 0, 1));
+    EXPECT(flumen_subscriber_poll(subscriber, -1, &record) == FLUMEN_AGAIN);
+    EXPECT(next_event() == FLUMEN_EVENT_ASSIGNED && !strcmp(event.topic, topic) && next_offset() == 1);
+    OK(flumen_subscriber_pause(subscriber, topic, 0));
+    EXPECT(flumen_subscriber_poll(subscriber, 100, &record) == FLUMEN_AGAIN);
+    OK(flumen_subscriber_assignment(subscriber, &all));
+    EXPECT(all.count == 1 && !strcmp(all.partitions->topic, topic) && all.partitions->is_paused && all.partitions->position == 2);
+    OK(flumen_subscriber_unsubscribe(subscriber, topic, FLUMEN_PARTITION_ANY));
+    EXPECT(next_event() == FLUMEN_EVENT_REVOKED);
+    OK(flumen_subscriber_commit_offset(subscriber, topic, 0, position()));
+    OK(flumen_subscriber_flush(subscriber, WAIT_MS));
+    OK(flumen_subscriber_assignment(subscriber, &all));
+    EXPECT(all.count == 0);
+    // The pause and the seek have ended with the assignment.
+    OK(flumen_subscriber_subscribe(subscriber, topic, FLUMEN_PARTITION_ANY));
+    OK(flumen_subscriber_wait_ready(subscriber, WAIT_MS));
+    EXPECT(next_event() == FLUMEN_EVENT_ASSIGNED && next_offset() == 2);
+    OK(flumen_subscriber_unsubscribe(subscriber, topic, FLUMEN_PARTITION_ANY));
+    EXPECT(next_event() == FLUMEN_EVENT_REVOKED);
+    EXPECT(flumen_subscriber_poll(subscriber, -1, &record) == FLUMEN_AGAIN && next_event() == FLUMEN_EVENT_LOST);
+    for (int at = 0; at < 2; at++) OK(flumen_subscriber_commit(subscriber));
+    FAILS(flumen_subscriber_flush(subscriber, WAIT_MS), UNKNOWN_MEMBER, "from offset 2");
+    OK(flumen_subscriber_close(subscriber, WAIT_MS));
+}
+
+static void wake_worker(int number) {
+    (void)number;
+    OK(flumen_worker_wake(worker));
+}
+
+static void *wake_subscriber(void *unused) {
+    usleep(100000);
+    OK(flumen_subscriber_wake(subscriber));
+    return unused;
+}
+
+static void test_wake(void) {
+    pthread_t thread;
+    subscriber = subscribed();
+    EXPECT(!pthread_create(&thread, NULL, wake_subscriber, NULL));
+    EXPECT(flumen_subscriber_poll(subscriber, -1, &record) == FLUMEN_AGAIN && !pthread_join(thread, NULL));
+    OK(flumen_worker_new(config, topic, &worker));
+    signal(SIGALRM, wake_worker);
+    ualarm(100000, 0);
+    EXPECT(flumen_worker_poll(worker, -1, &record) == FLUMEN_AGAIN);
+    // An early wake-up neither cuts a flush short nor gets lost in it.
+    OK(flumen_producer_wake(producer));
+    OK(flumen_producer_send(producer, topic, 0, &plain, 0));
+    OK(flumen_producer_flush(producer, WAIT_MS));
+    OK(delivered());
+    EXPECT(flumen_producer_poll(producer, -1, &delivery) == FLUMEN_AGAIN);
+    produce(0);
 }
 
 // Writes to a dead node must not raise SIGPIPE, and freeing must not wait for it.
@@ -303,6 +402,7 @@ int main(int argc, char **argv) {
         void (*run)(void);
     } cases[] = {{"arguments", test_arguments}, {"contents", test_contents}, {"resources", test_resources},
                  {"descriptors", test_descriptors}, {"stack", test_stack},
+                 {"offsets", test_offsets}, {"assignment", test_assignment}, {"wake", test_wake},
                  {"fork", test_fork}, {"group", test_group}, {"outage", test_outage},
                  {"allocations", test_allocations}, {"worker-allocations", test_worker_allocations}};
     EXPECT(argc == 4 && (node = atoi(argv[3])) > 1);

@@ -77,6 +77,7 @@ def test_a_password_logs_in_and_a_wrong_one_is_reported(usr, cluster):
 
 @pytest.mark.parametrize(("case", "flags"), [
     ("arguments", ""), ("contents", ""), ("resources", ""), ("fork", ""), ("group", "--partitions 2"), ("outage", ""),
+    ("offsets", ""), ("assignment", ""), ("wake", "--queue"),
     ("descriptors", ""), ("stack", ""), ("allocations", "--partitions 20"), ("worker-allocations", "--queue --partitions 20"),
 ])
 def test_api(usr, node, case, flags):

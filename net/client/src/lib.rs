@@ -68,7 +68,9 @@ mod transaction;
 
 pub use crate::core::admin::{Subscription, TopicDescription};
 pub use crate::core::producer::ProducerSettings;
-pub use crate::core::subscriber::{GroupSettings, OutOfRange, Start, SubscriberSettings};
+pub use crate::core::subscriber::{
+    AssignedPartition, EventKind, GroupSettings, OutOfRange, PartitionEvent, Start, SubscriberSettings,
+};
 pub use crate::core::worker::WorkerSettings;
 pub use record::{Header, NewRecord, Record, RecordMetadata};
 pub use security::{PasswordMechanism, Security};

@@ -26,6 +26,7 @@ mod reactor;
 mod resolver;
 mod socket;
 mod subscriber;
+mod waker;
 mod worker;
 
 pub use crate::core::producer::RecordRef;
@@ -33,4 +34,5 @@ pub use client::Client;
 pub use producer::{Delivery, Producer, SendError};
 pub use resolver::Resolver;
 pub use subscriber::Subscriber;
+pub use waker::Waker;
 pub use worker::{Outcome, Worker};

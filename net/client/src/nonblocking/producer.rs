@@ -1,7 +1,7 @@
 //! The non-blocking producer.
 
-use super::Client;
 use super::reactor::Reactor;
+use super::{Client, Waker};
 use crate::RecordMetadata;
 use crate::blocking::wall_clock;
 use crate::core::producer::{Done, ProducerEngine, ProducerSettings, RecordRef};
@@ -111,7 +111,7 @@ impl Producer {
 
     /// Like [`Producer::poll`], with the partition of a failed record.
     pub fn poll_delivery(&mut self, wait: Duration) -> Option<Delivery> {
-        self.0.run(wait, |engine, _| match engine.next_done_with_partition()? {
+        self.0.poll(wait, |engine, _| match engine.next_done_with_partition()? {
             (Done::Record { tag, result }, partition) => Some(Delivery { tag, partition, result }),
             (Done::Flushed { .. }, _) => None,
         })
@@ -121,6 +121,11 @@ impl Producer {
     #[must_use]
     pub fn flush(&mut self, wait: Duration) -> bool {
         self.0.run(wait, |engine, now| engine.drain(now).then_some(())).is_some()
+    }
+
+    /// The means to interrupt a wait for the next result.
+    pub fn waker(&self) -> Waker {
+        self.0.waker.clone()
     }
 
     /// The time after which to poll even if the descriptor is not readable. Every call can change it.

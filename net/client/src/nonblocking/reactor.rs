@@ -1,6 +1,7 @@
 //! The reactor that runs a handle's engines on the caller's thread, with all their sockets behind one epoll descriptor.
 
 use super::socket::Socket;
+use super::waker::Waker;
 use super::{Client, Resolver};
 use crate::blocking::socket::failed;
 use crate::core::moment::{Moment, earlier};
@@ -9,13 +10,14 @@ use crate::fork::Process;
 use bytes::Buf;
 use flumen_model::{Code, Error, Result};
 use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, EventData};
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use std::collections::BTreeMap;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 const EVENTS_MAX: usize = 64;
+const WAKER_TOKEN: u64 = u64::MAX;
 /// The sockets are read at least this often, even if all calls could do without.
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// A longer wait would not fit the milliseconds of `epoll_wait`.
@@ -42,6 +44,9 @@ impl<E: Engine> Engines for E {
 pub(super) struct Reactor<E> {
     pub(super) engines: E,
     pub(super) epoll: OwnedFd,
+    pub(super) waker: Waker,
+    /// A wake-up has ended no poll yet.
+    is_woken: bool,
     /// By token: the socket id times the number of engines, plus the engine's index.
     sockets: BTreeMap<u64, Socket>,
     resolver: Resolver,
@@ -54,7 +59,12 @@ pub(super) struct Reactor<E> {
 
 impl<E: Engines> Reactor<E> {
     pub(super) fn new(client: &Client, mut engines: E) -> Result<Reactor<E>> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| {
+        let descriptors = epoll::create(CreateFlags::CLOEXEC).and_then(|epoll| {
+            let waker = Waker::new()?;
+            epoll::add(&epoll, &waker.0, EventData::new_u64(WAKER_TOKEN), EventFlags::IN)?;
+            Ok((epoll, waker))
+        });
+        let (epoll, waker) = descriptors.map_err(|error| {
             Error::new(
                 Code::LimitReached,
                 format!("failed to create an epoll descriptor: {error}; raise the open file limit"),
@@ -64,6 +74,8 @@ impl<E: Engines> Reactor<E> {
         Ok(Reactor {
             engines,
             epoll,
+            waker,
+            is_woken: false,
             sockets: BTreeMap::new(),
             resolver: client.resolver.clone(),
             busy_poll: client.busy_poll,
@@ -84,8 +96,12 @@ impl<E: Engines> Reactor<E> {
             .find_map(|index| self.engines.engine(index).session().silent_node(self.read_at, long_poll))
     }
 
-    /// The time until the engines must run without an event.
+    /// The time until the caller must poll without an event.
     pub(super) fn timeout(&mut self) -> Duration {
+        if self.is_woken { Duration::ZERO } else { self.time_to_deadline() }
+    }
+
+    fn time_to_deadline(&mut self) -> Duration {
         let now = self.now();
         let lookups = self.sockets.values().filter_map(Socket::deadline).min();
         let deadline =
@@ -97,6 +113,24 @@ impl<E: Engines> Reactor<E> {
     pub(super) fn run<T>(
         &mut self,
         wait: Duration,
+        ready: impl FnMut(&mut E, Moment) -> Option<T>,
+    ) -> Option<T> {
+        self.run_until(wait, false, ready)
+    }
+
+    /// Like `run`, until a wake-up. A flush is not interrupted: it often follows a wake-up that no poll has consumed.
+    pub(super) fn poll<T>(
+        &mut self,
+        wait: Duration,
+        ready: impl FnMut(&mut E, Moment) -> Option<T>,
+    ) -> Option<T> {
+        self.run_until(wait, true, ready)
+    }
+
+    fn run_until<T>(
+        &mut self,
+        wait: Duration,
+        is_wakeable: bool,
         mut ready: impl FnMut(&mut E, Moment) -> Option<T>,
     ) -> Option<T> {
         let began = self.catch_up();
@@ -107,13 +141,19 @@ impl<E: Engines> Reactor<E> {
                 self.step(now);
                 ready(&mut self.engines, now)
             });
-            if found.is_some() || (has_read && began.until(now) >= wait) {
+            if found.is_some()
+                || (is_wakeable && std::mem::take(&mut self.is_woken))
+                || (has_read && began.until(now) >= wait)
+            {
                 self.write(now);
                 return found;
             }
             let (left, spin) = (now.until(began.plus(wait)), now.until(began.plus(self.busy_poll)));
-            let sleep =
-                if left.is_zero() || !spin.is_zero() { Duration::ZERO } else { left.min(self.timeout()) };
+            let sleep = if left.is_zero() || !spin.is_zero() {
+                Duration::ZERO
+            } else {
+                left.min(self.time_to_deadline())
+            };
             if has_read && !spin.is_zero() {
                 // On a shared CPU, spinning would starve the threads that the response waits for.
                 std::thread::yield_now();
@@ -154,7 +194,13 @@ impl<E: Engines> Reactor<E> {
             }
         }
         for event in ready {
-            self.on_event(event.data.u64(), now);
+            match event.data.u64() {
+                WAKER_TOKEN => {
+                    self.waker.reset();
+                    self.is_woken = true;
+                }
+                token => self.on_event(token, now),
+            }
         }
         let is_late = |socket: &Socket| socket.deadline().is_some_and(|deadline| deadline <= now);
         while let Some((&token, _)) = self.sockets.iter().find(|(_, socket)| is_late(socket)) {

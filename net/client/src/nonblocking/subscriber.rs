@@ -1,29 +1,43 @@
 //! The non-blocking subscriber and consumer group member.
 
-use super::Client;
 use super::reactor::Reactor;
+use super::{Client, Waker};
 use crate::Record;
 use crate::core::CallId;
-use crate::core::subscriber::{Read, Start, SubscriberEngine};
-use flumen_model::{Error, Offset, PartitionNumber, Result};
+use crate::core::subscriber::{AssignedPartition, PartitionEvent, Read, Start, SubscriberEngine};
+use flumen_model::{Code, Error, Offset, PartitionNumber, Result};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The application's commits. They complete in order, and each covers all partitions, so only the latest counts.
+/// The application's commits since its last flush. They complete in order.
 #[derive(Debug, Default)]
 struct LatestCommit {
     pending: Option<CallId>,
+    /// The latest commit of all partitions, which supersedes the earlier ones.
+    of_all: Option<CallId>,
     error: Option<Error>,
 }
 
 impl LatestCommit {
-    /// Returns whether it has just completed.
+    /// Returns whether the latest has just completed.
     fn update(&mut self, engine: &mut SubscriberEngine) -> bool {
-        let ended =
-            std::iter::from_fn(|| engine.next_committed()).find(|(call, _)| Some(*call) == self.pending);
-        ended.map(|(_, result)| *self = LatestCommit { pending: None, error: result.err() }).is_some()
+        while let Some((call, result)) = engine.next_committed() {
+            if Some(call) == self.of_all {
+                self.supersede();
+            }
+            self.error = self.error.take().or(result.err());
+            if self.pending.take_if(|pending| *pending == call).is_some() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// No later commit makes up for a lost partition.
+    fn supersede(&mut self) {
+        self.error.take_if(|error| error.code != Code::UnknownMember);
     }
 }
 
@@ -33,6 +47,8 @@ pub struct Subscriber {
     reactor: Reactor<SubscriberEngine>,
     borrowed: Option<Record>,
     commit: LatestCommit,
+    commits_on_close: bool,
+    stops_at_events: bool,
 }
 
 impl Subscriber {
@@ -41,7 +57,21 @@ impl Subscriber {
             reactor: Reactor::new(client, engine)?,
             borrowed: None,
             commit: LatestCommit::default(),
+            commits_on_close: false,
+            stops_at_events: false,
         })
+    }
+
+    /// Makes a named subscriber commit about once a second, and when it unsubscribes or closes.
+    pub fn enable_auto_commit(&mut self) -> Result<()> {
+        self.reactor.engines.enable_auto_commit()?;
+        self.commits_on_close = true;
+        Ok(())
+    }
+
+    /// Makes a poll return `None` at once while [`Subscriber::next_event`] has a result.
+    pub fn stop_at_events(&mut self) {
+        self.stops_at_events = true;
     }
 
     /// Subscribes to all partitions of a topic, including those that are added later.
@@ -56,7 +86,48 @@ impl Subscriber {
         self.reactor.update(|engine, now| engine.add_partition(topic, PartitionNumber(partition), now));
     }
 
-    /// Changes the position in a partition.
+    /// Stops reading a topic, or a partition that was added by itself.
+    pub fn remove(&mut self, topic: &str, partition: Option<u32>) -> Result<()> {
+        self.reactor.update(|engine, now| engine.remove(topic, partition.map(PartitionNumber), now))
+    }
+
+    /// Holds back the records of a partition until it is resumed or reassigned, or those of a whole topic.
+    pub fn pause(&mut self, topic: &str, partition: Option<u32>) -> Result<()> {
+        self.reactor.engines.set_paused(topic, partition.map(PartitionNumber), true)
+    }
+
+    /// Ends a pause.
+    pub fn resume(&mut self, topic: &str, partition: Option<u32>) -> Result<()> {
+        self.reactor.engines.set_paused(topic, partition.map(PartitionNumber), false)
+    }
+
+    /// Returns whether every partition has its position within `wait`, so that no later record is missed. A member needs at
+    /// least one partition. An error is that of the next poll.
+    pub fn wait_ready(&mut self, wait: Duration) -> Result<bool> {
+        Ok(self.reactor.run(wait, |engine, _| engine.readiness()).transpose()?.is_some())
+    }
+
+    /// The next offset to read in a partition, or `None` if it is still unknown after `wait`.
+    pub fn position(&mut self, topic: &str, partition: u32, wait: Duration) -> Result<Option<Offset>> {
+        self.reactor.run(wait, |engine, _| engine.position(topic, PartitionNumber(partition))).transpose()
+    }
+
+    /// Asks the leader of any partition for its last stable offset. After `None`, the next call continues the same request.
+    pub fn end_offset(&mut self, topic: &str, partition: u32, wait: Duration) -> Result<Option<Offset>> {
+        self.reactor.run(wait, |engine, _| engine.end_offset(topic, PartitionNumber(partition))).transpose()
+    }
+
+    /// The partitions that the subscriber reads now.
+    pub fn assignment(&mut self) -> Vec<AssignedPartition> {
+        self.reactor.update(|engine, _| engine.assignment())
+    }
+
+    /// The next change of a partition that the other calls have noticed.
+    pub fn next_event(&mut self) -> Option<PartitionEvent> {
+        self.reactor.engines.next_event()
+    }
+
+    /// Changes the position in a partition. Directly after [`Subscriber::add_topic`], it applies to the first assignment.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
         self.reactor.update(|engine, now| engine.seek(topic, PartitionNumber(partition), to, now))
     }
@@ -66,7 +137,12 @@ impl Subscriber {
         if let Some(record) = self.borrowed.take() {
             self.reactor.engines.spare_headers.recycle(record);
         }
-        match self.reactor.run(wait, SubscriberEngine::next_read) {
+        let read = self.reactor.poll(wait, |engine, now| {
+            let stops = |engine: &SubscriberEngine| self.stops_at_events && engine.has_event();
+            let read = if stops(engine) { None } else { engine.next_read(now) };
+            (read.is_some() || stops(engine)).then_some(read)
+        });
+        match read.flatten() {
             Some(Read::Record(record)) => Ok(Some(self.borrowed.insert(record))),
             Some(Read::Error(error)) => Err(error),
             None => Ok(None),
@@ -85,7 +161,18 @@ impl Subscriber {
             engine.drop_unsent_commits();
             engine.commit(now)
         })?;
-        self.commit = LatestCommit { pending, error: None };
+        self.commit.supersede();
+        (self.commit.pending, self.commit.of_all) = (pending, pending);
+        Ok(())
+    }
+
+    /// Starts to commit the next offset to read in one partition. [`Subscriber::flush`] has the result.
+    pub fn commit_offset(&mut self, topic: &str, partition: u32, offset: Offset) -> Result<()> {
+        self.commit.update(&mut self.reactor.engines);
+        let call = self
+            .reactor
+            .update(|engine, now| engine.commit_offset(topic, PartitionNumber(partition), offset, now))?;
+        self.commit.pending = Some(call);
         Ok(())
     }
 
@@ -98,10 +185,13 @@ impl Subscriber {
         commit.error.take().map_or(Ok(done.is_some()), Err)
     }
 
-    /// Completes the latest commit, and leaves the consumer group. Returns whether that is done within `wait`. It makes no
-    /// commit of its own.
+    /// Completes the latest commit, and leaves the consumer group. Returns whether that is done within `wait`. It makes a
+    /// commit of its own only after [`Subscriber::enable_auto_commit`].
     pub fn close(&mut self, wait: Duration) -> Result<bool> {
         let until = self.reactor.now().plus(wait);
+        if self.commits_on_close {
+            self.commit()?;
+        }
         if !self.flush(wait)? {
             return Ok(false);
         }
@@ -110,10 +200,19 @@ impl Subscriber {
         Ok(self.reactor.run(wait, |engine, now| (!engine.is_due(now)).then_some(())).is_some())
     }
 
+    /// The means to interrupt a wait for the next record.
+    pub fn waker(&self) -> Waker {
+        self.reactor.waker.clone()
+    }
+
     /// The time after which to poll even if the descriptor is not readable. Every call can change it.
     pub fn timeout(&mut self) -> Duration {
         let engine = &mut self.reactor.engines;
-        if self.commit.update(engine) || engine.has_read() { Duration::ZERO } else { self.reactor.timeout() }
+        if self.commit.update(engine) || engine.has_read() || (self.stops_at_events && engine.has_event()) {
+            Duration::ZERO
+        } else {
+            self.reactor.timeout()
+        }
     }
 
     /// The connection error that currently blocks a partition, if any. The subscriber retries forever.

@@ -1,7 +1,7 @@
 //! The non-blocking queue worker.
 
-use super::Client;
 use super::reactor::{Engines, Reactor};
+use super::{Client, Waker};
 use crate::Record;
 use crate::core::acknowledger::{Acknowledger, Lock};
 use crate::core::moment::Moment;
@@ -75,7 +75,7 @@ impl Worker {
         if let Some(record) = self.borrowed.take() {
             self.reactor.engines.acquirer.spare_headers.recycle(record);
         }
-        let acquired = self.reactor.run(wait, |engines, now| {
+        let acquired = self.reactor.poll(wait, |engines, now| {
             Some(engines.acquirer.next()?.inspect(|acquired| engines.hold(acquired, now)))
         });
         Ok(acquired
@@ -121,6 +121,11 @@ impl Worker {
     /// Services the connections and renews locks without taking a record.
     pub fn keep_alive(&mut self) {
         self.reactor.turn(Duration::ZERO);
+    }
+
+    /// The means to interrupt a wait for the next record.
+    pub fn waker(&self) -> Waker {
+        self.reactor.waker.clone()
     }
 
     /// The time after which to call [`Worker::acquire`] even if the descriptor is not readable. Every call can change it.

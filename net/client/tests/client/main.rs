@@ -4,6 +4,7 @@
 // All of it is tests: an unwrap is an assertion.
 #![allow(clippy::unwrap_used)]
 
+mod assignment;
 mod compatibility;
 mod discovery;
 mod golden;

@@ -2,24 +2,27 @@
 //! as records are read, and resumes after every failure without losses or duplicates. Records of a partition
 //! are returned in order.
 
+mod assignment;
 mod committing;
 mod discovery;
 mod member;
 mod startup;
 mod transactional;
 
+pub use assignment::AssignedPartition;
 pub use transactional::ConsumedOffsets;
 
-use crate::core::backoff::Backoff;
 use crate::core::calls::{CallId, is_retriable};
 use crate::core::connection::GapFrame;
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::schedule::Schedule;
 use crate::core::session::{Engine, Notice, Session};
+use crate::core::subscriber::end_offsets::EndOffsets;
+use crate::core::subscriber::events::Events;
 use crate::core::subscriber::open;
 use crate::core::subscriber::part::{PartitionState, Phase};
-use crate::core::subscriber::settings::{OutOfRange, Start, SubscriberSettings, Target};
+use crate::core::subscriber::settings::{OutOfRange, SubscriberSettings, Target};
 use crate::record::Record;
 use crate::settings::Settings;
 use bytes::Bytes;
@@ -27,7 +30,7 @@ use committing::Commits;
 use discovery::WholeTopic;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::*;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -48,8 +51,12 @@ type PartId = usize;
 pub struct SubscriberEngine {
     session: Session,
     settings: SubscriberSettings,
-    /// Subscribed topics whose partition count is not known yet.
+    /// Subscribed topics of which no partition has been assigned yet.
     pending_topics: Vec<Arc<str>>,
+    deferred: BTreeMap<(Arc<str>, PartitionNumber), assignment::DeferredRequest>,
+    paused_topics: BTreeSet<Arc<str>>,
+    events: Events,
+    end_offsets: EndOffsets,
     whole_topics: BTreeMap<Arc<str>, WholeTopic>,
     refresh_at: Option<Moment>,
     parts: Vec<PartitionState>,
@@ -66,6 +73,7 @@ pub struct SubscriberEngine {
     /// The committed offsets under the subscription's name, once fetched.
     committed_offsets: Option<BTreeMap<RaftGroupId, Offset>>,
     fetch_offsets_call: Option<CallId>,
+    has_unsubscribed: bool,
     commits: Commits,
     /// Partitions with queued batches or a gap to pass, in round-robin order.
     ready: VecDeque<PartId>,
@@ -91,6 +99,10 @@ impl SubscriberEngine {
             session,
             settings: subscriber,
             pending_topics: Vec::new(),
+            deferred: BTreeMap::new(),
+            paused_topics: BTreeSet::new(),
+            events: Events::default(),
+            end_offsets: EndOffsets::default(),
             whole_topics: BTreeMap::new(),
             refresh_at: None,
             parts: Vec::new(),
@@ -103,6 +115,7 @@ impl SubscriberEngine {
             gaps: BTreeMap::new(),
             committed_offsets: None,
             fetch_offsets_call: None,
+            has_unsubscribed: false,
             commits: Commits::default(),
             ready: VecDeque::new(),
             records: VecDeque::new(),
@@ -118,9 +131,8 @@ impl SubscriberEngine {
     /// Subscribes to all partitions of a topic; those that are added later are read from their start. Call
     /// `step` afterwards.
     pub fn add_topic(&mut self, topic: &str) {
-        match &mut self.member {
-            Some(member) => member.topics.push(topic.into()),
-            None => self.pending_topics.push(topic.into()),
+        if self.member.as_mut().is_none_or(|member| member.add_topic(topic)) {
+            self.pending_topics.push(topic.into());
         }
     }
 
@@ -129,29 +141,8 @@ impl SubscriberEngine {
         let message = "a consumer group assigns the partitions of its members; add the topic instead";
         match self.member {
             Some(_) => self.errors.push_back(Error::new(Code::InvalidRequest, message)),
-            None => drop(self.part_of(topic, number, now)),
+            None => drop(self.assign(topic, number, now)),
         }
-    }
-
-    fn part_of(&mut self, topic: &str, number: PartitionNumber, now: Moment) -> PartId {
-        self.find(topic, number).unwrap_or_else(|| {
-            let backoff = Backoff::new(self.session.settings());
-            self.parts.push(PartitionState::new(topic.into(), number, backoff));
-            self.schedule.schedule(self.parts.len() - 1, now);
-            self.parts.len() - 1
-        })
-    }
-
-    /// Changes the position in a partition and discards its buffered records. Call `step` afterwards.
-    pub fn seek(&mut self, topic: &str, number: PartitionNumber, to: Start, now: Moment) -> Result<()> {
-        let id = self.find(topic, number).filter(|id| self.may_read(*id)).ok_or_else(|| {
-            let message =
-                format!("partition {topic}/{number} is not assigned to this subscriber; add it first");
-            Error::new(Code::InvalidRequest, message)
-        })?;
-        self.unsubscribe(id, now);
-        self.move_to(id, to.into(), now);
-        Ok(())
     }
 
     /// The position, the next offset to read, of each partition for which it is known.
@@ -185,10 +176,9 @@ impl SubscriberEngine {
 
     /// The next buffered record, if any. It may queue a credit grant, so write the outgoing bytes afterwards.
     pub fn next_read(&mut self, now: Moment) -> Option<Read> {
-        if let Some(member) = &mut self.member {
-            member.is_processing = false;
-            self.check_session(now);
-        }
+        self.commits.is_processing = false;
+        self.check_session(now);
+        self.auto_commit_if_due(now);
         loop {
             if let Some(record) = self.records.pop_front() {
                 let (id, behind) = self.reading.expect("buffered records belong to a partition");
@@ -198,7 +188,7 @@ impl SubscriberEngine {
                 let lost_to =
                     self.parts[id].compacted_from.map_or(record.offset, |from| from.min(record.offset));
                 self.note_gap(id, wanted, lost_to);
-                self.member.iter_mut().for_each(|member| member.is_processing = true);
+                self.commits.on_record();
                 return Some(Read::Record(record));
             }
             if let Some(error) = self.errors.pop_front() {
@@ -270,6 +260,13 @@ impl SubscriberEngine {
     /// Decodes a partition's next batch and grants the node that much credit.
     fn open_next(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
+        if part.is_paused {
+            return;
+        }
+        if let Some((records, end)) = part.paused_batch.take() {
+            (self.records, self.reading) = (records, Some((id, end)));
+            return self.ready.push_back(id);
+        }
         let Some(run) = part.queue.front_mut() else {
             // Everything received has been read, so only a skipped range can be left.
             let (from, to) = (part.position, part.fetch_offset);
@@ -331,6 +328,7 @@ impl SubscriberEngine {
 
     fn drop_open(&mut self, id: PartId) {
         self.ready.retain(|ready| *ready != id);
+        self.parts[id].paused_batch = None;
         if self.reading.is_some_and(|(reading, _)| reading == id) {
             self.records.clear();
             self.reading = None;
@@ -366,6 +364,7 @@ impl SubscriberEngine {
             Notice::Down(place) => self.lost(place, now),
             Notice::Refused(error) => {
                 self.commits.end_all(&error);
+                self.end_offsets.refuse(&error);
                 if !self.errors.contains(&error) {
                     self.errors.push_back(error);
                 }
@@ -481,7 +480,7 @@ impl SubscriberEngine {
     /// again.
     fn has_unread(&self, id: PartId) -> bool {
         let is_open = !self.records.is_empty() && self.reading.is_some_and(|(reading, _)| reading == id);
-        is_open || !self.parts[id].queue.is_empty()
+        is_open || self.parts[id].paused_batch.is_some() || !self.parts[id].queue.is_empty()
     }
 
     fn out_of_range(&mut self, id: PartId, error: Error, now: Moment) {
@@ -541,6 +540,7 @@ impl SubscriberEngine {
             return self.on_list_offsets(id, call, result, now);
         }
         self.take_log_start(call, &result);
+        self.end_offsets.on_response(call, &result, &mut self.session);
         self.on_heartbeat_response(call, &result, now);
         self.on_commit_response(call, result, now);
     }
@@ -555,8 +555,12 @@ impl Engine for SubscriberEngine {
         while let Some(notice) = self.session.next_notice(now) {
             self.handle_notice(notice, now);
         }
+        self.check_session(now);
+        self.auto_commit_if_due(now);
         self.run_member(now);
         self.expand_topics(now);
+        self.apply_deferred(now);
+        self.end_offsets.run(&mut self.session, now);
         self.refresh_if_due(now);
         while let Some(id) = self.schedule.take_due(now) {
             self.run_part(id, now);

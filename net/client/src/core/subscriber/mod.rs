@@ -2,10 +2,13 @@
 //! received records. A `PartitionState` holds one partition's state, and the engine routes the partitions
 //! over a session.
 
+mod end_offsets;
 mod engine;
+mod events;
 pub(crate) mod open;
 mod part;
 mod settings;
 
-pub use engine::{ConsumedOffsets, Read, SubscriberEngine};
+pub use engine::{AssignedPartition, ConsumedOffsets, Read, SubscriberEngine};
+pub use events::{EventKind, PartitionEvent};
 pub use settings::{GroupSettings, OutOfRange, Start, SubscriberSettings};

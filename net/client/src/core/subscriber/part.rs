@@ -6,6 +6,7 @@ use crate::core::calls::CallId;
 use crate::core::link::Endpoint;
 use crate::core::moment::Moment;
 use crate::core::subscriber::settings::Target;
+use crate::record::Record;
 use bytes::Bytes;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
 use std::collections::VecDeque;
@@ -40,6 +41,11 @@ pub(crate) struct PartitionState {
     pub(crate) route: Option<(TopicId, RaftGroupId)>,
     pub(crate) phase: Phase,
     pub(crate) target: Target,
+    /// False once the application has unsubscribed, or the member has released the partition.
+    pub(crate) is_assigned: bool,
+    pub(crate) is_paused: bool,
+    /// The unread records of the batch that a pause interrupted, and the offset after it.
+    pub(crate) paused_batch: Option<(VecDeque<Record>, Offset)>,
     /// A seek has not resolved its offset yet.
     seeking: bool,
     /// The next offset to receive; all lower offsets are queued or read.
@@ -75,6 +81,9 @@ impl PartitionState {
             route: None,
             phase: Phase::Unrouted,
             target: Target::Committed,
+            is_assigned: true,
+            is_paused: false,
+            paused_batch: None,
             seeking: false,
             fetch_offset: Offset(0),
             high_watermark: Offset(0),
@@ -109,6 +118,10 @@ impl PartitionState {
         (self.position, self.reset_from, self.compacted_from) = (None, None, None);
         self.phase = if self.route.is_some() { Phase::NeedsOffset } else { Phase::Unrouted };
         self.not_before = Moment::default();
+    }
+
+    pub(crate) fn unassign(&mut self) {
+        (self.is_assigned, self.position, self.first_uncommitted) = (false, None, None);
     }
 
     pub(crate) fn set_committed(&mut self, offset: Offset) {

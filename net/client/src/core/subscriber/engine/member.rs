@@ -3,16 +3,16 @@
 //! records of a member that failed are delivered twice.
 
 use super::{PartId, SubscriberEngine};
-use crate::core::backoff::Backoff;
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable};
 use crate::core::moment::Moment;
 use crate::core::routes::Lookup;
+use crate::core::subscriber::events::EventKind;
 use crate::core::subscriber::part::PartitionState;
 use crate::core::subscriber::settings::{GroupSettings, SubscriberSettings};
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::limits::CONSUMER_SESSION_MS;
-use flumen_model::{Code, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, PartitionNumber, Result, ShardId, TopicId};
 use flumen_wire::{HeartbeatReply, HeartbeatRequest, decode_reply};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,6 @@ use uuid::Uuid;
 const SESSION: Duration = Duration::from_millis(CONSUMER_SESSION_MS as u64);
 /// How long a revoked partition waits for its commit.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(10);
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
 /// The delay after a failed heartbeat.
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_secs(1);
 const LEAVE_EPOCH: i32 = -1;
@@ -32,7 +31,11 @@ type Partition = (TopicId, PartitionNumber);
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) epoch: i32,
-    pub(super) topics: Vec<String>,
+    topics: Vec<String>,
+    /// The topics have changed since the latest heartbeat was sent.
+    has_new_topics: bool,
+    /// The coordinator has responded to a heartbeat with the current topics.
+    are_topics_confirmed: bool,
     owned: BTreeMap<Partition, PartId>,
     /// The revoked partitions among `owned`, each with its deadline.
     revoked: BTreeMap<Partition, Moment>,
@@ -41,22 +44,39 @@ pub(super) struct Member {
     heartbeat_at: Moment,
     /// After this time, the coordinator may have reassigned the member's partitions.
     session_expires_at: Moment,
-    /// The time of the next auto-commit, if that is enabled.
-    pub(super) commit_at: Option<Moment>,
     /// A partition was released with uncommitted records, which its next owner reads again.
     pub(super) has_lost_records: bool,
-    /// The caller holds a record and has not requested the next one.
-    pub(super) is_processing: bool,
 }
 
 impl Member {
+    pub(super) fn reads(&self, topic: &str) -> bool {
+        self.topics.iter().any(|name| name == topic)
+    }
+
+    /// Returns false if the member has the topic already.
+    pub(super) fn add_topic(&mut self, topic: &str) -> bool {
+        let is_new = !self.reads(topic);
+        if is_new {
+            self.topics.push(topic.to_owned());
+            (self.has_new_topics, self.are_topics_confirmed) = (true, false);
+        }
+        is_new
+    }
+
+    pub(super) fn is_assigned(&self) -> bool {
+        self.are_topics_confirmed && !self.owned.is_empty() && self.revoked.is_empty()
+    }
+
     pub(super) fn is_routed(&self, found: &Lookup<'_>, number: PartitionNumber) -> bool {
         let Lookup::Known(topic) = found else { return false };
         topic.raft_group(number).is_some() && self.owned.contains_key(&(topic.id, number))
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {
-        (self.heartbeat.is_none() && self.epoch != LEAVE_EPOCH).then_some(self.heartbeat_at)
+        // A member cannot join without a topic.
+        let is_active = self.epoch > 0 || (self.epoch == 0 && !self.topics.is_empty());
+        let at = if self.has_new_topics { Moment::default() } else { self.heartbeat_at };
+        (self.heartbeat.is_none() && is_active).then_some(at)
     }
 }
 
@@ -75,13 +95,11 @@ impl SubscriberEngine {
         )?;
         // As with Kafka's clients, any name is valid.
         engine.settings.name = Some(name.to_owned());
-        let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
-        engine.member = Some(Member {
-            id: id.to_string(),
-            topics,
-            commit_at: auto_commit.then(Moment::default),
-            ..Member::default()
-        });
+        engine.member = Some(Member { id: id.to_string(), ..Member::default() });
+        topics.iter().for_each(|topic| engine.add_topic(topic));
+        if auto_commit {
+            engine.enable_auto_commit()?;
+        }
         Ok(engine)
     }
 
@@ -103,7 +121,7 @@ impl SubscriberEngine {
         })
     }
 
-    /// Checks the session timeout and auto-commits. Must run before another record is returned.
+    /// Checks the session timeout. Must run before another record is returned.
     pub(super) fn check_session(&mut self, now: Moment) {
         let Some(member) = self.member.as_mut().filter(|member| !member.owned.is_empty()) else { return };
         if now >= member.session_expires_at {
@@ -112,16 +130,11 @@ impl SubscriberEngine {
                 "the consumer group session timed out; the partitions are reassigned to other members"
             );
             (member.epoch, member.heartbeat) = (0, None);
-            return self.lose_all(now);
-        }
-        if !member.is_processing && member.commit_at.is_some_and(|at| at <= now) && self.commits.is_idle() {
-            member.commit_at = Some(now.plus(COMMIT_EVERY));
-            self.auto_commit(now);
+            self.lose_all(now);
         }
     }
 
     pub(super) fn run_member(&mut self, now: Moment) {
-        self.check_session(now);
         let Some(member) = &mut self.member else { return };
         let is_committed = |part: &PartitionState| {
             part.route.is_none() || part.position.is_none_or(|at| part.committed == Some(at))
@@ -140,6 +153,7 @@ impl SubscriberEngine {
 
     fn heartbeat(&mut self, now: Moment) {
         let Some(member) = &mut self.member else { return };
+        member.has_new_topics = false;
         let request = HeartbeatRequest {
             subscription: self.settings.name.clone().unwrap_or_default(),
             member: member.id.clone(),
@@ -164,6 +178,7 @@ impl SubscriberEngine {
                 // A blocking member reads this response one call late, and must not lose another call before
                 // its next heartbeat.
                 member.heartbeat_at = began.plus(Duration::from_millis(reply.again_ms.into()));
+                member.are_topics_confirmed = !member.has_new_topics;
                 self.apply_assignment(&reply, now);
             }
             Err(error) if matches!(error.code, Code::UnknownMember | Code::FencedMemberEpoch) => {
@@ -177,28 +192,42 @@ impl SubscriberEngine {
     }
 
     fn apply_assignment(&mut self, reply: &HeartbeatReply, now: Moment) {
-        let Some(mut member) = self.member.take() else { return };
-        let each = reply
-            .assigned
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|number| ((topic.id, *number), &topic.name)));
+        let Some(member) = &self.member else { return };
+        let topics = reply.assigned.iter().filter(|topic| member.reads(&topic.name));
+        let each =
+            topics.flat_map(|topic| topic.partitions.iter().map(|number| ((topic.id, *number), &topic.name)));
         let mut assigned: BTreeMap<_, _> = each.collect();
-        for (partition, id) in &member.owned {
-            if assigned.remove(partition).is_none() && !member.revoked.contains_key(partition) {
-                member.revoked.insert(*partition, now.plus(REVOKE_TIMEOUT));
-                member.commit_at = member.commit_at.and(Some(now));
-                self.stop(*id, now);
+        self.revoke(|partition, _| assigned.remove(partition).is_none(), now);
+        // A topic may have been recreated under the same name, so revoked partitions are released first.
+        if self.member.as_ref().is_some_and(|member| !member.revoked.is_empty()) {
+            return;
+        }
+        for (partition, name) in assigned {
+            let id = self.assign(name, partition.1, now);
+            self.pending_topics.retain(|pending| **pending != **name);
+            if let Some(member) = &mut self.member {
+                member.owned.insert(partition, id);
             }
         }
-        // A topic may have been recreated under the same name, so revoked partitions are released first.
-        for (partition, name) in assigned.into_iter().filter(|_| member.revoked.is_empty()) {
-            let id = self.part_of(name, partition.1, now);
-            self.parts[id] =
-                PartitionState::new(name.as_str().into(), partition.1, Backoff::new(self.session.settings()));
-            self.schedule.schedule(id, now);
-            member.owned.insert(partition, id);
-            // Other members have committed offsets there since they were fetched.
-            (self.committed_offsets, self.fetch_offsets_call) = (None, None);
+    }
+
+    pub(super) fn leave_topic(&mut self, topic: &str, now: Moment) {
+        let Some(member) = &mut self.member else { return };
+        member.topics.retain(|name| name != topic);
+        member.has_new_topics = true;
+        self.revoke(|_, name| name == topic, now);
+    }
+
+    /// Stops the partitions that `is_revoked` selects by id and topic name. They are released after their commit.
+    fn revoke(&mut self, mut is_revoked: impl FnMut(&Partition, &str) -> bool, now: Moment) {
+        let Some(mut member) = self.member.take() else { return };
+        for (partition, id) in &member.owned {
+            if is_revoked(partition, &self.parts[*id].topic) && !member.revoked.contains_key(partition) {
+                member.revoked.insert(*partition, now.plus(REVOKE_TIMEOUT));
+                self.commits.advance_auto_commit(now);
+                self.events.push(*id, EventKind::Revoked);
+                self.stop(*id, now);
+            }
         }
         self.member = Some(member);
     }
@@ -206,22 +235,37 @@ impl SubscriberEngine {
     fn lose_all(&mut self, now: Moment) {
         let Some(member) = &mut self.member else { return };
         member.revoked.clear();
+        if member.epoch != LEAVE_EPOCH {
+            member.owned.values().for_each(|id| self.events.push(*id, EventKind::Lost));
+        }
         std::mem::take(&mut member.owned).into_values().for_each(|id| self.release_partition(id, now));
     }
 
     fn release_partition(&mut self, id: PartId, now: Moment) {
         self.stop(id, now);
         self.commits.forget(id);
-        if let (Some(_), Some(member)) = (self.parts[id].first_uncommitted.take(), &mut self.member) {
+        let part = &mut self.parts[id];
+        if let (Some(offset), Some(member)) = (part.first_uncommitted, &mut self.member) {
             member.has_lost_records = true;
+            // The records of a deleted topic have no next owner.
+            if part.route.is_some() {
+                let message = format!(
+                    "failed to commit partition {}/{}: this member has lost it, and its next owner reads again \
+                     from offset {offset}; poll and commit more often",
+                    part.topic, part.number
+                );
+                self.commits.loss = Some(Error::new(Code::UnknownMember, message));
+                self.events.push(id, EventKind::Lost);
+            }
         }
-        (self.parts[id].route, self.parts[id].position) = (None, None);
+        part.unassign();
+        part.route = None;
     }
 
     /// Whether a partition is assigned to this subscriber.
     pub(super) fn may_read(&self, id: PartId) -> bool {
-        self.member.as_ref().is_none_or(|member| {
-            member.owned.iter().any(|(partition, own)| *own == id && !member.revoked.contains_key(partition))
-        })
+        let is_revoked =
+            |member: &Member| member.revoked.keys().any(|partition| member.owned[partition] == id);
+        self.parts[id].is_assigned && !self.member.as_ref().is_some_and(is_revoked)
     }
 }

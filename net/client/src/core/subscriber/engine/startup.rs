@@ -6,6 +6,7 @@ use super::{PartId, SubscriberEngine};
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable};
 use crate::core::moment::Moment;
 use crate::core::routes::Lookup;
+use crate::core::subscriber::events::EventKind;
 use crate::core::subscriber::part::Phase;
 use crate::core::subscriber::settings::Target;
 use crate::security::is_security_refusal;
@@ -16,6 +17,9 @@ use std::collections::BTreeMap;
 
 impl SubscriberEngine {
     pub(super) fn expand_topics(&mut self, now: Moment) {
+        if self.member.is_some() {
+            return;
+        }
         for name in std::mem::take(&mut self.pending_topics) {
             let count = match self.session.routes().topic(&name) {
                 Lookup::Known(topic) => {
@@ -27,6 +31,7 @@ impl SubscriberEngine {
                     continue;
                 }
                 Lookup::Absent => {
+                    self.deferred.retain(|(topic, _), _| *topic != name);
                     self.errors.push_back(self.session.explain(no_topic(&name)));
                     continue;
                 }
@@ -78,6 +83,13 @@ impl SubscriberEngine {
     fn resolve_offset(&mut self, id: PartId, now: Moment) {
         let (_, raft_group) = self.parts[id].route.expect("a routed partition has a route");
         if self.parts[id].target == Target::Committed {
+            if self.commits.includes(id) {
+                // The commit of an earlier subscription decides where this one starts.
+                return self.retry_later(id, now);
+            }
+            if let Some(offset) = self.parts[id].committed {
+                return self.begin_at(id, offset);
+            }
             if let (Some(name), None) = (&self.settings.name, &self.committed_offsets) {
                 if self.fetch_offsets_call.is_none() {
                     let request = FetchPositionsRequest { subscription: name.clone() };
@@ -122,6 +134,9 @@ impl SubscriberEngine {
     fn begin_at(&mut self, id: PartId, offset: Offset) {
         let overtaken = self.parts[id].reset_from.take();
         self.note_gap(id, overtaken, offset);
+        if let Some(from) = overtaken.filter(|from| *from > offset) {
+            self.events.push(id, EventKind::Reset { from, to: offset });
+        }
         self.parts[id].begin_at(offset);
         self.commits.seek_resolved(id, offset);
     }

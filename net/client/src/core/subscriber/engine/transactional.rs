@@ -32,7 +32,7 @@ impl ConsumedOffsets {
 impl SubscriberEngine {
     /// The offsets for a transaction that has processed all records read so far.
     pub fn consumed_offsets(&self) -> Result<ConsumedOffsets> {
-        let is_manual = self.member.as_ref().is_none_or(|member| member.commit_at.is_none());
+        let is_manual = !self.commits.is_automatic();
         let Some(subscription) = self.settings.name.clone().filter(|_| is_manual) else {
             let message = "a transaction needs a subscriber with a name, or a consumer group member without auto_commit";
             return Err(Error::new(Code::InvalidSetting, message));
@@ -91,6 +91,7 @@ impl SubscriberEngine {
     /// Returns to the first uncommitted record of each partition. Call `step` afterwards.
     pub fn rewind(&mut self, now: Moment) {
         self.member.iter_mut().for_each(|member| member.has_lost_records = false);
+        self.commits.loss = None;
         for id in 0..self.parts.len() {
             match self.parts[id].first_uncommitted.take() {
                 Some(offset) if self.may_read(id) => {
