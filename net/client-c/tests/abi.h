@@ -1,4 +1,5 @@
 // The declarations that programs may rely on, one per line. Add lines with each release, and never change one.
+// Release 0.1.1 (dd1e0c7): its whole header.
 #define FLUMEN_ERROR_NOT_READY 1
 #define FLUMEN_ERROR_BUSY 2
 #define FLUMEN_ERROR_TIMEOUT 3
@@ -115,3 +116,28 @@ int flumen_worker_close(struct flumen_worker *worker, int timeout_ms);
 int flumen_worker_wait_info(struct flumen_worker *worker, struct flumen_wait_info *out);
 int flumen_worker_connection_error(struct flumen_worker *worker);
 void flumen_worker_free(struct flumen_worker *worker);
+typedef struct flumen_config flumen_config;
+typedef struct flumen_producer flumen_producer;
+typedef struct flumen_subscriber flumen_subscriber;
+typedef struct flumen_worker flumen_worker;
+// Release 0.1.2.
+#define FLUMEN_EVENT_ASSIGNED 1
+#define FLUMEN_EVENT_REVOKED 2
+#define FLUMEN_EVENT_LOST 3
+#define FLUMEN_EVENT_GAP 4
+#define FLUMEN_EVENT_RESET 5
+typedef struct flumen_partition { const char *topic; int32_t partition; int is_paused; int64_t position; } flumen_partition;
+typedef struct flumen_assignment { const struct flumen_partition *partitions; size_t count; } flumen_assignment;
+typedef struct flumen_event { const char *topic; int32_t partition; int kind; int64_t from_offset; int64_t to_offset; } flumen_event;
+int flumen_subscriber_wait_ready(struct flumen_subscriber *subscriber, int timeout_ms);
+int flumen_subscriber_position(struct flumen_subscriber *subscriber, const char *topic, int32_t partition, int timeout_ms, int64_t *out);
+int flumen_subscriber_end_offset(struct flumen_subscriber *subscriber, const char *topic, int32_t partition, int timeout_ms, int64_t *out);
+int flumen_subscriber_assignment(struct flumen_subscriber *subscriber, struct flumen_assignment *out);
+int flumen_subscriber_next_event(struct flumen_subscriber *subscriber, struct flumen_event *out);
+int flumen_producer_wake(const struct flumen_producer *producer);
+int flumen_subscriber_unsubscribe(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
+int flumen_subscriber_pause(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
+int flumen_subscriber_resume(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
+int flumen_subscriber_commit_offset(struct flumen_subscriber *subscriber, const char *topic, int32_t partition, int64_t offset);
+int flumen_subscriber_wake(const struct flumen_subscriber *subscriber);
+int flumen_worker_wake(const struct flumen_worker *worker);
