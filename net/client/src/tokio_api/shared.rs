@@ -149,17 +149,19 @@ impl<E: AsyncEngine> Shared<E> {
         }
     }
 
-    /// Writes as much as the sockets accept. Returns true if one failed, so that the engine needs another
-    /// step.
+    /// Writes as much as the sockets accept. Returns true if the engine needs another step: a socket has failed, or is no
+    /// longer full.
     fn write(&self, state: &mut State<E>, now: Moment) -> bool {
-        let mut lost = Vec::new();
+        let (mut lost, mut has_drained) = (Vec::new(), false);
         for (socket, open_socket) in &state.sockets {
             let Some(out) = state.engine.session().outgoing(*socket) else { continue };
+            let was_blocked = open_socket.is_blocked();
             if let Err(error) = open_socket.write(out) {
                 lost.push((*socket, error));
             }
+            has_drained |= was_blocked && !out.has_remaining();
         }
-        let any = !lost.is_empty();
+        let any = has_drained || !lost.is_empty();
         lost.into_iter().for_each(|(socket, error)| drop_socket(state, socket, error, now));
         any
     }

@@ -171,3 +171,21 @@ fn a_listener_that_closes_after_the_hello_may_be_the_kafka_port() {
     }
     assert!(subscriber.connection_error().unwrap().message.contains("Kafka port"));
 }
+
+/// The node owes no response, so only the socket's readiness can continue the write.
+#[tokio::test(flavor = "current_thread")]
+async fn a_tokio_producer_continues_a_write_when_its_node_reads_again() {
+    let server = Server::start(Node::new(1).with_topic("t", 1));
+    let client = Client::of_servers(servers(&[&server.addr]), without_request_timeout());
+    let unacked =
+        ProducerSettings { acks: flumen_client::wire::Acks::None, idempotence: false, ..Default::default() };
+    let producer = client.producer(unacked).unwrap();
+    producer.send(NewRecord::to("t")).await.unwrap();
+    let deliveries = {
+        let _frozen = server.freeze.lock();
+        [(); 6].map(|()| producer.send(NewRecord::to("t").value(vec![0; 4_000_000])))
+    };
+    for delivery in deliveries {
+        delivery.await.unwrap();
+    }
+}

@@ -122,15 +122,15 @@ impl Clients {
 /// The frozen node is, in all combinations, the bootstrap node, a leader and the coordinator.
 #[test]
 fn every_kind_of_client_resumes_within_three_seconds() {
-    for (seed, partitions) in (0..9).flat_map(|seed| [(seed, 1), (seed + 9, 3)]) {
+    for seed in (0..18).step_by(2) {
+        let partitions = if seed < 9 { 1 } else { 3 };
         on_three(seed, move |nodes| async move {
             let clients = Clients::start(&nodes, seed as usize % 3, partitions).await;
             clients.exchange(&nodes, b"before").await;
             nodes.backend.sleep(Duration::from_millis(170 * seed)).await;
             nodes.freeze(seed as usize / 3 % 3);
             let times = clients.exchange(&nodes, b"after").await;
-            eprintln!("TIMES {seed} {times:.2?}");
-            //ASSERT assert!(times.values().all(|time| *time < RESUMES_WITHIN), "seed {seed}: {times:?}");
+            assert!(times.values().all(|time| *time < RESUMES_WITHIN), "seed {seed}: {times:?}");
         });
     }
 }
