@@ -2,7 +2,8 @@
 //!
 //! A slow disk is silent too, and closing a connection has a price: a worker loses its records, and a producer without
 //! idempotence sends duplicates. A silent connection that carries records is therefore closed only once its node has lost a
-//! leadership. The bootstrap node reports that. While it is silent itself, a standby connection to another node does.
+//! leadership. The bootstrap node reports that. While it is silent itself, or has stepped down without a successor, a
+//! standby connection to another node does.
 
 use super::{Notice, Session};
 use crate::core::bootstrap::BootstrapNodes;
@@ -123,9 +124,10 @@ impl Session {
             }
         }
         replaced.into_iter().for_each(|(place, error)| self.close_link(place, error, now));
-        match silent_bootstrap.filter(|_| self.standby.address(&self.bootstrap, &self.routes).is_some()) {
-            Some(place) => self.run_standby(place, now),
-            None => self.close_standby(),
+        let is_needed = silent_bootstrap.is_some() || self.routes.has_bootstrap_node_stepped_down();
+        match is_needed && self.standby.address(&self.bootstrap, &self.routes).is_some() {
+            true => self.run_standby(silent_bootstrap, now),
+            false => self.close_standby(),
         }
     }
 
@@ -140,7 +142,7 @@ impl Session {
         }
     }
 
-    fn run_standby(&mut self, silent: Endpoint, now: Moment) {
+    fn run_standby(&mut self, silent: Option<Endpoint>, now: Moment) {
         self.standby.deadline = None;
         let link = self.links.entry(STANDBY).or_insert_with(|| Link::new(&self.settings));
         link.want();
@@ -148,7 +150,10 @@ impl Session {
         if live.is_silent() && self.standby.has_timed_out(live.last_activity, self.standby.failures, now) {
             let error = live.silence_error(now);
             self.close_link(STANDBY, error, now);
-        } else if live.up && self.may_leave(silent, now) {
+        } else if live.up
+            && let Some(silent) = silent
+            && self.may_leave(silent, now)
+        {
             let error = self.live_mut(silent).silence_error(now);
             self.promote_standby(&error, now);
         }
@@ -195,7 +200,8 @@ impl Session {
 
     pub(super) fn on_standby_routes(&mut self, body: &Bytes) {
         let Ok(reply) = decode_reply::<RoutesRequest>(body) else { return };
-        let leaders: Vec<_> = reply.topics.into_iter().flat_map(|topic| topic.partitions).collect();
+        let leaders = reply.topics.into_iter().flat_map(|topic| topic.partitions);
+        let leaders: Vec<_> = leaders.filter(|leader| leader.node != self.routes.bootstrap_node()).collect();
         if self.routes.update_leaders(&leaders) {
             self.notices.push_back(Notice::Routes);
         }

@@ -144,7 +144,7 @@ fn producers_and_subscribers_continue_when_their_node_dies() {
 }
 
 #[test]
-fn clients_of_a_leader_that_is_cut_off_from_its_peers_resume_within_ten_seconds() {
+fn clients_of_a_leader_that_is_cut_off_from_its_peers_resume_within_three_seconds() {
     for seed in 0..2 {
         on_three(seed, |nodes| async move {
             let backend = nodes.backend.clone();
@@ -160,7 +160,7 @@ fn clients_of_a_leader_that_is_cut_off_from_its_peers_resume_within_ten_seconds(
             running.send(10);
             running.settle(&backend).await;
             reader.has_all(&backend, &running).await;
-            assert!(backend.now().since(began) < Duration::from_secs(10));
+            assert!(backend.now().since(began) < Duration::from_secs(3), "{:?}", backend.now().since(began));
 
             // This producer still needs its id, from a controller that its only node cannot reach.
             let new = Writer::start(&backend, &address, 1);
