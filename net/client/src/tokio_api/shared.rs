@@ -159,7 +159,7 @@ impl<E: AsyncEngine> Shared<E> {
             if let Err(error) = open_socket.write(out) {
                 lost.push((*socket, error));
             }
-            has_drained |= was_blocked && !out.has_remaining();
+            has_drained |= was_blocked && !open_socket.is_blocked();
         }
         let any = has_drained || !lost.is_empty();
         lost.into_iter().for_each(|(socket, error)| drop_socket(state, socket, error, now));
