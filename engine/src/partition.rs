@@ -6,6 +6,7 @@ mod command;
 mod compaction;
 mod conditional;
 mod errors;
+mod expiry;
 mod invariants;
 mod load;
 mod memory_acks;
@@ -20,6 +21,7 @@ mod transactions;
 mod waiters;
 
 pub(crate) use command::{PartitionCommand, move_log_start_command};
+pub(crate) use expiry::StateExpiry;
 pub use reading::TailRead;
 pub(crate) use share_groups::unknown_share_group;
 pub(crate) use state::PartitionState;

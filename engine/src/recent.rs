@@ -51,6 +51,9 @@ impl RecentEntries {
             self.bytes -= cost(&gone);
             self.after = gone.index;
         }
+        if self.entries.capacity() > 4 * self.entries.len().max(4) {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
     }
 
     /// Consecutive entries from `first` to `last`, merged with those from `elsewhere`: at least one if

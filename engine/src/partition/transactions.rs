@@ -47,6 +47,13 @@ impl TransactionState {
         self.committed.as_deref()
     }
 
+    pub(super) fn sweep_ended(&mut self, producers: &Producers) {
+        let proposed = self.leader.as_mut().map(|leader| &mut leader.proposed);
+        for state in self.committed.as_deref_mut().into_iter().chain(proposed) {
+            state.sweep_ended(|producer| producers.knows(producer));
+        }
+    }
+
     pub(super) fn drop_leader_state(&mut self) {
         self.leader = None;
     }

@@ -2,6 +2,7 @@
 //! small and yields; none is on the acknowledgement path.
 
 use super::Shard;
+use crate::partition::StateExpiry;
 use crate::partition_name::log_partition;
 use crate::raft_replica::is_sole_replica;
 use flumen_io::IoBackend;
@@ -44,6 +45,7 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move { shard.run_clock().await }));
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_share_maintenance().await }));
+        drop(self.backend.spawn(StateExpiry::run(self.clone())));
     }
 
     fn task<F>(self: &Rc<Self>, failed: impl FnOnce(Error) + 'static, make: impl FnOnce(Rc<Self>) -> F)

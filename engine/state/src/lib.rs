@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod compaction;
+pub mod fair_share;
 pub mod groups;
 pub mod metadata;
 pub mod offsets;

@@ -93,6 +93,8 @@ pub struct OpenTransactions {
     by_offset: BTreeSet<(Offset, ProducerId)>,
     ended: BTreeMap<ProducerId, TransactionNumber>,
     ended_by_number: BTreeSet<(TransactionNumber, ProducerId)>,
+    /// The ended transactions that the next sweep removes. They are not marked in snapshots.
+    stale: Vec<(TransactionNumber, ProducerId)>,
 }
 
 impl OpenTransactions {
@@ -114,6 +116,21 @@ impl OpenTransactions {
     /// Whether this transaction of the producer, or a later one, has ended here.
     pub fn has_ended(&self, producer: ProducerId, number: TransactionNumber) -> bool {
         self.ended.get(&producer).is_some_and(|ended| *ended >= number)
+    }
+
+    /// Whether any transaction of the producer has ended here.
+    pub fn has_any_ended(&self, producer: ProducerId) -> bool {
+        self.ended.contains_key(&producer)
+    }
+
+    /// Forgets the ended transactions whose producers were unknown at the previous sweep, and still are.
+    pub fn sweep_ended(&mut self, is_known: impl Fn(ProducerId) -> bool) {
+        for (number, producer) in std::mem::take(&mut self.stale) {
+            if !is_known(producer) && self.ended_by_number.remove(&(number, producer)) {
+                self.ended.remove(&producer);
+            }
+        }
+        self.stale.extend(self.ended_by_number.iter().filter(|(_, producer)| !is_known(*producer)));
     }
 
     /// Applies a command.
@@ -164,6 +181,7 @@ impl OpenTransactions {
             by_offset: open.iter().map(|open| (open.first_offset, open.producer.id)).collect(),
             ended_by_number: ended.iter().map(|(producer, number)| (*number, *producer)).collect(),
             ended: ended.into_iter().collect(),
+            stale: Vec::new(),
         })
     }
 }
@@ -175,4 +193,23 @@ fn put_ended(out: &mut BytesMut, (producer, number): (&ProducerId, &TransactionN
 
 fn read_ended(reader: &mut Reader<'_>) -> Result<(ProducerId, TransactionNumber)> {
     Ok((ProducerId(reader.i64()?), TransactionNumber(reader.u64()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ended_transaction_outlasts_its_producer_by_a_whole_sweep_interval() {
+        let mut all = OpenTransactions::default();
+        let ended = |id, number| TransactionCommand::Ended(ProducerId(id), TransactionNumber(number));
+        let sweep = |all: &mut OpenTransactions| {
+            all.sweep_ended(|producer| producer.0 == 1);
+            Vec::from_iter(all.ended.keys().map(|producer| producer.0))
+        };
+        (1..=3).for_each(|id| all.apply(ended(id, id as u64)));
+        assert_eq!(sweep(&mut all), [1, 2, 3]);
+        all.apply(ended(3, 4));
+        assert_eq!([sweep(&mut all), sweep(&mut all)], [vec![1, 3], vec![1]]);
+    }
 }

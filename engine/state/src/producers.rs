@@ -1,12 +1,13 @@
 //! The idempotent producer state of one partition: sequence validation and duplicate detection (Kafka's
-//! `ProducerStateManager`, KIP-98 and KIP-679). It never reads a clock, a batch's records or the log. Apart
-//! from the queue of batches in flight, it depends only on the committed batches.
+//! `ProducerStateManager`, KIP-98 and KIP-679). It never reads a clock, a batch's records or the log. Each
+//! replica forgets idle producers by itself, so a follower must accept whatever its leader has accepted.
 //!
 //! [`Producers::check`] validates a batch against committed *and* in-flight batches. [`Producers::prepare`]
 //! records it under its log index. [`Producers::commit`] then moves it to the producer's history, or
 //! [`Producers::truncate_from`] discards it. Followers also prepare the batches that they append, so that a
 //! new leader knows the end of its log.
 
+mod expiry;
 mod history;
 mod sequence;
 mod snapshot;
@@ -76,6 +77,8 @@ struct Slot {
     evicted: Option<Box<ProducerHistory>>,
     /// The number of its newest batch in flight.
     newest_pending: u64,
+    /// The table's clock at its last committed batch.
+    used_at: u32,
     /// Links in the LRU list, which contains only producers with a history.
     newer: usize,
     older: usize,
@@ -106,6 +109,8 @@ pub struct Producers {
     known: usize,
     /// The producers with an open transaction. They are never evicted, so no transaction gets a duplicate.
     pinned: BTreeSet<ProducerId>,
+    /// Seconds since the table was created or restored. Batch timestamps are the client's, and may be years old.
+    clock: u32,
 }
 
 impl Producers {
@@ -123,6 +128,7 @@ impl Producers {
             oldest: END,
             known: 0,
             pinned: BTreeSet::new(),
+            clock: 0,
         }
     }
 
@@ -328,6 +334,7 @@ impl Producers {
                 history: ProducerHistory::NONE,
                 evicted: None,
                 newest_pending: NONE,
+                used_at: 0,
                 newer: END,
                 older: END,
             })
@@ -345,6 +352,7 @@ impl Producers {
         let slot = &mut self.slots[key];
         slot.evicted.iter_mut().for_each(|evicted| evicted.remember(epoch, batch));
         slot.history.remember(epoch, batch);
+        slot.used_at = self.clock;
         self.link_newest(key);
         if self.known > self.producers_max + self.pinned.len() {
             let oldest = self.by_last_use().find(|slot| !self.pinned.contains(&slot.producer));

@@ -84,7 +84,7 @@ pub struct Limits {
     /// The default maximum size of a record batch in bytes; Kafka's `message.max.bytes`. A topic's
     /// `max.message.bytes` overrides it.
     pub batch_bytes_max: usize,
-    /// The most partitions on one shard. Each can take 16 KiB of memory.
+    /// The most partitions on one shard.
     pub partitions_per_shard_max: usize,
     /// The most bytes per Raft group that are proposed and not yet committed. It bounds memory use and
     /// recovery.
@@ -103,6 +103,10 @@ pub struct Limits {
     /// The most idempotent producers whose state a partition keeps. Above it, the least recently used is
     /// evicted.
     pub producers_per_partition_max: usize,
+    /// The producer states of a shard, one for each producer in each partition, above which idle ones are evicted.
+    pub producers_per_shard_max: usize,
+    /// How long a partition keeps the state of an idle producer; Kafka's `producer.id.expiration.ms`.
+    pub producer_id_retention_ms: u64,
     /// The most client connections to a node.
     pub connections_max: usize,
     /// The most requests in flight on one connection. Above it, the node stops reading from the connection.
@@ -209,6 +213,8 @@ impl Limits {
             read_request_bytes: 128 * 1024,
             read_ahead_bytes_max: 32 << 20,
             producers_per_partition_max: 4096,
+            producers_per_shard_max: 100_000,
+            producer_id_retention_ms: 24 * 3_600_000,
             connections_max: 20_000,
             requests_in_flight_per_connection_max: 4096,
             reply_bytes_per_connection_max: 4 << 20,

@@ -78,13 +78,10 @@ impl ProducerHistory {
         self.batches().last()
     }
 
-    /// Records a committed batch without validation, which the leader has done. A batch of an old epoch
-    /// cannot occur, and would be ignored (Kafka only logs it on followers).
+    /// Records a committed batch without validation, which the leader has done. A leader that has
+    /// forgotten the producer accepts an older epoch too.
     pub(super) fn remember(&mut self, epoch: i16, batch: BatchMetadata) {
-        if epoch < self.epoch {
-            return;
-        }
-        if epoch > self.epoch {
+        if epoch != self.epoch {
             *self = ProducerHistory { epoch, ..ProducerHistory::NONE };
         }
         let follows = self.newest().is_some_and(|newest| newest.next_sequence() == batch.first_sequence);

@@ -37,7 +37,7 @@ struct BatchRow {
 }
 
 impl Producers {
-    /// Appends the committed table to `out`. The same committed batches give the same bytes on every replica.
+    /// Appends the committed table to `out`.
     pub fn snapshot(&self, out: &mut BytesMut) {
         out.put_u16_le(VERSION);
         put_count(out, self.known);

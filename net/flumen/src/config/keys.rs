@@ -327,7 +327,7 @@ pub(super) fn topic_kind(setting: &Setting) -> &'static str {
 fn client_limits() -> Vec<Key> {
     vec![
         key!("limits" "partitions_per_shard_max", Count, limits.partitions_per_shard_max,
-            "Maximum number of partitions per shard. Each can use 16 KiB of memory."),
+            "Maximum number of partitions per shard."),
         key!("limits" "connections_max", Count, limits.connections_max,
             "Maximum number of client connections; further ones are refused. If unset, it is lowered \
              to fit the open file limit (ulimit -n)."),
@@ -403,6 +403,12 @@ fn limits() -> Vec<Key> {
         key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,
             "Maximum number of idempotent producers that a partition tracks. Beyond it, the least \
              recently used is evicted."),
+        key!("limits" "producers_per_shard_max", Count, limits.producers_per_shard_max,
+            "Number of producer states per shard, one for each producer in each partition, above which the \
+             partitions with the most evict idle ones."),
+        key!("limits" "producer_id_retention_ms", Duration, limits.producer_id_retention_ms,
+            "How long a partition keeps the state of an idle producer (Kafka's producer.id.expiration.ms). \
+             A later retry is stored twice, so keep it above the producers' delivery timeout."),
         key!("limits" "batch_bytes_max", Size, limits.batch_bytes_max,
             "Default maximum size of a record batch (the topic setting max.message.bytes). At most 16 MiB."),
         key!("limits" "open_segments_max", Count, limits.open_segments_max,

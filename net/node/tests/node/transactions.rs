@@ -1,6 +1,7 @@
 //! Tests of transactions on a simulated node, and their fixture. The cluster simulator covers failovers.
 
 mod features;
+mod producer_state;
 mod protocol;
 pub mod requests;
 mod skipped_offsets;
@@ -39,6 +40,14 @@ fn on_node(settings: &'static [(&str, &str)], script: impl AsyncFnOnce(Fixture) 
         transactional_id_retention_ms: 100_000,
         ..Limits::simulation()
     };
+    with_limits(limits, settings, script);
+}
+
+fn with_limits(
+    limits: Limits,
+    settings: &'static [(&str, &str)],
+    script: impl AsyncFnOnce(Fixture) + 'static,
+) {
     run(1, Setup { is_secured: false, limits, ..Setup::default() }, move |nodes| async move {
         let settings = [&[("retention.ms", "-1")], settings].concat();
         nodes.native_anonymous(1, 0).await.create_with("t", 1, &settings).await;
