@@ -40,7 +40,6 @@ use flumen_model::batch::{self, BatchView};
 use flumen_model::node::keyless::KeylessRecords;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::{Timestamps, TopicSettings};
-use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
     UnixMillis,
@@ -386,8 +385,8 @@ impl<B: IoBackend> Partition<B> {
             self.check_min_insync(driver, self.min_insync())?;
         }
 
-        if let Some(BatchSequence { producer: id, epoch, .. }) = sequence {
-            self.admit_to_transaction(driver, ProducerEpoch { id, epoch }, is_transactional, base_offset)?;
+        if let Some(sequence) = &sequence {
+            self.admit_to_transaction(driver, sequence, is_transactional, base_offset)?;
         }
         match stamp {
             Some(now) => batch::stamp_append_time(&mut batch, now),

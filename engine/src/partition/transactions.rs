@@ -6,7 +6,7 @@
 use super::Partition;
 use crate::oneshot::Receiver;
 use crate::open_transactions::{OpenTransaction, OpenTransactions, TransactionCommand};
-use crate::producers::Producers;
+use crate::producers::{BatchSequence, Producers};
 use flumen_io::IoBackend;
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::OPEN_TRANSACTIONS_PER_PARTITION_MAX;
@@ -27,8 +27,16 @@ pub(super) struct TransactionState {
 struct LeaderState {
     /// The state after all of its proposals.
     proposed: OpenTransactions,
-    /// The epochs and numbers of confirmed transactions that have no batch yet.
-    confirmed: BTreeMap<ProducerId, (i16, TransactionNumber)>,
+    /// The confirmed transactions that have no batch yet.
+    confirmed: BTreeMap<ProducerId, Confirmation>,
+}
+
+/// The coordinator's confirmation of a transaction. A later one is greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Confirmation {
+    epoch: i16,
+    number: TransactionNumber,
+    starts_at_zero: bool,
 }
 
 impl TransactionState {
@@ -128,8 +136,14 @@ impl<B: IoBackend> Partition<B> {
             && self.transactions.borrow().latest(producer.id).is_none_or(|open| open.producer != producer)
     }
 
-    /// Records that the coordinator has the partition in a producer's ongoing transaction.
-    pub fn confirm_transaction(&self, producer: ProducerEpoch, number: TransactionNumber) {
+    /// Records that the coordinator has the partition in a producer's ongoing transaction. With an epoch for each
+    /// transaction (KIP-890), its sequence `starts_at_zero` even if the producer is unknown here.
+    pub fn confirm_transaction(
+        &self,
+        producer: ProducerEpoch,
+        number: TransactionNumber,
+        starts_at_zero: bool,
+    ) {
         if !self.is_serving() {
             return;
         }
@@ -137,7 +151,7 @@ impl<B: IoBackend> Partition<B> {
         let leader = state.leader();
         if !leader.proposed.has_ended(producer.id, number) {
             let known = leader.confirmed.entry(producer.id).or_default();
-            *known = (producer.epoch, number).max(*known);
+            *known = Confirmation { epoch: producer.epoch, number, starts_at_zero }.max(*known);
         }
     }
 
@@ -146,13 +160,16 @@ impl<B: IoBackend> Partition<B> {
     pub(super) fn admit_to_transaction(
         &self,
         driver: &mut Driver,
-        producer: ProducerEpoch,
+        sequence: &BatchSequence,
         is_transactional: bool,
         base_offset: Offset,
     ) -> Result<()> {
+        let producer = ProducerEpoch { id: sequence.producer, epoch: sequence.epoch };
         let open = self.transactions.borrow().latest(producer.id);
         let (code, message) = match open {
-            None if is_transactional => return self.open_transaction(driver, producer, base_offset),
+            None if is_transactional => {
+                return self.open_transaction(driver, producer, sequence.base_sequence, base_offset);
+            }
             None => return Ok(()),
             Some(_) if !is_transactional => (
                 Code::InvalidTransactionState,
@@ -170,16 +187,25 @@ impl<B: IoBackend> Partition<B> {
         &self,
         driver: &mut Driver,
         producer: ProducerEpoch,
+        first_sequence: i32,
         first_offset: Offset,
     ) -> Result<()> {
         let mut state = self.transactions.borrow_mut();
         let leader = state.leader();
-        let Some(&(_, number)) =
-            leader.confirmed.get(&producer.id).filter(|(epoch, _)| *epoch == producer.epoch)
+        let Some(&Confirmation { number, starts_at_zero, .. }) =
+            leader.confirmed.get(&producer.id).filter(|confirmed| confirmed.epoch == producer.epoch)
         else {
             let message = "the coordinator has not confirmed the batch's transaction; retry";
             return Err(self.error(Code::ConcurrentTransactions, message));
         };
+        if starts_at_zero && first_sequence != 0 && !self.knows_producer(producer.id) {
+            let message = format!(
+                "out-of-order sequence from producer {}: received {first_sequence}, but a transaction starts \
+                 at 0; send the missing batches first",
+                producer.id
+            );
+            return Err(self.error(Code::OutOfOrderSequence, &message));
+        }
         if leader.proposed.iter().len() >= OPEN_TRANSACTIONS_PER_PARTITION_MAX {
             let message = format!(
                 "the limit of {OPEN_TRANSACTIONS_PER_PARTITION_MAX} open transactions is reached; retry when one has ended"
@@ -207,7 +233,7 @@ impl<B: IoBackend> Partition<B> {
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
         let leader = state.leader();
-        if leader.confirmed.get(&producer.id).is_some_and(|(_, confirmed)| *confirmed <= number) {
+        if leader.confirmed.get(&producer.id).is_some_and(|confirmed| confirmed.number <= number) {
             leader.confirmed.remove(&producer.id);
         }
         let Some(open) = leader.proposed.of(producer.id).filter(|open| open.number == number) else {

@@ -23,7 +23,8 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         JoinTransaction(mut request): JoinTransaction,
     ) -> Result<()> {
-        let producer = request.producer;
+        // Only the second protocol adds a partition with its first batch.
+        let (producer, starts_at_zero) = (request.producer, !request.verify_only);
         // The append reports a partition that this shard does not lead.
         let partitions =
             request.partitions.iter().filter_map(|raft_group| self.shard.partition(*raft_group).ok());
@@ -31,7 +32,7 @@ impl<B: IoBackend> ShardService<B> {
         if !new.is_empty() {
             request.partitions = new.iter().map(|partition| partition.raft_group()).collect();
             let number = self.call_coordinator(request).await?;
-            new.iter().for_each(|partition| partition.confirm_transaction(producer, number));
+            new.iter().for_each(|partition| partition.confirm_transaction(producer, number, starts_at_zero));
         }
         Ok(())
     }

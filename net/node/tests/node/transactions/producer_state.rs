@@ -97,3 +97,15 @@ fn the_limit_of_a_shard_evicts_ended_transactions_first_and_no_producer_that_may
         assert_eq!(node.tracked("t").await, [907, 908, 909, 910].map(|id| (id, 0)));
     });
 }
+
+#[test]
+fn a_second_batch_cannot_overtake_the_first_of_its_transaction() {
+    on_node(&[], async |node| {
+        let producer = node.producer("a").await;
+        let [first, second] = ["one", "two"].map(|value| producer.produce("t", "k", value));
+        assert_eq!((node.code(12, second.clone()).await, node.ends().await), (45, [0, 0]));
+        assert_eq!([node.code(12, first).await, node.code(12, second).await], [0, 0]);
+        node.end(&producer, true).await;
+        assert_eq!(node.committed(0).await, ["one", "two"]);
+    });
+}
