@@ -7,12 +7,14 @@
 
 mod apply;
 mod command;
+mod early_expiry;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 mod transactional_id;
 
 pub use command::{Action, TransactionBounds, TransactionChange};
+pub use early_expiry::EarlyExpiry;
 pub use transactional_id::{DecidedTransaction, Transaction, TransactionalId};
 
 use crate::offsets::{Commit, SubscriptionName};
@@ -79,10 +81,9 @@ impl Transactions {
         self.active.iter().filter_map(|(id, ())| Some((id, self.ids.get(id)?)))
     }
 
-    /// Whether new ids will soon be rejected.
-    pub fn is_nearly_full(&self, bounds: TransactionBounds) -> bool {
-        self.ids.len() as u64 * 10 >= u64::from(bounds.ids_max) * 9
-            || self.bytes * 10 >= bounds.id_bytes_max() * 9
+    /// The size of the ids in a snapshot.
+    pub fn state_bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Replaces or deletes an id's state, and updates the indexes.

@@ -38,7 +38,7 @@ pub struct TransactionBounds {
 
 impl TransactionBounds {
     /// New ids leave a quarter of the space to the transactions of existing ones.
-    pub(super) fn id_bytes_max(self) -> u64 {
+    pub fn id_bytes_max(self) -> u64 {
         self.state_bytes_max / 4 * 3
     }
 }

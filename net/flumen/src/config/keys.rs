@@ -353,8 +353,9 @@ fn client_limits() -> Vec<Key> {
         key!("limits" "transactional_ids_max", Count, limits.transactional_ids_max,
             "Maximum number of transactional ids. Each takes about 300 bytes of memory on every node."),
         key!("limits" "transactional_id_retention_ms", Duration, limits.transactional_id_retention_ms,
-            "How long an unused transactional id is kept (Kafka's transactional.id.expiration.ms). At most \
-             an hour while the ids are above 90% of their limit."),
+            "How long an unused transactional id is kept (Kafka's transactional.id.expiration.ms). While \
+             the ids are above 90% of their limit, the applications with the most lose their oldest after \
+             an hour."),
     ]
 }
 

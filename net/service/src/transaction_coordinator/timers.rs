@@ -2,9 +2,10 @@
 //! finished transactions, and deletes unused transactional ids.
 
 use super::TransactionCoordinator;
-use flumen_engine::transactions::{Action, TransactionalId, Transactions};
+use flumen_engine::transactions::{Action, EarlyExpiry, TransactionalId, Transactions};
 use flumen_io::local::{select2, timeout};
 use flumen_io::{IoBackend, Mono};
+use flumen_model::UnixMillis;
 use flumen_model::node::transactions::TransactionNumber;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,8 +13,6 @@ use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
-/// Near the limit on ids, one expires after this time. Some programs use a new id for each transaction.
-const CROWDED_RETENTION_MS: u64 = 3_600_000;
 /// The core is yielded after this many ids, and at most this many changes are in flight.
 const SLICE: usize = 256;
 
@@ -94,11 +93,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
 
     async fn expire_ids(self: Rc<Self>) {
         let Some(now) = self.shard.expiry_time() else { return };
-        let (all, mut retention_ms) =
+        let (all, retention_ms) =
             (self.with_state(Transactions::clone), self.shard.limits().transactional_id_retention_ms);
-        if all.is_nearly_full(self.groups().transaction_bounds()) {
-            retention_ms = retention_ms.min(CROWDED_RETENTION_MS);
-        }
         let mut ids = all.after("").peekable();
         while ids.peek().is_some() && self.is_leader() {
             let unused = ids.by_ref().take(SLICE).filter(|(_, state)| {
@@ -106,6 +102,34 @@ impl<B: IoBackend> TransactionCoordinator<B> {
             });
             self.apply_all(unused.map(|(id, state)| (id.clone(), Action::Expire(state.updated))).collect())
                 .await;
+        }
+        self.expire_ids_early(now).await;
+    }
+
+    /// Makes space for new ids. Some programs use one for each transaction.
+    async fn expire_ids_early(self: &Rc<Self>, now: UnixMillis) {
+        let all = self.with_state(Transactions::clone);
+        let Some(mut expiry) = EarlyExpiry::new(&all, self.groups().transaction_bounds(), now) else {
+            return;
+        };
+        let mut ids = all.after("").peekable();
+        while ids.peek().is_some() {
+            ids.by_ref().take(SLICE).for_each(|(id, state)| expiry.add(id, state));
+            self.shard.backend().yield_now().await;
+        }
+        let expired = expiry.finish();
+        if let Some((_, first)) = expired.first() {
+            tracing::info!(
+                transactional_id = &**first,
+                others = expired.len() - 1,
+                "expiring an unused transactional id early, because the ids are above 90% of their limit"
+            );
+        }
+        for slice in expired.chunks(SLICE).take_while(|_| self.is_leader()) {
+            self.apply_all(
+                slice.iter().map(|(updated, id)| (id.clone(), Action::Expire(*updated))).collect(),
+            )
+            .await;
         }
     }
 

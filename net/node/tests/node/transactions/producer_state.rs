@@ -109,3 +109,17 @@ fn a_second_batch_cannot_overtake_the_first_of_its_transaction() {
         assert_eq!(node.committed(0).await, ["one", "two"]);
     });
 }
+
+#[test]
+fn the_ids_of_one_application_do_not_expire_those_of_a_quiet_one() {
+    with_limits(Limits { transactional_ids_max: 10, ..limits() }, &[], async |node| {
+        let quiet = node.producer("billing").await;
+        node.use_ids_once(9).await;
+        node.sleep(3_700).await;
+        let code = async |id| node.code(0, Producer::named(id).describe()).await;
+        assert_eq!([code("job-0-0").await, code("job-0-1").await], [105, 0]);
+        node.send(&quiet, "late").await;
+        node.end(&quiet, true).await;
+        node.producer("new").await;
+    });
+}
