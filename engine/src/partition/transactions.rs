@@ -73,7 +73,7 @@ impl TransactionState {
         let batch = BatchView::parse(batch)?;
         if let Some(producer) = batch.producer_id().filter(|_| batch.is_control()) {
             committed.close(producer);
-            producers.set_pinned(producer, false);
+            producers.apply_marker(producer, batch.producer_epoch());
         }
         Ok(())
     }

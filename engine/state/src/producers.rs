@@ -79,6 +79,8 @@ struct Slot {
     newest_pending: u64,
     /// The table's clock at its last committed batch.
     used_at: u32,
+    /// The epoch of its last batch or marker, for `DescribeProducers`. It is not part of snapshots.
+    last_epoch: i16,
     /// Links in the LRU list, which contains only producers with a history.
     newer: usize,
     older: usize,
@@ -235,6 +237,14 @@ impl Producers {
         };
     }
 
+    /// Applies a producer's committed marker, which ends its exemption from eviction.
+    pub fn apply_marker(&mut self, producer: ProducerId, epoch: i16) {
+        self.set_pinned(producer, false);
+        if let Some(&key) = self.by_id.get(&producer) {
+            self.slots[key].last_epoch = epoch;
+        }
+    }
+
     /// Whether a producer has a history or a batch in flight.
     pub fn knows(&self, producer: ProducerId) -> bool {
         self.by_id.contains_key(&producer)
@@ -258,10 +268,10 @@ impl Producers {
     /// The producers with a history, in id order.
     pub fn describe(&self) -> impl Iterator<Item = ProducerState> {
         self.by_id.values().filter_map(|&key| {
-            let Slot { producer, history, .. } = &self.slots[key];
+            let Slot { producer, history, last_epoch, .. } = &self.slots[key];
             history.newest().map(|&newest| ProducerState {
                 producer: *producer,
-                epoch: history.epoch(),
+                epoch: history.epoch().max(*last_epoch),
                 newest,
             })
         })
@@ -335,6 +345,7 @@ impl Producers {
                 evicted: None,
                 newest_pending: NONE,
                 used_at: 0,
+                last_epoch: 0,
                 newer: END,
                 older: END,
             })
@@ -353,6 +364,7 @@ impl Producers {
         slot.evicted.iter_mut().for_each(|evicted| evicted.remember(epoch, batch));
         slot.history.remember(epoch, batch);
         slot.used_at = self.clock;
+        slot.last_epoch = epoch;
         self.link_newest(key);
         if self.known > self.producers_max + self.pinned.len() {
             let oldest = self.by_last_use().find(|slot| !self.pinned.contains(&slot.producer));

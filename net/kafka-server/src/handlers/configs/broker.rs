@@ -82,6 +82,7 @@ fn broker_settings(
         identity_settings(id, setup, replicas),
         hour_settings(defaults),
         group_settings(limits, &built_in),
+        producer_settings(limits, &built_in),
         vec![entry(
             "socket.request.max.bytes",
             SettingType::Int,
@@ -201,6 +202,24 @@ fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
             limits.group_members_max,
             built_in.group_members_max,
             "The maximum number of members in one group.",
+        ),
+    ]
+}
+
+fn producer_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
+    let millis = |name, of: fn(&Limits) -> u64, about| {
+        entry(name, SettingType::Int, whole_units(of(limits), 1), whole_units(of(built_in), 1), about)
+    };
+    vec![
+        millis(
+            "transactional.id.expiration.ms",
+            |of| of.transactional_id_retention_ms,
+            "How long an unused transactional id is kept.",
+        ),
+        millis(
+            "producer.id.expiration.ms",
+            |of| of.producer_id_retention_ms,
+            "How long a partition keeps the state of an idle producer.",
         ),
     ]
 }

@@ -123,3 +123,21 @@ fn the_ids_of_one_application_do_not_expire_those_of_a_quiet_one() {
         node.producer("new").await;
     });
 }
+
+#[test]
+fn admin_tools_see_the_epoch_of_a_marker_and_the_expiry_settings() {
+    on_node(&[], async |node| {
+        let producer = node.producer("a").await;
+        node.send(&producer, "aborted").await;
+        node.producer("a").await;
+        assert_eq!(node.tracked("t").await, [(producer.id, 1)]);
+        let broker = call(&node.kafka, 12, &metadata("t")).await.brokers[0].node_id.0;
+        let mut request = describe_configs(4, &broker.to_string());
+        request.resources[0].configuration_keys = None;
+        let configs = call(&node.kafka, 4, &request).await.results.remove(0).configs;
+        let value =
+            |name: &str| configs.iter().find(|one| &*one.name == name).and_then(|one| one.value.as_deref());
+        assert_eq!(value("transactional.id.expiration.ms"), Some("100000"));
+        assert_eq!(value("producer.id.expiration.ms"), Some("86400000"));
+    });
+}
