@@ -90,8 +90,8 @@ use std::time::Duration;
 
 /// Batches below this size are copied out of the receive buffer, so that a small batch never pins a large
 /// buffer.
-const SHARE_BYTES_MIN: usize = 16 * 1024;
-/// Small batches are packed into slabs of this size.
+const SHARE_BYTES_MIN: usize = 48 * 1024;
+/// Batches below a quarter of this size are packed into slabs of this size.
 const SLAB_BYTES: usize = 64 * 1024;
 /// The longest time for which a partition with unresponsive followers may delay appends to other partitions.
 const FOLLOWER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -358,6 +358,9 @@ impl<B: IoBackend> Shard<B> {
     fn freeze_batch(&self, batch: BytesMut) -> Bytes {
         if batch.len() >= SHARE_BYTES_MIN {
             return batch.freeze();
+        }
+        if batch.len() >= SLAB_BYTES / 4 {
+            return Bytes::copy_from_slice(&batch);
         }
         let mut slab = self.slab.borrow_mut();
         if slab.capacity() - slab.len() < batch.len() {

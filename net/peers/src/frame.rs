@@ -1,5 +1,5 @@
 //! The frames of a peer link. One frame carries Raft messages of many Raft groups: all message headers first,
-//! then the payloads. Payloads are shared when sent and are slices of the receive buffer when received. No
+//! then the payloads. Payloads are shared when sent, and large ones stay in the receive buffer. No
 //! I/O; nothing is trusted before the checksum is verified.
 
 use crate::greeting::refused;
@@ -15,8 +15,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub(crate) const HEADER_BYTES: usize = size_of::<Header>();
 /// The bytes that the checksum does not cover: the length and the checksum itself.
 const UNCOVERED_BYTES: usize = 8;
-/// A payload is copied if its frame, or an ordinary read buffer, is more than this many times larger.
-/// Otherwise a small, long-lived payload would pin the whole buffer.
+/// A payload is copied if its frame is more than this many times larger. Otherwise a small, long-lived
+/// payload would pin the whole buffer.
 const PART_MIN: usize = 16;
 
 /// The size of an ordinary read. The buffer grows for a larger frame once part of it has arrived.
@@ -157,6 +157,8 @@ pub(crate) struct ReceivedFrame {
     header: Header,
     /// The bytes after the header.
     body: Bytes,
+    /// Whether it takes most of its receive buffer. The cache counts only payloads, not the buffers that they pin.
+    fills_buffer: bool,
 }
 
 /// Splits the next frame off `received`.
@@ -176,12 +178,13 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
     if received.len() < bytes {
         return Ok(Next::NeedMore(bytes - received.len()));
     }
+    let buffer_bytes = (bytes + received.capacity() - received.len()).max(RECEIVE_BYTES);
     let mut frame = received.split_to(bytes).freeze();
     if crc32c::crc32c(&frame[UNCOVERED_BYTES..]) != header.crc.get() {
         return Err(refused("a frame was corrupted in transit; check for faulty network hardware or memory"));
     }
     frame.advance(HEADER_BYTES);
-    Ok(Next::Complete(ReceivedFrame { header, body: frame }))
+    Ok(Next::Complete(ReceivedFrame { header, body: frame, fills_buffer: bytes >= buffer_bytes / 4 * 3 }))
 }
 
 impl ReceivedFrame {
@@ -201,7 +204,7 @@ impl ReceivedFrame {
     /// # Errors
     /// The frame is not one that a node of this version sends.
     pub(crate) fn read(self, mut on_message: impl FnMut(RaftGroupId, Message)) -> Result<()> {
-        let ReceivedFrame { header, body } = self;
+        let ReceivedFrame { header, body, fills_buffer } = self;
         match header.kind.get() {
             MESSAGES => {}
             KEEPALIVE => return Ok(()),
@@ -214,7 +217,7 @@ impl ReceivedFrame {
             return Err(refused("the message headers are longer than the frame"));
         };
         let mut payloads = body.slice(heads_bytes..);
-        let small = body.len().max(RECEIVE_BYTES) / PART_MIN;
+        let small = if fills_buffer { body.len() / PART_MIN } else { usize::MAX };
         for _ in 0..header.messages.get() {
             let Some((raft_group, rest)) = heads.split_first_chunk() else {
                 return Err(refused("the frame has fewer messages than its header says"));

@@ -69,6 +69,25 @@ fn payloads_are_sent_shared_and_only_small_ones_are_copied_on_receipt() {
 }
 
 #[test]
+fn a_payload_pins_only_a_buffer_that_its_frame_fills() {
+    for (bytes, capacity, is_shared) in
+        [(4_200, 64, false), (30_000, 64, false), (60_000, 64, true), (70_000, 128, false)]
+    {
+        let mut frame = FrameBuilder::new(Vec::new());
+        frame.add(RAFT_GROUP, &append(1, Bytes::from(vec![1; bytes])));
+        let mut received = BytesMut::with_capacity(capacity << 10);
+        received.extend_from_slice(&joined(&frame.finish()));
+        let (buffer, mut inside) = (received.as_ptr_range(), Vec::new());
+        let Ok(Next::Complete(frame)) = frame::next(&mut received) else { panic!("whole") };
+        let on_message = |_, message: Message| {
+            inside.extend(message.payloads().map(|data| buffer.contains(&data.as_ptr())))
+        };
+        frame.read(on_message).expect("valid");
+        assert_eq!(inside, [is_shared], "{bytes} bytes");
+    }
+}
+
+#[test]
 fn heartbeats_of_all_raft_groups_share_a_frame_and_precede_records() {
     let mut outgoing = Outgoing::default();
     for index in 1..=5 {
