@@ -221,8 +221,9 @@ impl<B: IoBackend> RaftGroupLog<B> {
         debug_assert!(first >= state.next_offset, "offsets never decrease");
         state.note_epoch(entry.term, first);
         state.next_offset = Offset(batch.last_offset + 1);
+        let cost = batch.cache_cost();
         segments.push(batch);
-        entry.data.len()
+        cost
     }
 
     /// Sets the Raft configuration that the last applied entry established.

@@ -9,11 +9,23 @@ use flumen_model::node::transactions::AbortedTransaction;
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
 
+/// The memory of a cached batch besides its bytes: its places in two queues, and the allocator's headers.
+const OVERHEAD_BYTES: usize = 160;
+
+impl BatchRef {
+    /// The bytes that it counts towards the cache size.
+    pub(crate) fn cache_cost(&self) -> usize {
+        self.bytes.len() + OVERHEAD_BYTES
+    }
+}
+
 /// The cached batches of one partition.
 #[derive(Default)]
 pub(crate) struct Cache {
     batches: VecDeque<BatchRef>,
     bytes: usize,
+    /// The part of `bytes` whose batches a trim has dropped. The shard counts it until its eviction.
+    cleared_bytes: usize,
     /// The number of batches at the end that are not placed in a segment yet.
     pending: usize,
     pending_bytes: u64,
@@ -41,7 +53,7 @@ impl Cache {
 
     /// Appends the next committed batch.
     pub(crate) fn push(&mut self, batch: BatchRef) {
-        self.bytes += batch.bytes.len();
+        self.bytes += batch.cache_cost();
         self.pending_bytes += batch.bytes.len() as u64;
         self.pending += 1;
         if let Some(aborted) = AbortedTransaction::of(&batch.bytes) {
@@ -52,7 +64,7 @@ impl Cache {
         self.batches.push_back(batch);
     }
 
-    /// The total size of the cached batches.
+    /// The total cost of the batches that are not evicted.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -76,10 +88,11 @@ impl Cache {
 
     /// Evicts the oldest placed batches until `bytes` are freed. Returns the bytes freed.
     pub(crate) fn evict(&mut self, bytes: usize) -> usize {
-        let mut freed = 0;
+        let mut freed = self.cleared_bytes.min(bytes);
+        self.cleared_bytes -= freed;
         while freed < bytes && self.batches.len() > self.pending {
             let batch = self.batches.pop_front().expect("the loop condition leaves a placed batch");
-            freed += batch.bytes.len();
+            freed += batch.cache_cost();
             self.start = self.start.max(batch.last_offset + 1);
             self.last_evicted = batch.index;
         }
@@ -88,15 +101,16 @@ impl Cache {
             while aborts.markers.pop_front_if(|one| one.marker_offset.0 < self.start).is_some() {}
             aborts.markers.is_empty()
         });
-        if self.batches.is_empty() {
-            self.batches.shrink_to(0);
+        if self.batches.capacity() > 4 * self.batches.len() {
+            self.batches.shrink_to(2 * self.batches.len());
         }
         freed
     }
 
     /// Drops all batches. The log continues at `start`.
     pub(crate) fn clear(&mut self, start: u64) {
-        *self = Cache::new(start, self.batches.back().map_or(self.last_evicted, |last| last.index));
+        let last_evicted = self.batches.back().map_or(self.last_evicted, |last| last.index);
+        *self = Cache { bytes: self.bytes, cleared_bytes: self.bytes, ..Cache::new(start, last_evicted) };
     }
 
     /// Records that batches up to `end` were backfilled or replaced in the segments without passing through the cache.
@@ -154,5 +168,44 @@ impl Cache {
             left = left.saturating_sub(batch.bytes.len());
             out.push(batch.bytes.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn push(cache: &mut Cache, offsets: std::ops::Range<u64>) {
+        for at in offsets {
+            let bytes = Bytes::from_static(&[0; 70]);
+            cache.push(BatchRef {
+                index: at,
+                term: 1,
+                base_offset: at,
+                last_offset: at,
+                max_timestamp: 0,
+                bytes,
+            });
+            cache.placed(1);
+        }
+    }
+
+    #[test]
+    fn small_batches_count_with_their_overhead_and_leave_no_capacity_behind() {
+        let mut cache = Cache::default();
+        push(&mut cache, 0..1000);
+        assert!(cache.bytes() >= 70_000 + cache.batches.capacity() * size_of::<BatchRef>());
+        cache.evict(cache.bytes() / 1000 * 999);
+        assert!(cache.batches.len() == 1 && cache.batches.capacity() < 10);
+    }
+
+    #[test]
+    fn the_eviction_of_trimmed_batches_spares_later_ones() {
+        let mut cache = Cache::default();
+        push(&mut cache, 0..10);
+        let counted = cache.bytes();
+        cache.clear(10);
+        push(&mut cache, 10..11);
+        assert_eq!((cache.evict(counted), cache.start()), (counted, 10));
     }
 }

@@ -287,7 +287,7 @@ impl<B: IoBackend> Segments<B> {
         tail + inner.cache.pending_bytes()
     }
 
-    /// The total size of the cached batches.
+    /// The bytes that its batches count towards the cache size.
     pub fn cached_bytes(&self) -> usize {
         self.inner().cache.bytes()
     }

@@ -35,6 +35,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Durably moves a deleted topic's files into the trash, and then deletes them in throttled steps. It can
     /// be repeated.
     pub async fn delete_topic(&self, topic: TopicId) -> Result<()> {
+        self.evict_removed();
         let (topic, trash) = (self.spec.topic_dir(topic), self.spec.trash_dir());
         self.space.note(segment::delete_all(&self.backend, &self.open_files, &topic, &trash).await)
     }

@@ -65,6 +65,16 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
+    /// Evicts the batches of removed replicas, each of which keeps its whole log in memory.
+    pub(super) fn evict_removed(&self) {
+        self.cache_order.borrow_mut().retain(|(log, bytes)| {
+            if log.is_removed() {
+                self.cached_bytes.set(self.cached_bytes.get().saturating_sub(*bytes));
+            }
+            !log.is_removed()
+        });
+    }
+
     /// Evicts the oldest run of cached batches, flushing them first if necessary. Returns false if nothing
     /// could be evicted.
     async fn evict(&self, events: &dyn LogEvents) -> Result<bool> {

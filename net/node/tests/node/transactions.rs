@@ -1,6 +1,7 @@
 //! Tests of transactions on a simulated node, and their fixture. The cluster simulator covers failovers.
 
 mod features;
+mod limits;
 mod producer_state;
 mod protocol;
 pub mod requests;

@@ -33,7 +33,7 @@ fn less_than_a_block_stays_in_memory_and_in_the_checkpoint() {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
         segments.flush(&backend, true, roll(1 << 20)).await.expect("no I/O");
-        assert_eq!(segments.evict(usize::MAX), 2449, "the tail is kept beside the cache");
+        assert_eq!(segments.evict(usize::MAX), 2769, "the tail is kept beside the cache");
         assert_eq!(segments.cached_bytes(), 0);
         segments.sync(&backend).await.expect("no I/O");
         segments.state().encode()
@@ -76,7 +76,7 @@ fn the_cache_serves_the_end_of_the_log_without_copies() {
         assert_eq!(out.len(), 1, "one batch although it is larger");
         assert_eq!(out[0].as_ptr(), all[0].bytes.as_ptr(), "shared, not copied");
         segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
-        let half: usize = all[..30].iter().map(|batch| batch.bytes.len()).sum();
+        let half: usize = all[..30].iter().map(|batch| batch.cache_cost()).sum();
         assert_eq!(segments.evict(half), half);
         for from in 0..end.0 {
             out.clear();
