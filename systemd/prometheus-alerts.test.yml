@@ -78,6 +78,13 @@ tests:
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenTransactionOpenTooLong",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
   - interval: 1m
     input_series:
+      - {series: 'flumen_coordinator_usage{limit="offsets_bytes"}', values: 50x40 85x400}
+      - {series: 'flumen_coordinator_limit{limit="offsets_bytes"}', values: 100x440}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenCoordinatorNearLimit"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenCoordinatorNearLimit",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
       - {series: 'flumen_clock_skew_seconds', values: 1x40 -20x400}
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenClockSkew"}'}

@@ -67,6 +67,12 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "A transaction has been open for over 5 minutes, and holds back consumers: flumen transaction list --open"}
+      - alert: FlumenCoordinatorNearLimit
+        # Early expiry holds transactional ids at 90%.
+        expr: flumen_coordinator_usage{limit!~"transactional.*"} / flumen_coordinator_limit > 0.8 or flumen_coordinator_usage / flumen_coordinator_limit > 0.95
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The coordinator is near its limit {{ $labels.limit }}, at which it rejects new groups, offsets or ids: flumen cluster check"}
       - alert: FlumenClockSkew
         expr: abs(flumen_clock_skew_seconds) > 10
         for: 5m

@@ -14,6 +14,9 @@ mod requests;
 mod settings;
 mod share_groups;
 mod transactions;
+mod usage;
+
+pub use usage::LimitUsage;
 
 use crate::groups::{AnyGroupResponse, CallId, Coordinator, Effect, Now, Settings, StoreReason};
 use crate::metadata::MetadataView;
@@ -71,6 +74,7 @@ pub struct GroupCoordinator<B: IoBackend> {
     pending_calls: RefCell<BTreeMap<CallId, Sender<Result<AnyGroupResponse>>>>,
     next_call: Cell<u64>,
     pending_commits: PendingCommits,
+    rejections: usage::Rejections,
     /// The term in which this node is the active coordinator and has loaded the durable groups. Membership is
     /// unknown before that.
     term: Cell<Option<Term>>,
@@ -100,6 +104,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
             pending_calls: RefCell::default(),
             next_call: Cell::new(0),
             pending_commits: PendingCommits::default(),
+            rejections: usage::Rejections::default(),
             term: Cell::new(None),
             cleaned_topics: RefCell::default(),
             queues: RefCell::default(),
@@ -154,7 +159,14 @@ impl<B: IoBackend> GroupCoordinator<B> {
     /// # Errors
     /// The state machine rejects the command, this node is not the active coordinator, or it is shutting down.
     pub async fn commit(&self, command: &Command) -> Result<Outcome> {
-        self.propose(command)?.receive().await.ok_or_else(shutting_down)??
+        let outcome = self.propose(command)?.receive().await.ok_or_else(shutting_down)??;
+        // The transaction coordinator logs its own rejections.
+        if let Err(error) = &outcome
+            && !matches!(command, Command::Transaction(_))
+        {
+            self.rejections.note(self.shard().backend.now(), error);
+        }
+        outcome
     }
 
     /// Proposes a command, ordered after all earlier proposals. The receiver yields its outcome.
@@ -206,6 +218,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
             // A coordinator that has taken over since then has loaded the durable state itself.
             let is_same_term = |this: &&Self| term.is_some() && this.term.get() == term;
             let Some(this) = shard.group_coordinator().filter(is_same_term) else { return };
+            let result = result.inspect_err(|error| this.rejections.note(shard.backend.now(), error));
             this.groups.borrow_mut().stored(this.now(), &group, reason, result);
             this.apply_effects();
         }));

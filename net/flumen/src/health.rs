@@ -1,6 +1,7 @@
 //! The health check behind `flumen cluster check`, `/clusterz` and `/restartz`. It fails safe: a node that cannot be reached
 //! counts as down.
 
+pub(crate) mod limits;
 pub(crate) mod snapshot;
 pub(crate) mod warnings;
 
@@ -15,6 +16,8 @@ pub(crate) struct Problem {
     /// The node to which it is confined. Restarting that node cannot make it worse.
     pub(crate) node: Option<u64>,
     pub(crate) text: String,
+    /// No restart makes it worse, and its remedy may need one.
+    allows_restarts: bool,
 }
 
 /// The kind of check.
@@ -79,7 +82,9 @@ impl Cluster {
         let mut warnings = self.warnings();
         warnings.extend(node.into_iter().flat_map(|node| warnings::of_restart(self, node)));
         Ok(Verdict {
-            ok: problems.iter().all(|problem| node.is_some() && problem.node == node),
+            ok: problems
+                .iter()
+                .all(|problem| node.is_some() && (problem.node == node || problem.allows_restarts)),
             healthy: problems.is_empty(),
             node,
             problems: problems.into_iter().map(|problem| problem.text).collect(),
@@ -112,14 +117,22 @@ impl Cluster {
                 .then(|| format!("no reachable node serves {}", counted(unavailable, "partition"))),
             (self.reassigning > 0).then(|| format!("reassigning {}", counted(self.reassigning, "partition"))),
         ];
-        let general = general.into_iter().flatten().map(|text| Problem { node: None, text });
+        let general =
+            general.into_iter().flatten().map(|text| Problem { node: None, text, allows_restarts: false });
         let members = self.nodes.iter().filter(|node| node.state != "lost");
         let of_nodes = members.flat_map(|node| {
-            let problem =
-                |text| Problem { node: Some(node.node), text: format!("node {} {text}", node.node) };
+            let problem = |text| Problem {
+                node: Some(node.node),
+                text: format!("node {} {text}", node.node),
+                allows_restarts: false,
+            };
             node.problems(self.controller.is_some()).into_iter().map(problem)
         });
-        general.chain(of_nodes).collect()
+        let limits = self.nodes.iter().flat_map(|node| &node.shards).flat_map(limits::problems);
+        general
+            .chain(of_nodes)
+            .chain(limits.map(|text| Problem { node: None, text, allows_restarts: true }))
+            .collect()
     }
 }
 

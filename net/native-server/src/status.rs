@@ -38,6 +38,10 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
         "disk_free_bytes": shard.activity().disk.map(|disk| disk.free_bytes),
         "batch_bytes_max": shard.limits().batch_bytes_max,
     });
+    for limit in shard.group_coordinator().into_iter().flat_map(|coordinator| coordinator.limit_usage()) {
+        status["coordinator_limits"][limit.name] =
+            serde_json::json!({ "used": limit.used, "max": limit.max, "reached": limit.is_reached });
+    }
     crate::health::add_to(&mut status, shard);
     status.to_string()
 }

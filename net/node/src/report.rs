@@ -10,6 +10,7 @@ pub use transactions::TransactionMetrics;
 use crate::Handle;
 use flumen_engine::activity::{ShardActivity, TopicActivity};
 use flumen_engine::compaction::CompactionMetrics;
+use flumen_engine::group_coordinator::LimitUsage;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::Counts;
 use flumen_engine::stalls::StallCounts;
@@ -37,6 +38,8 @@ pub struct CoreReport {
     pub committed_ends: Vec<((TopicId, PartitionNumber), Offset)>,
     /// The state of transactions, on the core of shard 0 only.
     pub transactions: Option<TransactionMetrics>,
+    /// The use of the coordinator's limits, on the core of shard 0 only.
+    pub coordinator_limits: Vec<LimitUsage>,
     /// The metadata, on the core of shard 0 only.
     pub metadata: Option<MetadataView>,
     /// Open connections of the whole node.
@@ -52,6 +55,8 @@ pub struct ShardReport {
     pub partitions: Vec<PartitionEnd>,
     /// The number of partitions whose local replica is known to be corrupt.
     pub partitions_corrupt: usize,
+    /// The producers of all its partitions.
+    pub producer_states: usize,
     /// The replication status of its Raft groups; `None` on a standalone node.
     pub status: Option<ShardStatus>,
     /// The counters of its journal writer.
@@ -128,12 +133,15 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
         }
         groups::add(backend, router, &shard, &mut report).await;
         report.transactions = report.transactions.or(TransactionMetrics::of(&shard).await);
+        report
+            .coordinator_limits
+            .extend(shard.group_coordinator().into_iter().flat_map(|one| one.limit_usage()));
     }
     handle.publish_report(core, report);
 }
 
 async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
-    let (mut partitions, mut partitions_corrupt) = (Vec::new(), 0);
+    let (mut partitions, mut partitions_corrupt, mut producer_states) = (Vec::new(), 0, 0);
     let status = shard.scan_status(|partition| {
         partitions.push(PartitionEnd {
             topic: partition.topic(),
@@ -142,6 +150,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
             high_watermark: partition.high_watermark(),
         });
         partitions_corrupt += usize::from(partition.corruption().is_some());
+        producer_states += partition.producer_count();
     });
     let (status, topics) = (status.await, shard.topic_activity().await);
     let (log, journal, metrics) = (shard.log(), shard.log().journal(), shard.metrics());
@@ -149,6 +158,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
         shard: shard.id(),
         partitions,
         partitions_corrupt,
+        producer_states,
         records_missing: status.records_missing,
         status: shard.view().is_cluster().then_some(status),
         activity: shard.activity(),

@@ -40,6 +40,15 @@ fn entries_in_flight_and_warnings_do_not_fail_the_check() {
 }
 
 #[test]
+fn a_limit_of_the_coordinator_warns_and_then_fails_the_check_but_allows_restarts() {
+    for (used, reached, warnings) in [(50, false, 0), (85, false, 1), (99, true, 0)] {
+        let usage = json!({ "offsets_bytes": { "used": used, "max": 100, "reached": reached } });
+        let cluster = cluster(|all| all[0]["coordinator_limits"] = usage.clone());
+        assert_eq!((results(&cluster), cluster.warnings().len()), ((!reached, vec![1, 2, 3]), warnings));
+    }
+}
+
+#[test]
 fn mismatches_clock_skew_and_held_deletions_are_warnings() {
     let cluster = cluster(|all| {
         for (one, skew) in all.iter_mut().zip([900, -60_000, 0]) {

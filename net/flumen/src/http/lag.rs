@@ -157,6 +157,7 @@ mod tests {
             shard: flumen_model::ShardId(0),
             partitions: vec![PartitionEnd { topic, number, log_start, high_watermark }],
             partitions_corrupt: 0,
+            producer_states: 0,
             status: None,
             journal: Default::default(),
             journal_files_live: 0,

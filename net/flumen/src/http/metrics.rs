@@ -3,6 +3,7 @@
 
 mod cluster;
 mod compaction;
+mod limits;
 mod load;
 mod process;
 mod security;
@@ -134,6 +135,7 @@ pub(super) fn text(
     families.extend(compaction::families(cores));
     families.extend(stalls::families(cores));
     families.extend(transactions::families(cores));
+    families.extend(limits::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));
     families.extend(security.into_iter().flat_map(security::families));

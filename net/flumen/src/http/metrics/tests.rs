@@ -64,6 +64,7 @@ fn shard(number: u16) -> ShardReport {
         ],
         partitions: Vec::new(),
         partitions_corrupt: number.into(),
+        producer_states: 7,
         status: Some(ShardStatus {
             heartbeats: 0,
             records_missing: 70,
@@ -123,6 +124,14 @@ fn example() -> String {
         groups_count: 1 - usize::from(number),
         connections: 4,
         metadata: Some(Default::default()),
+        coordinator_limits: Vec::from_iter((number == 0).then_some(
+            flumen_engine::group_coordinator::LimitUsage {
+                name: "groups",
+                used: 1,
+                max: 10,
+                is_reached: false,
+            },
+        )),
         transactions: (number == 0).then_some(flumen_node::TransactionMetrics {
             ids: 3,
             open: 2,
