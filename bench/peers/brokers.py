@@ -130,12 +130,14 @@ class Flumen(Brokers):
             told = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "text": True}
             self.processes.append(subprocess.Popen(command, **told))
         addresses = []
+        self.http_ports = []
         for process in self.processes:
             ready = process.stdout.readline()
             found = re.match(r"ready native=(\S+) .*kafka=(\S+) .*host=(\S+)", ready)
             if not found:
                 raise SystemExit(f"flumen did not start: {ready}")
             addresses.append(found[2])
+            self.http_ports += map(int, re.findall(r" http=\S+:(\d+)", ready))
             self.native, self.host = found[1], found[3]
         self.address = ",".join(addresses)
 
