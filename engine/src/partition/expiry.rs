@@ -71,8 +71,15 @@ impl<B: IoBackend> StateExpiry<B> {
         }
         partition.producers.borrow_mut().advance_clock(PASS_SECONDS);
         let limits = &self.shard.limits;
-        let of_ids = Duration::from_millis(limits.transactional_id_retention_ms);
-        partition.forget_producers(of_ids, Duration::from_millis(limits.producer_id_retention_ms), 0);
+        let transactional_ms = limits.producer_id_retention_ms.min(limits.transactional_id_retention_ms);
+        // An interrupted redrive repeats its last batch when the operator runs it again, maybe days later.
+        let others_ms =
+            if partition.settings().is_queue() { u64::MAX } else { limits.producer_id_retention_ms };
+        partition.forget_producers(
+            Duration::from_millis(transactional_ms),
+            Duration::from_millis(others_ms),
+            0,
+        );
         if self.passes.is_multiple_of(PASSES_PER_SWEEP) {
             partition.transactions.borrow_mut().sweep_ended(&partition.producers.borrow());
         }

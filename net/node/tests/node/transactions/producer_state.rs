@@ -70,6 +70,15 @@ fn a_producer_expires_only_after_its_transaction_and_continues_with_the_first_pr
 }
 
 #[test]
+fn a_queue_recognizes_the_retry_of_a_redrive_at_any_time() {
+    with_limits(Limits { producer_id_retention_ms: 1_000, ..limits() }, &[("queue", "true")], async |node| {
+        node.idempotent("t", 900, 0).await;
+        node.sleep(30).await;
+        assert_eq!(node.idempotent("t", 900, 0).await, 0);
+    });
+}
+
+#[test]
 fn the_producers_of_expired_transactional_ids_leave_the_partition() {
     with_limits(Limits { transactional_id_retention_ms: 5_000, ..limits() }, &[], async |node| {
         node.idempotent("t", 900, 0).await;
