@@ -69,6 +69,13 @@ fn payloads_are_sent_shared_and_only_small_ones_are_copied_on_receipt() {
 }
 
 #[test]
+fn a_frame_holds_a_snapshot_of_the_most_offsets_and_transactional_ids() {
+    let mut header = BytesMut::from(&frame::keepalive()[..]);
+    header[..4].copy_from_slice(&((32u32 + 16 + 1) << 20).to_le_bytes());
+    assert!(matches!(frame::next(&mut header), Ok(Next::NeedMore(_))));
+}
+
+#[test]
 fn a_payload_pins_only_a_buffer_that_its_frame_fills() {
     for (bytes, capacity, is_shared) in
         [(4_200, 64, false), (30_000, 64, false), (60_000, 64, true), (70_000, 128, false)]

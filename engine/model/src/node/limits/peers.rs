@@ -5,8 +5,8 @@ use super::{BATCH_BYTES_HARD_MAX, OFFSETS_BYTES_MAX};
 /// The largest Raft message: the largest batch with its headers, or an append of several smaller entries.
 pub const PEER_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_HARD_MAX + 64 * 1024;
 /// The largest frame between nodes: one such message and the others in its frame, or a snapshot of all
-/// committed offsets.
-pub const PEER_FRAME_BYTES_MAX: usize = OFFSETS_BYTES_MAX as usize + 2 * 1024 * 1024;
+/// committed offsets with the transactional ids, which get half as many bytes.
+pub const PEER_FRAME_BYTES_MAX: usize = OFFSETS_BYTES_MAX as usize / 2 * 3 + 2 * 1024 * 1024;
 /// Raft appends are grouped into one frame up to this size. A heartbeat waits for at most one such frame: 20
 /// ms at 100 Mbit/s.
 pub const PEER_FRAME_BYTES: usize = 256 * 1024;
