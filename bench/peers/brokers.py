@@ -110,6 +110,8 @@ class Kafka(Brokers):
 
 
 class Flumen(Brokers):
+    log_level = "warn"
+
     def first_cpu(self) -> int:
         """The CPU of the first node's first core: a node's only partition lies there."""
         threads = Path(f"/proc/{self.processes[0].pid}/task").iterdir()
@@ -121,7 +123,7 @@ class Flumen(Brokers):
         peers, kafkas = free[:nodes], free[nodes:]
         form = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(peers, 1))
         for number, peer in enumerate(peers, 1):
-            command = [binary, "start", "--data", f"{directory}/{number}", "--log-level", "warn", *flags]
+            command = [binary, "start", "--data", f"{directory}/{number}", "--log-level", self.log_level, *flags]
             command += ["--native", "127.0.0.1:0", "--kafka", f"127.0.0.1:{kafkas[number - 1]}"]
             if nodes > 1:
                 # Idle cores that spin would take the processors from the other nodes.
