@@ -21,6 +21,13 @@ tests:
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenNoLeader",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
   - interval: 1m
     input_series:
+      - {series: 'flumen_partitions_by_status{status="under_replicated"}', values: 1x440}
+      - {series: 'flumen_partitions_by_status{status="under_min_isr"}', values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenWritesRejected"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenWritesRejected",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
       - {series: 'flumen_partitions_corrupt', values: 0x40 1x400}
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenDamage"}'}

@@ -17,6 +17,11 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has partitions without a leader: flumen cluster status"}
+      - alert: FlumenWritesRejected
+        expr: sum by (job) (flumen_partitions_by_status{status=~"under_min_isr|not_committing"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Partitions reject writes because too few replicas are in sync: flumen cluster status"}
       - alert: FlumenDamage
         # Data corruption. The alert keeps its name because Alertmanager routes may match on it.
         expr: flumen_partitions_corrupt > 0

@@ -7,6 +7,7 @@ mod disk_trend;
 pub use clients::{Client, ClientTraffic};
 pub(crate) use disk_trend::DiskTrend;
 
+use crate::health::StatusCounts;
 use bytes::Bytes;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::latency::LatencyHistogram;
@@ -165,6 +166,8 @@ pub struct TopicActivity {
     pub partitions: usize,
     /// The partitions that are served here.
     pub available: usize,
+    /// Their statuses. Release 0.1.1 reports none.
+    pub statuses: StatusCounts,
     /// Their size.
     pub bytes: u64,
     /// The offsets from their log starts to their high watermarks.
@@ -182,6 +185,7 @@ impl TopicActivity {
     pub fn add(&mut self, other: &TopicActivity) {
         self.partitions = self.partitions.max(other.partitions);
         self.available += other.available;
+        self.statuses.merge(&other.statuses);
         self.bytes += other.bytes;
         self.records += other.records;
         self.disk_bytes += other.disk_bytes;

@@ -10,6 +10,7 @@ mod compacted_chunk;
 pub mod compaction;
 pub mod controller;
 pub mod group_coordinator;
+pub mod health;
 mod leadership;
 pub mod metrics;
 pub mod oneshot;

@@ -7,6 +7,7 @@ mod compaction;
 mod conditional;
 mod errors;
 mod expiry;
+mod health;
 mod invariants;
 mod load;
 mod memory_acks;

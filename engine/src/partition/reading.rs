@@ -113,7 +113,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Whether another replica may be the leader. A corrupt sole replica still serves its intact records.
-    fn is_follower(&self) -> bool {
+    pub(super) fn is_follower(&self) -> bool {
         self.role.get() == Role::Follower && !is_sole_replica(&self.log)
     }
 

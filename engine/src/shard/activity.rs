@@ -3,6 +3,7 @@
 use super::Shard;
 use super::status::SCAN_PARTITIONS;
 use crate::activity::*;
+use crate::health::PartitionStatus;
 use crate::metadata::Topic;
 use crate::table::RaftGroupTable;
 use flumen_io::local::ScanPacer;
@@ -145,8 +146,12 @@ impl<B: IoBackend> Shard<B> {
                 if let Some(partition) = self.partitions.borrow().get(&placed.raft_group) {
                     let bytes = partition.bytes();
                     sum.disk_bytes += bytes;
-                    if partition.is_serving() {
+                    let status = partition.status(placed, self.log.is_full());
+                    if status != PartitionStatus::Unavailable {
                         sum.available += 1;
+                        sum.statuses.add(status, 1);
+                    }
+                    if status != PartitionStatus::Unavailable || partition.is_serving() {
                         sum.bytes += bytes;
                         sum.records += partition.high_watermark().0.saturating_sub(partition.log_start().0);
                     }

@@ -17,8 +17,24 @@ const GROWTH = number("Disk growth", (row) => row.growth_bytes_per_second, rate)
 const CLIENT = text("Client id", (row) => row.client_id || "–");
 const ADDRESS = text("Address", (row) => row.address);
 const SLOWEST = text("Slowest stage", (row) => STAGES[row.latency.slowest] ?? "–");
-const HEALTH = number("Health", (row) => row.partitions_unavailable,
-  (down) => (down > 0 ? badge("bad", `${count(down)} unavailable`) : badge("good", "healthy")));
+
+/** The tone and the text of each partition status, from the best to the worst. */
+const STATUSES = {
+  healthy: ["good", "healthy"],
+  reassigning: ["warn", "reassigning"],
+  unknown: ["warn", "unknown"],
+  under_replicated: ["warn", "under-replicated"],
+  queue_full: ["bad", "queue full"],
+  under_min_isr: ["bad", "under min ISR"],
+  not_committing: ["bad", "not committing"],
+  full: ["bad", "disk full"],
+  corrupt: ["bad", "corrupt"],
+  unavailable: ["bad", "unavailable"],
+};
+const HEALTH = number("Health", (row) => Object.keys(STATUSES).indexOf(row.status), (rank, row) => {
+  const [tone, name] = STATUSES[row.status];
+  return badge(tone, rank > 0 ? `${count(row.partitions_by_status[row.status])} ${name}` : name);
+});
 
 /** A sum that leaves partitions out is unknown. */
 const whole = (value) => (row) => (row.partitions_unavailable > 0 ? null : value(row));
@@ -57,11 +73,13 @@ function nodeTable({ nodes, status }) {
 }
 
 export function overview(view, data) {
-  const { problems, warnings, status, history } = data;
+  const { problems, warnings, status, history, degraded } = data;
+  const isFailing = status.unavailable > 0 || degraded.some((row) => STATUSES[row.status][0] === "bad");
   const now = history.at(-1);
   const series = { In: IN.value, Out: OUT.value };
   return [
-    problems.length > 0 ? banner(status.unavailable > 0 ? "bad" : "warn", "The cluster needs attention", problems) : banner("good", "The cluster is healthy"),
+    problems.length + degraded.length > 0 ? banner(isFailing ? "bad" : "warn", "The cluster needs attention", problems) : banner("good", "The cluster is healthy"),
+    degraded.length > 0 && card("Least healthy topics", table([TOPIC, HEALTH], degraded)),
     warnings.length > 0 && banner("warn", "Warnings", warnings),
     tiles(
       ["Nodes", `${data.nodes.length - data.nodes_missing.length} of ${data.nodes.length}`, "reporting"],
@@ -90,9 +108,11 @@ export function topic(view, data) {
   const { load, partitions, settings } = data;
   const fields = [
     text("Partition", (row) => row.partition),
-    text("Health", (row) => row.health, (health) => badge({ healthy: "good", reassigning: "warn" }[health] ?? "bad", health)),
+    text("Health", (row) => STATUSES[row.health][1], (_, row) => badge(...STATUSES[row.health])),
     number("Leader", (row) => row.leader),
-    number("Replicas", (row) => row.replicas.join(", "), String),
+    number("Replicas", (row) => row.replicas.join(", "),
+      (_, row) => row.replicas.map((node, index) => [index > 0 && ", ", row.offline?.includes(node) ? badge("bad", `${node} offline`) : node])),
+    number("ISR", (row) => row.isr?.join(", ") ?? "–", String),
     number("Log start", (row) => row.log_start),
     number("High watermark", (row) => row.high_watermark),
     SIZE,

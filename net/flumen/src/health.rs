@@ -2,13 +2,16 @@
 //! counts as down.
 
 pub(crate) mod limits;
+pub(crate) mod partitions;
 pub(crate) mod snapshot;
 pub(crate) mod warnings;
 
-use crate::print::units::counted;
+use crate::print::units::{counted, names};
+use flumen_engine::health::PartitionStatus;
 use flumen_model::{Code, Error, NodeId, Result};
 use serde::Serialize;
-use snapshot::{Cluster, Connect, Node, total, view};
+use serde_json::Value;
+use snapshot::{Cluster, Connect, Node, number, strings, total, view};
 
 /// A condition that makes the cluster unhealthy until it passes or is repaired.
 #[derive(Debug)]
@@ -56,7 +59,7 @@ pub(crate) fn check(address: &str, check_kind: Check, connect: &Connect<'_>) -> 
 }
 
 /// A standalone node as a cluster of one.
-pub(crate) fn standalone_node(shards: Vec<serde_json::Value>) -> Cluster {
+pub(crate) fn standalone_node(shards: Vec<Value>) -> Cluster {
     let id = u64::from(NodeId::FIRST.0);
     let unavailable_if_node_fails = [(id.to_string(), total(&shards, "/partitions"))].into();
     let mut node = Node { node: id, votes: true, ..Node::default() };
@@ -113,8 +116,9 @@ impl Cluster {
             }),
             (self.controller.is_some() && self.coordinator.is_none())
                 .then(|| "no group coordinator is known".to_owned()),
-            (unavailable > 0)
-                .then(|| format!("no reachable node serves {}", counted(unavailable, "partition"))),
+            (unavailable > 0).then(|| {
+                format!("no reachable node serves {}", named_partitions(&self.without_leader, unavailable))
+            }),
             (self.reassigning > 0).then(|| format!("reassigning {}", counted(self.reassigning, "partition"))),
         ];
         let general =
@@ -129,10 +133,40 @@ impl Cluster {
             node.problems(self.controller.is_some()).into_iter().map(problem)
         });
         let limits = self.nodes.iter().flat_map(|node| &node.shards).flat_map(limits::problems);
-        general
-            .chain(of_nodes)
-            .chain(limits.map(|text| Problem { node: None, text, allows_restarts: true }))
-            .collect()
+        let mut problems = Vec::from_iter(general.chain(of_nodes).chain(limits.map(|text| Problem {
+            node: None,
+            text,
+            allows_restarts: true,
+        })));
+        // These follow from the problems above, and must not forbid the restart of the node that causes them.
+        let node = problems.first().and_then(|cause| cause.node);
+        let shards = Vec::from_iter(self.nodes.iter().flat_map(|node| &node.shards));
+        problems.extend(replication_problems(&shards).into_iter().map(|text| Problem { node, text }));
+        problems
+    }
+}
+
+/// The effects of missing replicas on the partitions that some shards lead.
+pub(crate) fn replication_problems(shards: &[&Value]) -> Vec<String> {
+    let effects = [
+        (PartitionStatus::NotCommitting, "too few followers store records, so writes fail in"),
+        (PartitionStatus::UnderMinIsr, "the ISR is below min.insync.replicas, so acks=all fails in"),
+        (PartitionStatus::UnderReplicated, "a replica is outside the ISR in"),
+    ];
+    let problem = |(status, effect): (PartitionStatus, &str)| {
+        let lists = shards.iter().map(|shard| &shard["cluster"]["degraded"][status.name()]);
+        let count = lists.clone().map(|list| number(list, "/count")).sum();
+        let mut first = Vec::from_iter(lists.flat_map(|list| strings(&list["partitions"])));
+        first.sort();
+        (count > 0).then(|| format!("{effect} {}", named_partitions(&first, count)))
+    };
+    effects.into_iter().filter_map(problem).collect()
+}
+
+fn named_partitions(first: &[String], count: u64) -> String {
+    match &first[..first.len().min(count as usize)] {
+        [] => counted(count, "partition"),
+        first => format!("{}: {}", counted(count, "partition"), names(first, count)),
     }
 }
 

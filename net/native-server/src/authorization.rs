@@ -26,6 +26,7 @@ impl<B: IoBackend> Connection<B> {
             R::Metadata(_)
             | R::Routes(_)
             | R::Describe(_)
+            | R::DescribeHealth(_)
             | R::DescribeQueues(_)
             | R::ListSubscriptions(_)
             | R::ListTransactions(_) => Ok(()),

@@ -2,25 +2,17 @@
 //! report an error for each one that does not respond.
 
 use crate::connection::Connection;
-use crate::forward::ShardAddress;
+use crate::fan_out::Calls;
 use flumen_engine::metadata::Partition;
 use flumen_io::IoBackend;
-use flumen_io::local::timeout;
 use flumen_model::node::topic::check_name;
-use flumen_model::{Code, Error, NodeId, PartitionNumber, RaftGroupId, Result};
-use flumen_rpc::{Compact, DescribeCompaction, Request};
+use flumen_model::{Code, Error, PartitionNumber, Result};
+use flumen_rpc::{Compact, DescribeCompaction};
 use flumen_wire::node::{
     COMPACTION_PARTITIONS_MAX, CompactReply, CompactRequest, CompactionTarget, DescribeCompactionReply,
     DescribeCompactionRequest, ReplicaCompaction,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// A node that takes longer to respond counts as unreachable.
-const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The partitions to ask each shard about.
-type Calls = BTreeMap<ShardAddress, Vec<(PartitionNumber, RaftGroupId)>>;
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) async fn compact(&self, request: &CompactRequest) -> Result<CompactReply> {
@@ -60,15 +52,6 @@ impl<B: IoBackend> Connection<B> {
         Ok(DescribeCompactionReply { replicas: responses.into_iter().map(replica).collect() })
     }
 
-    fn leader_of(&self, partition: &Partition) -> Result<ShardAddress> {
-        match self.router.is_alone() {
-            true => Ok((self.shard.node(), partition.shard())),
-            false => {
-                self.remote_leader(partition.raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id())))
-            }
-        }
-    }
-
     /// The named partitions of a compacted topic, each once.
     fn compacted_partitions(&self, name: &str, numbers: &[PartitionNumber]) -> Result<Vec<Partition>> {
         if numbers.len() > COMPACTION_PARTITIONS_MAX {
@@ -91,37 +74,6 @@ impl<B: IoBackend> Connection<B> {
             topic.partition(number).cloned().ok_or_else(unknown)
         };
         numbers.iter().collect::<BTreeSet<_>>().into_iter().map(partition).collect()
-    }
-
-    /// Calls all shards at once, and returns each result with its partition and node.
-    async fn call_shards<T, R: Request<Response = Vec<Result<T>>>>(
-        &self,
-        calls: Calls,
-        request: fn(Vec<RaftGroupId>) -> R,
-    ) -> Vec<(PartitionNumber, NodeId, Result<T>)> {
-        let (backend, view) = (self.shard.backend(), self.shard.view());
-        let is_offline = |node| node != self.shard.node() && view.node(node).is_none_or(|node| node.offline);
-        let send = |((node, shard), partitions): (ShardAddress, Vec<(PartitionNumber, RaftGroupId)>)| {
-            let request = request(partitions.iter().map(|(_, raft_group)| *raft_group).collect());
-            (node, partitions, (!is_offline(node)).then(|| self.router.call_node(node, shard, request)))
-        };
-        let sent: Vec<_> = calls.into_iter().map(send).collect();
-        let (until, mut results) = (backend.now().plus(NODE_TIMEOUT), Vec::new());
-        for (node, partitions, call) in sent {
-            let silent = |what| Err(Error::new(Code::NotReady, format!("node {node} {what}")));
-            let response = match call {
-                Some(call) => timeout(backend, until.since(backend.now()), call)
-                    .await
-                    .unwrap_or_else(|_| silent("does not respond")),
-                None => silent("is offline"),
-            };
-            let each =
-                response.unwrap_or_else(|error| partitions.iter().map(|_| Err(error.clone())).collect());
-            results.extend(
-                partitions.into_iter().zip(each).map(|((partition, _), result)| (partition, node, result)),
-            );
-        }
-        results
     }
 }
 

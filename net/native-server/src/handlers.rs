@@ -128,7 +128,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<UnsubscribeRequest>(correlation, &Empty))
             }
             AnyRequest::Status(_) => {
-                let json = crate::status::status_json(&self.shard);
+                let json = crate::status::status_json(&self.shard, &self.router);
                 Ok(reply::<StatusRequest>(correlation, &StatusReply { json }))
             }
             _ => return None,
@@ -208,6 +208,9 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Describe(request) => {
                 Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
+            }
+            AnyRequest::DescribeHealth(request) => {
+                Ok(reply::<node::DescribeHealthRequest>(correlation, &self.describe_health(request).await?))
             }
             AnyRequest::Activity(request) => {
                 Ok(reply::<ActivityRequest>(correlation, &self.activity_page(request.from).await))

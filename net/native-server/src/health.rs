@@ -2,18 +2,21 @@
 //! partitions that it leads and the replicas that lag. Shard 0 adds the members and the effect of losing one
 //! more node.
 
+use flumen_engine::health::PartitionStatus;
 use flumen_engine::metadata::{Address, MetadataView, Node, Topic};
 use flumen_engine::{Feature, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{NodeId, RaftGroupId};
+use flumen_rpc::Router;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The maximum number of topic names in a list.
 const TOPICS_NAMED_MAX: usize = 100;
+const PARTITIONS_NAMED_MAX: usize = 5;
 
 /// Adds the health keys to a shard's status.
-pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
+pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router: &Router<B>) {
     let view = shard.view();
     status["node_id"] = shard.node().0.into();
     status["partitions_damaged"] =
@@ -33,7 +36,40 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
     }
     if view.is_cluster() {
         status["cluster"] = cluster_status(shard, &view);
+        status["cluster"]["degraded"] = degraded(shard, &view);
+        if shard.controller().is_some() {
+            status["cluster"]["whole"]["without_leader"] = without_leader(router, &view);
+        }
     }
+}
+
+/// By status: the number of the partitions served here that are not healthy, and the first of their names.
+fn degraded<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
+    let mut found = BTreeMap::<_, (usize, Vec<String>)>::new();
+    for partition in shard.partitions().iter().filter(|one| one.is_serving()) {
+        let Some((topic, placed)) = view.partition(partition.raft_group()) else { continue };
+        let status = partition.status(placed, shard.log().is_full());
+        if !matches!(status, PartitionStatus::Healthy | PartitionStatus::Unavailable) {
+            let (count, names) = found.entry(status.name()).or_default();
+            names
+                .extend((*count < PARTITIONS_NAMED_MAX).then(|| format!("{}/{}", topic.name, placed.number)));
+            *count += 1;
+        }
+    }
+    found
+        .into_iter()
+        .map(|(status, (count, names))| (status, json!({ "count": count, "partitions": names })))
+        .collect()
+}
+
+/// The first partitions for which this node knows no online leader.
+fn without_leader<B: IoBackend>(router: &Router<B>, view: &MetadataView) -> Value {
+    let all = view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+    let leader = |raft_group| view.node(router.leader_of(view, raft_group)?.0);
+    all.filter(|(_, one)| leader(one.raft_group).is_none_or(|node| node.offline))
+        .take(PARTITIONS_NAMED_MAX)
+        .map(|(topic, one)| format!("{}/{}", topic.name, one.number))
+        .collect()
 }
 
 /// The smallest replica count among the topic's partitions.

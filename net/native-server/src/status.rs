@@ -2,9 +2,10 @@
 
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
+use flumen_rpc::Router;
 
 /// A shard's status as a JSON object.
-pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
+pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>, router: &Router<B>) -> String {
     let log = shard.log();
     let journal = log.journal();
     let stats = log.stats();
@@ -42,6 +43,6 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
         status["coordinator_limits"][limit.name] =
             serde_json::json!({ "used": limit.used, "max": limit.max, "reached": limit.is_reached });
     }
-    crate::health::add_to(&mut status, shard);
+    crate::health::add_to(&mut status, shard, router);
     status.to_string()
 }

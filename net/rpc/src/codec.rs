@@ -197,6 +197,7 @@ kinds! {
     49 JoinTransaction;
     50 WriteMarkers;
     51 OpenTransactions;
+    52 DescribeHealth;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

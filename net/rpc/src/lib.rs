@@ -16,6 +16,7 @@ mod fetch;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod handler;
+mod health;
 mod isr;
 mod leaders;
 mod leadership_updates;
@@ -34,6 +35,7 @@ pub use compaction::{Compact, DescribeCompaction};
 pub use drive::{DescribeDrive, DriveReport};
 pub use fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline, single_result};
 pub use handler::{AppendOutcome, PendingResponse, RequestHandler};
+pub use health::DescribeHealth;
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, UpdateSource};
 pub use leadership_updates::{NodeLeaderships, PollLeaderships};

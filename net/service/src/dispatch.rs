@@ -49,6 +49,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 Producers => producers,
                 TransferLeadership => transfer_leadership,
                 DescribePartitions => describe,
+                DescribeHealth => describe_health,
                 FetchSnapshot => fetch_snapshot,
                 MissingRecords => missing_records,
                 CompactedRecords => compacted_records,

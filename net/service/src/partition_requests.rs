@@ -2,16 +2,18 @@
 
 use crate::ShardService;
 use bytes::Bytes;
+use flumen_engine::health::HealthReport;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::shard::CommittedRecords;
 use flumen_engine::{CompactedChunk, Records, groups};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
-use flumen_model::{Offset, Result, UnixMillis};
+use flumen_model::{Code, Offset, Result, UnixMillis};
 use flumen_rpc::{
-    CommittedEnds, CompactedRecords, DeleteRecords, DescribePartitions, DiskBytes, ElectPreferred, EpochEnds,
-    EpochsAt, FetchSnapshot, ForceReconfigure, LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime,
-    OutOfSync, OutOfSyncReport, PartitionDescription, PollLeaderships, Producers, TransferLeadership,
+    CommittedEnds, CompactedRecords, DeleteRecords, DescribeHealth, DescribePartitions, DiskBytes,
+    ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot, ForceReconfigure, LeaderEpochs, MissingRecords,
+    NodeLeaderships, OffsetsByTime, OutOfSync, OutOfSyncReport, PartitionDescription, PollLeaderships,
+    Producers, TransferLeadership,
 };
 use std::rc::Rc;
 
@@ -125,6 +127,20 @@ impl<B: IoBackend> ShardService<B> {
             })
         };
         Ok(request.0.into_iter().map(describe).collect())
+    }
+
+    pub(crate) async fn describe_health(
+        self: Rc<Self>,
+        request: DescribeHealth,
+    ) -> Result<Vec<Result<HealthReport>>> {
+        let (shard, view) = (&self.shard, self.shard.view());
+        self.each(request.0, async |raft_group| {
+            let deleted =
+                || shard.partition_name(raft_group).error(Code::UnknownTopic, "the topic was deleted");
+            let (_, placed) = view.partition(raft_group).ok_or_else(deleted)?;
+            Ok(shard.partition(raft_group)?.health(placed, shard.log().is_full(), shard.node()))
+        })
+        .await
     }
 
     pub(crate) async fn fetch_snapshot(self: Rc<Self>, request: FetchSnapshot) -> Result<Bytes> {

@@ -12,6 +12,7 @@ mod fields;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzz_targets;
+mod health;
 mod hello;
 mod inspect;
 mod kind;

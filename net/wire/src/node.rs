@@ -10,6 +10,7 @@ use flumen_model::{Error, Offset, RaftGroupId, Result};
 
 pub use crate::compaction::*;
 pub use crate::conditional::*;
+pub use crate::health::*;
 pub use crate::operations::*;
 pub use crate::security::*;
 pub use crate::transactions::*;
@@ -27,6 +28,8 @@ pub const FEATURE_TRANSACTIONS: u64 = 8;
 pub const FEATURE_OPERATIONS: u64 = 16;
 /// The feature bit of a node that accepts a Produce request with an expected offset.
 pub const FEATURE_CONDITIONAL_APPEND: u64 = 32;
+/// The feature bit of a node that knows DescribeHealth and AssignedTopics.
+pub const FEATURE_HEALTH: u64 = 64;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -34,6 +37,7 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_COMPACTED
     | FEATURE_TRANSACTIONS
     | FEATURE_OPERATIONS
+    | FEATURE_HEALTH
     | FEATURE_CONDITIONAL_APPEND;
 
 kinds! {
@@ -88,6 +92,8 @@ kinds! {
         Activity = 59, ActivityRequest => ActivityReply, Answered, Any, since 1;
         /// Changes live settings.
         ChangeSettings = 60, ChangeSettingsRequest => Empty, Answered, Any, since 1;
+        /// Returns the status and the ISR of partitions.
+        DescribeHealth = 61, DescribeHealthRequest => DescribeHealthReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

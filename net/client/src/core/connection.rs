@@ -122,7 +122,11 @@ impl Connection {
         now: Moment,
     ) -> Result<Connection> {
         let hello = HelloRequest {
-            features: hello.features | FEATURE_SECURITY | FEATURE_TRANSACTIONS | node::FEATURE_OPERATIONS,
+            features: hello.features
+                | FEATURE_SECURITY
+                | FEATURE_TRANSACTIONS
+                | node::FEATURE_OPERATIONS
+                | node::FEATURE_HEALTH,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

@@ -184,10 +184,7 @@ impl Cluster {
                 self.unfinalized.join(", ")
             ));
         }
-        if !self.topics_with_one_replica.is_empty() {
-            let topics = units::names(&self.topics_with_one_replica, self.topics_with_one_replica_count);
-            lines.push(format!("topics with a replication factor of 1: {topics}"));
-        }
+        lines.extend(self.single_replica_warning());
         lines.into_iter().map(|line| line + "\n").collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::cluster::findings;
 use super::node_client::NodeClient;
-use crate::health::{limits, snapshot, warnings};
+use crate::health::{self, limits, snapshot, warnings};
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
@@ -64,7 +64,13 @@ fn problems(shards: &[Value]) -> Vec<String> {
     let lacks_controller = !view.is_null() && view["controller"].is_null();
     let controller =
         lacks_controller.then(|| "no contact with a controller; see `flumen cluster status`".to_owned());
-    controller.into_iter().chain(counts).chain(shards.iter().flat_map(limits::problems)).collect()
+    let replication = health::replication_problems(&Vec::from_iter(shards));
+    controller
+        .into_iter()
+        .chain(counts)
+        .chain(shards.iter().flat_map(limits::problems))
+        .chain(replication)
+        .collect()
 }
 
 /// The status of every shard of the node.

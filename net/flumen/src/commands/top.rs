@@ -108,6 +108,7 @@ fn screen(overview: &Overview, height: usize, name_width: usize) -> String {
         ("ERR/S", Right),
         ("SIZE", Right),
         ("GROWTH/S", Right),
+        ("STATE", Left),
     ]);
     for topic in overview.topics.iter().take((rows / 2).max(rows.saturating_sub(overview.clients.len()))) {
         let (rate, growth) = (topic.per_second, topic.growth_bytes_per_second);
@@ -119,6 +120,7 @@ fn screen(overview: &Overview, height: usize, name_width: usize) -> String {
             count(rate.errors),
             units::if_known(topic.partitions_unavailable == 0, bytes(topic.bytes)),
             format!("{}{}", if growth < 0 { "-" } else { "" }, bytes(growth.unsigned_abs())),
+            topic.status.name().to_owned(),
         ]);
     }
     format!(

@@ -10,10 +10,12 @@ use super::admin_operations;
 use super::node_client::{self, NodeClient};
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
+use crate::health::partitions::{PartitionView, PartitionViews};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
 use compaction_state::{Replica, State};
 use flumen_client::Servers;
+use flumen_engine::health::{PartitionStatus, StatusCounts};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
 use flumen_model::node::topic::{
@@ -22,8 +24,8 @@ use flumen_model::node::topic::{
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest, ListOffsetsRequest,
-    OffsetOf, PartitionDescription, PartitionMetadata, PartitionReplicas, PartitionState, ReplicasRequest,
-    TopicMetadata, TrimRequest,
+    OffsetOf, PartitionDescription, PartitionMetadata, PartitionReplicas, ReplicasRequest, TopicMetadata,
+    TrimRequest,
 };
 use serde::{Serialize, Serializer};
 
@@ -37,6 +39,8 @@ struct TopicSummary {
     bytes: u64,
     #[serde(flatten)]
     health: Health,
+    status: PartitionStatus,
+    partitions_by_status: StatusCounts,
     /// Partitions that `records` and `bytes` leave out.
     partitions_unavailable: usize,
     #[serde(skip)]
@@ -82,6 +86,8 @@ struct Partition {
     bytes: u64,
     #[serde(flatten)]
     health: Health,
+    #[serde(flatten)]
+    view: PartitionView,
     #[serde(flatten, serialize_with = "json_keys::corrupt_from")]
     corrupt_from: Option<u64>,
     /// The first record whose timestamp is more than an hour ahead of this machine's clock.
@@ -266,24 +272,27 @@ fn trim(node_client: &mut NodeClient, args: &TrimTopic, output: OutputFormat) ->
 
 fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
     let topics = node_client.topics()?;
-    let states = node_client.describe(topics.iter().flat_map(|topic| &topic.partitions))?;
+    let views = PartitionViews::fetch(node_client, &topics)?;
     let listed = |topic: TopicMetadata| {
-        let states: Vec<&PartitionDescription> =
-            topic.partitions.iter().filter_map(|partition| states.get(&partition.group)).collect();
+        let views = Vec::from_iter(topic.partitions.iter().map(|partition| views.of(partition.group)));
+        let described = || views.iter().filter_map(|view| view.description.as_ref());
+        let mut statuses = StatusCounts::default();
+        views.iter().for_each(|view| statuses.add(view.status, 1));
         TopicSummary {
             is_compacted: is_compacted(&topic),
             name: topic.name,
             id: topic.id.to_string(),
-            partitions: topic.partitions.len(),
-            records: states.iter().map(|state| records(state)).sum(),
-            bytes: states.iter().map(|state| state.bytes).sum(),
-            health: states
+            partitions: views.len(),
+            records: described().map(records).sum(),
+            bytes: described().map(|state| state.bytes).sum(),
+            health: views
                 .iter()
-                .map(|state| Health::of(state))
+                .map(|view| Health::of(view.status))
                 .find(|health| *health != Health::Healthy)
                 .unwrap_or(Health::Healthy),
-            partitions_unavailable: topic.partitions.len()
-                - states.iter().filter(|state| state.error.is_none()).count(),
+            status: statuses.worst(),
+            partitions_by_status: statuses,
+            partitions_unavailable: views.len() - described().count(),
         }
     };
     let list = List { topics: topics.into_iter().map(listed).collect() };
@@ -304,7 +313,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
                     record_count(topic.records, topic.bytes, topic.is_compacted),
                 ),
                 units::if_known(topic.partitions_unavailable == 0, units::bytes(topic.bytes)),
-                topic.health.text().to_owned(),
+                status_text(topic.status).to_owned(),
             ]);
         }
         table.to_string()
@@ -328,14 +337,14 @@ fn describe(node_client: &mut NodeClient, name: Option<&String>, output: OutputF
 }
 
 fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicDetails> {
-    let states = node_client.describe(&topic.partitions)?;
+    let views = PartitionViews::fetch(node_client, std::slice::from_ref(topic))?;
     let placement = node_client
         .call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?
         .map(|reply| reply.partitions)
         .unwrap_or_default();
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for (number, partition) in topic.partitions.iter().enumerate() {
-        let mut shown = Partition::of(number as u32, partition, states.get(&partition.group));
+        let mut shown = Partition::of(number as u32, partition, views.of(partition.group));
         shown.placement = placement.get(number).map(Placement::of);
         if shown.records > 0 {
             let of = OffsetOf::Time(UnixMillis(node_client::now().0 + FUTURE_TIMESTAMP_MS));
@@ -394,7 +403,7 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
     defaults.filter_map(setting).collect()
 }
 
-/// The health of a partition, or of a topic's first partition that is not healthy.
+/// The values of the JSON keys `state` and `health`, which are older than `status` and ignore the followers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Health {
     Healthy,
@@ -406,12 +415,12 @@ enum Health {
 }
 
 impl Health {
-    fn of(description: &PartitionDescription) -> Health {
-        match (description.error, description.state) {
-            (Some(_), _) => Health::Unavailable,
-            (None, PartitionState::Healthy) => Health::Healthy,
-            (None, PartitionState::Damaged) => Health::Corrupt,
-            (None, PartitionState::Full) => Health::Full,
+    fn of(status: PartitionStatus) -> Health {
+        match status {
+            PartitionStatus::Unavailable => Health::Unavailable,
+            PartitionStatus::Corrupt => Health::Corrupt,
+            PartitionStatus::Full => Health::Full,
+            _ => Health::Healthy,
         }
     }
 
@@ -427,9 +436,13 @@ impl Health {
     fn released_name(self) -> &'static str {
         if self == Health::Corrupt { "damaged" } else { self.name() }
     }
+}
 
-    fn text(self) -> &'static str {
-        label(self.name(), self.released_name())
+fn status_text(status: PartitionStatus) -> &'static str {
+    match status {
+        PartitionStatus::Corrupt => label("corrupt", "damaged"),
+        PartitionStatus::Reassigning => label("reassigning", "healthy"),
+        status => status.name(),
     }
 }
 
@@ -450,7 +463,8 @@ fn record_count(offsets: u64, bytes: u64, is_compacted: bool) -> String {
 }
 
 impl Partition {
-    fn of(number: u32, partition: &PartitionMetadata, state: Option<&PartitionDescription>) -> Partition {
+    fn of(number: u32, partition: &PartitionMetadata, view: PartitionView) -> Partition {
+        let state = view.description.as_ref();
         Partition {
             partition: number,
             raft_group: partition.group.0,
@@ -460,12 +474,30 @@ impl Partition {
             high_watermark: state.map_or(0, |state| state.high_watermark.0),
             records: state.map_or(0, records),
             bytes: state.map_or(0, |state| state.bytes),
-            health: state.map_or(Health::Unavailable, Health::of),
+            health: Health::of(view.status),
             corrupt_from: state.and_then(|state| state.damaged_from).map(|offset| offset.0),
             future_offset: None,
             future_timestamp_ms: None,
             placement: None,
+            view,
         }
+    }
+
+    fn state_text(&self) -> String {
+        let mut text = status_text(self.view.status).to_owned();
+        if let Some(offset) = self.corrupt_from {
+            return format!("{text} from offset {offset}");
+        }
+        let Some(placement) = &self.placement else { return text };
+        text += &placement.text();
+        // The piped row of a healthy partition stays as it was released.
+        if label(true, self.view.status > PartitionStatus::Reassigning) {
+            for (title, nodes) in [("ISR", &self.view.isr), ("offline", &self.view.offline_replicas)] {
+                let nodes = Vec::from_iter(nodes.iter().flatten().map(u32::to_string));
+                text.extend((!nodes.is_empty()).then(|| format!(", {title} {}", nodes.join(","))));
+            }
+        }
+        text
     }
 }
 
@@ -506,13 +538,7 @@ impl TopicDetails {
                 known(partition.high_watermark.to_string()),
                 known(record_count(partition.records, partition.bytes, self.compaction.is_some())),
                 known(units::bytes(partition.bytes)),
-                match partition.corrupt_from {
-                    Some(offset) => format!("{} from offset {offset}", Health::Corrupt.text()),
-                    None => {
-                        partition.health.text().to_owned()
-                            + &partition.placement.as_ref().map(Placement::text).unwrap_or_default()
-                    }
-                },
+                partition.state_text(),
             ]);
         }
         let compaction =

@@ -33,6 +33,9 @@ pub(crate) struct Cluster {
     pub(crate) stopped: u64,
     /// Partitions that no responding node serves: the stopped ones, and those led by an unreachable node.
     pub(crate) unavailable: u64,
+    /// The names of the first of them.
+    #[serde(skip)]
+    pub(crate) without_leader: Vec<String>,
     /// By node: the partitions that would lose their majority if it failed now.
     #[serde(flatten, serialize_with = "json_keys::unavailable_if_node_fails")]
     pub(crate) unavailable_if_node_fails: BTreeMap<String, u64>,
@@ -210,6 +213,7 @@ impl Cluster {
             coordinator: view["coordinator"].as_u64(),
             nodes: nodes.collect(),
             partitions: number(view, "/partitions"),
+            without_leader: strings(&view["without_leader"]),
             stopped: number(view, "/stopped"),
             unavailable_if_node_fails: by_node("stop_with"),
             at_risk_if_disk_fails: by_node("lost_with"),

@@ -14,6 +14,12 @@ impl Cluster {
     pub(crate) fn warnings(&self) -> Vec<String> {
         of_nodes(&self.nodes.iter().map(|node| &node.shards[..]).collect::<Vec<_>>())
     }
+
+    /// Names the topics that have one replica, if there are any.
+    pub(crate) fn single_replica_warning(&self) -> Option<String> {
+        let topics = names(&self.topics_with_one_replica, self.topics_with_one_replica_count);
+        (!topics.is_empty()).then(|| format!("topics with a replication factor of 1: {topics}"))
+    }
 }
 
 /// The warnings about some nodes, from the status of each node's shards.

@@ -2,6 +2,7 @@
 
 use super::{CLIENT_ID, NodeSample, Sample, ShardSample};
 use flumen_engine::activity::{ClientIdentity, DiskSpace, Latencies, QueueDepth, TopicActivity, Traffic};
+use flumen_engine::health::{PartitionStatus, StatusCounts};
 use flumen_model::node::latency::LatencyHistogram;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -61,6 +62,8 @@ pub(crate) struct TopicRow {
     pub(crate) name: String,
     partitions: usize,
     pub(crate) partitions_unavailable: usize,
+    pub(crate) status: PartitionStatus,
+    partitions_by_status: StatusCounts,
     pub(crate) bytes: u64,
     records: u64,
     disk_bytes: u64,
@@ -151,6 +154,13 @@ impl Overview {
             });
             intervals.extend(interval);
         }
+        // A node of release 0.1.0 serves partitions without reporting its topics.
+        let responding = now.cluster.nodes.iter().filter(|node| !node.shards.is_empty()).count();
+        let unreported = if responding > intervals.len() {
+            PartitionStatus::Unknown
+        } else {
+            PartitionStatus::Unavailable
+        };
         let NodeRow { per_second, latency, .. } = node_row(0, &intervals);
         Overview {
             time_ms: now.time_ms,
@@ -158,7 +168,7 @@ impl Overview {
             per_second,
             latency,
             nodes,
-            topics: topics(&intervals),
+            topics: topics(&intervals, unreported),
             clients: clients(&intervals),
             settings: settings(&intervals),
         }
@@ -211,7 +221,8 @@ fn latency(intervals: &[Interval<'_>]) -> Latency {
     Latency { ack: of(|all| &all.ack), queueing, disk, followers, journal: of(|all| &all.journal), slowest }
 }
 
-fn topics(intervals: &[Interval<'_>]) -> Vec<TopicRow> {
+/// `unreported` is the status of the partitions that no sample includes.
+fn topics(intervals: &[Interval<'_>], unreported: PartitionStatus) -> Vec<TopicRow> {
     let mut sums: BTreeMap<&String, (TopicActivity, i64)> = BTreeMap::new();
     for interval in intervals {
         for (before, now) in interval.shards() {
@@ -224,6 +235,7 @@ fn topics(intervals: &[Interval<'_>]) -> Vec<TopicRow> {
                 sum.add(&TopicActivity {
                     traffic: interval.rates(traffic, topic.traffic),
                     name: String::new(),
+                    statuses: topic.statuses.clone(),
                     ..*topic
                 });
                 *growth += interval.rate(bytes, topic.disk_bytes) as i64
@@ -231,10 +243,16 @@ fn topics(intervals: &[Interval<'_>]) -> Vec<TopicRow> {
             }
         }
     }
+    for (sum, _) in sums.values_mut() {
+        sum.statuses.add_rest(PartitionStatus::Unknown, sum.available);
+        sum.statuses.add_rest(unreported, sum.partitions);
+    }
     let mut rows = Vec::from_iter(sums.into_iter().map(|(name, (sum, growth))| TopicRow {
         name: name.clone(),
         partitions: sum.partitions,
         partitions_unavailable: sum.partitions.saturating_sub(sum.available),
+        status: sum.statuses.worst(),
+        partitions_by_status: sum.statuses,
         bytes: sum.bytes,
         records: sum.records,
         disk_bytes: sum.disk_bytes,

@@ -65,3 +65,15 @@ fn the_slowest_stage_is_that_of_the_intervals_tail() {
     let latency = Overview::between(&sample(1, 0, |load, _, _| earlier(load)), &now).latency;
     assert_eq!((latency.slowest, latency.followers.unwrap().p99_us), (Some("followers"), 28_672));
 }
+
+#[test]
+fn partitions_without_a_reported_status_are_not_healthy() {
+    let status = |json: &str| {
+        let now = sample(1, 0, |_, topic, _| *topic = serde_json::from_str(json).unwrap());
+        Overview::between(&now, &now).topics[0].status.name()
+    };
+    assert_eq!(status(r#"{"partitions":2,"available":2,"statuses":{"healthy":2}}"#), "healthy");
+    assert_eq!(status(r#"{"partitions":2,"available":2}"#), "unknown", "an earlier release");
+    assert_eq!(status(r#"{"partitions":1,"available":1,"statuses":{"new":1}}"#), "unknown", "a later one");
+    assert_eq!(status(r#"{"partitions":2,"available":1,"statuses":{"healthy":1}}"#), "unavailable");
+}

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod groups;
+mod health;
 mod records;
 mod transactions;
 

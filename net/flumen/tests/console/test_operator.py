@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 RATE = r"[\d.]+ [KM]iB/s"
 PAGES = {
     "topics": rf"orders\s+6\s+{RATE}",
-    "topic?name=orders": r"5\s+healthy\s+[123]\s+\d, \d, \d\s+0\s+[1-9]",
+    "topic?name=orders": r"5\s+healthy\s+[123]\s+\d, \d, \d\s+1, 2, 3\s+0\s+[1-9]",
     "records?name=orders": r'c\d+\s+▸ \{"id": \d+',
     "groups": r"archive\s+telemetry\s+0\s+[1-9]",
     "group?name=archive": r"Lag over time\s+● Records [1-9]",
@@ -139,7 +139,13 @@ def test_every_page_answers_while_a_node_hangs_or_is_dead(page, cluster, screens
     page.goto("#overview")
     shows(page, r"node 3 is offline[\s\S]*stops [\d,]+ partitions")
     screenshot("degraded")
-    for address, pattern in (PAGES | {"topic?name=wide": r"No data from node 3[\s\S]*unavailable"}).items():
+    degraded = {
+        "topic?name=wide": r"No data from node 3[\s\S]*unavailable",
+        "topic?name=orders": r"5\s+under-replicated\s+[12]\s.*3 offline.*\s1, 2\s+0\s+[1-9]",
+        "topics": rf"orders\s+6\s+{RATE}.*6 under-replicated",
+        "overview": r"partitions: wide/\d[\s\S]*wide\s+[\d,]+ unavailable[\s\S]*replication factor of 1: wide",
+    }
+    for address, pattern in (PAGES | degraded).items():
         page.goto(f"#{address}")
         shows(page, pattern)
     assert json.loads(cluster.run("--json client list"))["nodes_missing"] == [3]

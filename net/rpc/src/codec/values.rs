@@ -6,6 +6,7 @@ use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
 use crate::drive::{DescribeDrive, DriveReport};
+use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -27,6 +28,7 @@ use flumen_engine::groups::{
     ListConsumerGroups, ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
     SyncGroup, SyncResponse,
 };
+use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
@@ -92,13 +94,13 @@ archived! {
     ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
     Compact, DescribeCompaction,
-    CommittedEnds, DescribeDrive,
+    CommittedEnds, DescribeDrive, DescribeHealth,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
     // Responses.
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
     StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
-    Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>,
+    Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<ReplicaReport>, DriveReport, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
     Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,

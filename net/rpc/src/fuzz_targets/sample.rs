@@ -6,6 +6,7 @@ use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
 use crate::drive::{DescribeDrive, DriveReport};
+use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -28,6 +29,7 @@ use flumen_engine::groups::{
     ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup,
     ShareGroupDescription, ShareHeartbeat, SyncGroup, SyncResponse, TopicOffsets,
 };
+use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
 use flumen_engine::open_transactions::OpenTransaction;
@@ -118,7 +120,7 @@ numbers! { u8 u16 u32 u64 i16 i32 i64 }
 tuples! { (A B) (A B C) }
 wrappers! {
     RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch EpochEnds DeleteRecords
-    LeaderEpochs DiskBytes Producers DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
+    LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
     TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
     ReleaseMarkers OpenTransactions CommittedEnds
@@ -140,6 +142,7 @@ structs! {
     CompactedChunk { records cleaned horizon up_to stored_bytes }
     NodeLeaderships { version partitions }
     OutOfSyncReport { version replicas }
+    HealthReport { status isr }
     ReassignmentProgress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
     ReplicaReport { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
     Acquire { fetch_id raft_groups holder records_max bytes_max wait }

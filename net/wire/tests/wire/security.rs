@@ -80,6 +80,11 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
     (FrameKind::ReleaseMarkers, "0600000000000000", "0000 01"),
     (FrameKind::Activity, "02000000", "0000 05000000 02000000 7b7d"),
     (FrameKind::ChangeSettings, "03000000 01000000 01000000 6b 01000000 76 01000000 01000000 75", "0000"),
+    (
+        FrameKind::DescribeHealth,
+        "01000000 1100000000000000",
+        "0000 01000000 1100000000000000 04000000 66756c6c 01000000 01000000 01000000 03000000",
+    ),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -280,4 +285,11 @@ fn the_messages_for_operators_have_these_bytes() {
         },
         Empty,
     );
+}
+
+#[test]
+fn the_messages_about_health_have_these_bytes() {
+    let (raft_group, isr, offline) = (flumen_model::RaftGroupId(17), vec![NodeId(1)], vec![NodeId(3)]);
+    let partitions = vec![PartitionHealth { raft_group, status: "full".into(), isr, offline }];
+    check(DescribeHealthRequest { raft_groups: vec![raft_group] }, DescribeHealthReply { partitions });
 }

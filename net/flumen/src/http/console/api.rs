@@ -3,12 +3,14 @@
 use super::viewer::Viewer;
 use super::{Console, records};
 use crate::commands::node_client::NodeClient;
+use crate::health::partitions::PartitionViews;
 use crate::http::probe::Probe;
 use flumen_access::Resource::{Cluster, Group, Topic};
+use flumen_engine::health::PartitionStatus;
 use flumen_model::node::topic::check_name;
 use flumen_model::security::Operation::{Describe, DescribeConfigs, Read};
 use flumen_model::{Code, Error, Result};
-use flumen_wire::{MetadataRequest, PartitionState, ReplicasRequest, TopicMetadata};
+use flumen_wire::{MetadataRequest, ReplicasRequest, TopicMetadata};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -74,10 +76,14 @@ impl Api<'_> {
         self.viewer.require(Describe, Cluster)?;
         let state = self.console.cluster.latest()?;
         let (cluster, overview) = (&state.sample.cluster, &state.overview);
+        let mut degraded =
+            Vec::from_iter(overview.topics.iter().filter(|topic| topic.status > PartitionStatus::Unknown));
+        degraded.sort_by_key(|topic| (std::cmp::Reverse(topic.status), &topic.name));
         Ok(json!({
             "status": cluster,
             "problems": overview.problems,
-            "warnings": cluster.warnings(),
+            "warnings": Vec::from_iter(cluster.warnings().into_iter().chain(cluster.single_replica_warning())),
+            "degraded": degraded[..degraded.len().min(BUSIEST)],
             "nodes": overview.nodes,
             "nodes_missing": overview.nodes_missing(),
             "settings": overview.settings,
@@ -107,20 +113,16 @@ impl Api<'_> {
     fn topic(&self, name: &str) -> Result<Value> {
         self.viewer.require(Describe, Topic(name))?;
         self.with_topic(name, |client, topic| {
+            let views = PartitionViews::fetch(client, std::slice::from_ref(&topic))?;
             let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name })?.map(|reply| reply.partitions).unwrap_or_default();
-            let states = client.describe(&topic.partitions)?;
             let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| {
-                let (state, placed) = (states.get(&partition.group).filter(|state| state.error.is_none()), replicas.get(number));
-                let health = match state.map(|state| state.state) {
-                    None => "unavailable",
-                    Some(PartitionState::Damaged) => "corrupt",
-                    Some(PartitionState::Full) => "disk full",
-                    _ if placed.is_some_and(|placed| !placed.before.is_empty()) => "reassigning",
-                    _ => "healthy",
-                };
+                let (view, placed) = (views.of(partition.group), replicas.get(number));
+                let state = view.description.as_ref();
                 json!({
                     "partition": number,
-                    "health": health,
+                    "health": view.status,
+                    "isr": view.isr,
+                    "offline": view.offline_replicas,
                     "leader": placed.map_or(Some(1), |placed| placed.leader.map(|node| node.0)),
                     "replicas": placed.map_or(vec![1], |placed| placed.wanted.iter().map(|(node, _)| node.0).collect()),
                     "log_start": state.map(|state| state.log_start.0),

@@ -2,6 +2,7 @@
 
 use super::{Family, Labels, Lag, Value, shards};
 use flumen_engine::activity::TopicActivity;
+use flumen_engine::health::PartitionStatus;
 use flumen_model::node::limits::TOPICS_SHOWN_MAX;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_node::CoreReport;
@@ -49,6 +50,15 @@ pub(super) fn families(cores: &[CoreReport], lags: &[Lag]) -> Vec<Family> {
         each("topic_disk_bytes", "Size of all replicas on this node", |topic| Value::Gauge(topic.disk_bytes)),
         Family::of("group_topic_lag_records", "Consumer group lag in one topic", lags.take(TOPICS_SHOWN_MAX)),
     ];
+    let by_status = PartitionStatus::SERVED.into_iter().filter(|_| !cores.is_empty()).map(|status| {
+        let partitions = topics.values().map(|topic| topic.statuses.get(status) as u64).sum();
+        (vec![("status", status.into())], Value::Gauge(partitions))
+    });
+    families.push(Family::of(
+        "partitions_by_status",
+        "Partitions that this node serves, by status",
+        by_status,
+    ));
     families.extend(of_queues(&topics));
     families
 }

@@ -41,6 +41,9 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Metadata => on_topic(R::Metadata(MetadataRequest { topics: vec![text("t")] }), Describe),
         K::Routes => on_topic(R::Routes(RoutesRequest { topics: vec![text("t")] }), Describe),
         K::Describe => on_topic(R::Describe(DescribeRequest { groups: vec![group] }), Describe),
+        K::DescribeHealth => {
+            on_topic(R::DescribeHealth(node::DescribeHealthRequest { raft_groups: vec![group] }), Describe)
+        }
         K::Replicas => on_topic(R::Replicas(ReplicasRequest { topic: text("t") }), Describe),
         K::ListOffsets => {
             on_topic(R::ListOffsets(ListOffsetsRequest { group, of: OffsetOf::Latest }), Describe)
@@ -240,6 +243,9 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
         K::ListTransactions => missing(
             node::decode_reply::<node::ListTransactionsRequest>(reply).unwrap().transactions.is_empty(),
         ),
+        K::DescribeHealth => {
+            missing(node::decode_reply::<node::DescribeHealthRequest>(reply).unwrap().partitions.is_empty())
+        }
         K::Describe => decode_reply::<DescribeRequest>(reply).unwrap().groups[0].error,
         K::DescribeQueues => decode_reply::<DescribeQueuesRequest>(reply).unwrap().queues[0].error,
         _ => None,

@@ -1,0 +1,52 @@
+//! The rule for a partition's [health](crate::health). It uses the checks that admit reads and appends.
+
+use super::Partition;
+use crate::health::{HealthReport, PartitionStatus};
+use crate::metadata;
+use crate::raft_replica::RaftReplica;
+use flumen_io::IoBackend;
+use flumen_model::NodeId;
+use flumen_replication::Driver;
+use std::collections::BTreeSet;
+
+impl<B: IoBackend> Partition<B> {
+    /// The partition's status; `Unavailable` unless this replica serves it.
+    pub fn status(&self, placed: &metadata::Partition, is_disk_full: bool) -> PartitionStatus {
+        // The first test spares each follower of a scan the construction of an error.
+        if self.is_follower()
+            || self.readable_end().is_err()
+            || (self.log.has_holes() && self.corruption().is_none())
+        {
+            return PartitionStatus::Unavailable;
+        }
+        // A replica that a reassignment adds or removes is not missing.
+        let target = placed.target_replicas().len();
+        let replicas = placed.reassignment.as_ref().map_or(target, |one| one.original.len().min(target));
+        let driver = self.driver.borrow();
+        let count =
+            |driver: &Driver| (self.nodes_among(driver.in_sync()), self.nodes_among(driver.caught_up()));
+        // A follower that is backfilling is outside the ISR, but stores new batches for `min.insync.replicas`.
+        let (storing, isr) = driver.as_ref().map(count).unwrap_or_default();
+        let conditions = [
+            (self.corruption().is_some(), PartitionStatus::Corrupt),
+            (is_disk_full, PartitionStatus::Full),
+            (self.stalled.get() && self.in_flight_bytes.get() > 0, PartitionStatus::NotCommitting),
+            (storing.max(1) < self.min_insync(), PartitionStatus::UnderMinIsr),
+            (self.is_full_queue(), PartitionStatus::QueueFull),
+            (isr.max(1) < replicas, PartitionStatus::UnderReplicated),
+            (placed.reassignment.is_some(), PartitionStatus::Reassigning),
+        ];
+        conditions
+            .into_iter()
+            .find(|(holds, _)| *holds)
+            .map_or(PartitionStatus::Healthy, |(_, status)| status)
+    }
+
+    /// The status with the ISR. `node` is this replica's node.
+    pub fn health(&self, placed: &metadata::Partition, is_disk_full: bool, node: NodeId) -> HealthReport {
+        let driver = self.driver.borrow();
+        let caught_up = driver.iter().flat_map(|driver| driver.caught_up());
+        let isr = BTreeSet::from_iter(caught_up.filter_map(|id| Some(self.location_of(id)?.0)).chain([node]));
+        HealthReport { status: self.status(placed, is_disk_full).into(), isr: Vec::from_iter(isr) }
+    }
+}

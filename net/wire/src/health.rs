@@ -1,0 +1,31 @@
+//! The messages behind the views of health and lag, with [`crate::node::FEATURE_HEALTH`].
+
+use crate::message::message;
+use flumen_model::{NodeId, RaftGroupId};
+
+/// The most partitions that one [`DescribeHealthRequest`] may name.
+pub const HEALTH_PARTITIONS_MAX: usize = 2_000;
+
+message! {
+    /// Requests the health of partitions.
+    struct DescribeHealthRequest {
+        /// The partitions.
+        raft_groups: Vec<RaftGroupId>,
+    }
+    /// The health of partitions.
+    struct DescribeHealthReply {
+        /// Those that exist and that the client may describe, in any order.
+        partitions: Vec<PartitionHealth>,
+    }
+    /// The health of one partition.
+    struct PartitionHealth {
+        /// The partition.
+        raft_group: RaftGroupId,
+        /// The name of its status.
+        status: String,
+        /// The nodes of the ISR; empty if it is unknown.
+        isr: Vec<NodeId>,
+        /// The offline nodes among its replicas.
+        offline: Vec<NodeId>,
+    }
+}
