@@ -134,7 +134,7 @@ export function topic(view, data) {
   ];
 }
 
-const LAG = number("Lag", whole((row) => row.lag_records));
+const LAG = number("Lag", (row) => (row.lag_known ? row.lag_records : null));
 
 export function groups(view, data) {
   const fields = [
@@ -156,7 +156,7 @@ export function group(view, data) {
   return [
     tiles(["Lag", count(LAG.value(data.group)), "records"], ["Consumers", count(data.group.members + data.group.readers)]),
     chart(view, { title: "Lag over time", points, series: { Records: (point) => point.lag }, format: count }),
-    card("Partitions with the most lag", table(fields, data.slowest, "No committed offset is known.")),
+    card("Partitions with the most lag", table(fields, data.slowest, "No committed offset or assignment is known.")),
     commands({ "Preview a replay": `flumen group reset --to @-1h --dry-run ${argument(view.name)}` }),
   ];
 }

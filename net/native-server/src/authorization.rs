@@ -65,6 +65,7 @@ impl<B: IoBackend> Connection<B> {
             R::CommitPositions(request) => self.authorize_commit(&request.subscription, &request.positions),
             R::CommitAsMember(request) => self.authorize_commit(&request.subscription, &request.positions),
             R::FetchPositions(request) => access.authorize(Describe, Group(&request.subscription)),
+            R::AssignedTopics(request) => access.authorize(Describe, Group(&request.group)),
             R::DeleteSubscription(request) => access.authorize(Delete, Group(&request.subscription)),
             R::Readers(request) if request.is_reader => access.authorize(Read, Group(&request.subscription)),
             R::Readers(request) => access.authorize(Describe, Group(&request.subscription)),

@@ -5,7 +5,7 @@ use crate::connection::Connection;
 use flumen_access::Resource;
 use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
-    ListGroups,
+    ListGroups, assigned_topics,
 };
 use flumen_engine::offsets;
 use flumen_io::IoBackend;
@@ -86,6 +86,18 @@ impl<B: IoBackend> Connection<B> {
             })
         };
         Ok(FetchOffsetsReply { positions: committed.into_iter().filter_map(position).collect() })
+    }
+
+    pub(crate) fn assigned_topics(&self, group: &str) -> node::AssignedTopicsReply {
+        let view = self.shard.view();
+        let assigned = self.shard.group_coordinator().and_then(|coordinator| {
+            coordinator
+                .offsets
+                .with(|offsets| Some(assigned_topics(offsets.subscription(group)?.generation()?, &view)))
+        });
+        let topics = assigned.into_iter().flatten().filter_map(|id| view.topic_by_id(id));
+        let visible = topics.filter(|topic| self.may_describe(topic.name.as_str(), false));
+        node::AssignedTopicsReply { topics: visible.map(|topic| topic.id).collect() }
     }
 
     pub(crate) async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {

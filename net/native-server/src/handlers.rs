@@ -273,6 +273,9 @@ impl<B: IoBackend> Connection<B> {
                 self.commit_offsets(request).await?;
                 Ok(reply::<CommitAsMemberRequest>(correlation, &Empty))
             }
+            AnyRequest::AssignedTopics(request) => {
+                Ok(reply::<node::AssignedTopicsRequest>(correlation, &self.assigned_topics(&request.group)))
+            }
             AnyRequest::Readers(request) => {
                 Ok(reply::<ReadersRequest>(correlation, &self.readers(request).await?))
             }

@@ -1,7 +1,7 @@
 //! The messages behind the views of health and lag, with [`crate::node::FEATURE_HEALTH`].
 
 use crate::message::message;
-use flumen_model::{NodeId, RaftGroupId};
+use flumen_model::{NodeId, RaftGroupId, TopicId};
 
 /// The most partitions that one [`DescribeHealthRequest`] may name.
 pub const HEALTH_PARTITIONS_MAX: usize = 2_000;
@@ -27,5 +27,15 @@ message! {
         isr: Vec<NodeId>,
         /// The offline nodes among its replicas.
         offline: Vec<NodeId>,
+    }
+    /// Requests the topics of which a consumer group's members were assigned partitions.
+    struct AssignedTopicsRequest {
+        /// The group's name.
+        group: String,
+    }
+    /// The topics of a group's latest assignment.
+    struct AssignedTopicsReply {
+        /// Those that the client may describe.
+        topics: Vec<TopicId>,
     }
 }

@@ -94,6 +94,8 @@ kinds! {
         ChangeSettings = 60, ChangeSettingsRequest => Empty, Answered, Any, since 1;
         /// Returns the status and the ISR of partitions.
         DescribeHealth = 61, DescribeHealthRequest => DescribeHealthReply, Answered, Any, since 1;
+        /// Returns the topics that are assigned to a consumer group's members.
+        AssignedTopics = 62, AssignedTopicsRequest => AssignedTopicsReply, Answered, First, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -39,6 +39,7 @@ use subscription::TopicSubscription;
 use target::PendingTarget;
 
 pub(super) use describe::describe_empty;
+pub use durable::assigned_topics;
 pub(super) use durable::is_consumer_protocol;
 pub use partition_set::Assigned;
 pub(super) use patterns::MatchBudget;

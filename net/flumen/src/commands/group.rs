@@ -11,7 +11,8 @@ use crate::print::{self, OutputFormat, escape, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_engine::metrics::unread;
 use flumen_model::node::topic::check_name;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId, UnixMillis};
+use flumen_wire::node::{AssignedTopicsRequest, FEATURE_HEALTH};
 use flumen_wire::{
     CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, FetchOffsetsRequest,
     ListSubscriptionsRequest, OffsetCommit, PartitionDescription, PartitionMetadata, ReadersReply,
@@ -37,6 +38,8 @@ pub(crate) struct GroupSummary {
     members: usize,
     readers: u32,
     pub(crate) lag_records: u64,
+    /// False if a partition is unavailable, or if the group has no offset and no assignment.
+    pub(crate) lag_known: bool,
     /// Partitions that the lag leaves out.
     pub(crate) partitions_unavailable: usize,
     pub(crate) topics: BTreeSet<String>,
@@ -49,6 +52,7 @@ pub(crate) struct GroupSummary {
 struct GroupDetails {
     name: String,
     lag_records: u64,
+    lag_known: bool,
     lag_seconds: f64,
     /// Partitions that the lag leaves out.
     partitions_unavailable: usize,
@@ -141,7 +145,7 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
             group.name.escape_debug().to_string(),
             group.members.to_string(),
             group.readers.to_string(),
-            units::if_known(group.partitions_unavailable == 0, units::count(group.lag_records)),
+            units::if_known(group.lag_known, units::count(group.lag_records)),
             Vec::from_iter(group.topics.clone()).join(","),
         ]);
     }
@@ -155,7 +159,8 @@ pub(crate) fn summaries(node_client: &mut NodeClient, names: &[String]) -> Resul
     for name in names {
         let (committed_offsets, ReadersReply { members, readers, is_group }) =
             (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
-        let read = consumed_partitions(&topics, &committed_offsets, is_group);
+        let assigned = assigned_topics(node_client, name, members.len())?;
+        let read = consumed_partitions(&topics, &committed_offsets, &assigned, is_group);
         let mut new = node_client
             .describe(read.iter().map(|(_, _, one)| *one).filter(|one| !states.contains_key(&one.group)))?;
         states.append(&mut new);
@@ -176,6 +181,7 @@ pub(crate) fn summaries(node_client: &mut NodeClient, names: &[String]) -> Resul
             members: members.len(),
             readers,
             lag_records: lags.iter().map(|(.., lag)| lag).sum(),
+            lag_known: !read.is_empty() && read.len() == lags.len(),
             partitions_unavailable: read.len() - lags.len(),
             topics: read.iter().map(|(topic, _, _)| topic.name.clone()).collect(),
             slowest: lags.iter().take(SLOWEST_PARTITIONS_MAX).cloned().collect(),
@@ -189,6 +195,14 @@ pub(crate) fn readers(node_client: &mut NodeClient, name: &str) -> Result<Reader
     let reply =
         node_client.call_if_supported(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
     Ok(reply.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
+}
+
+/// The topics that are assigned to a group's members. Releases before 0.1.2 report none.
+fn assigned_topics(node_client: &mut NodeClient, name: &str, members: usize) -> Result<Vec<TopicId>> {
+    if members == 0 || node_client.require(FEATURE_HEALTH).is_err() {
+        return Ok(Vec::new());
+    }
+    Ok(node_client.call_node(&AssignedTopicsRequest { group: name.to_owned() })?.topics)
 }
 
 /// Rejects a change that an active consumer would overwrite. Waits briefly for a consumer that has just
@@ -255,7 +269,8 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
     let committed_offsets = existing_offsets(node_client, name)?;
     let topics = node_client.topics()?;
     let ReadersReply { members, readers, is_group } = readers(node_client, name)?;
-    let read = consumed_partitions(&topics, &committed_offsets, is_group);
+    let assigned = assigned_topics(node_client, name, members.len())?;
+    let read = consumed_partitions(&topics, &committed_offsets, &assigned, is_group);
     let states = node_client.describe(read.iter().map(|(_, _, partition)| *partition))?;
     let lag_unit = if read.iter().any(|(topic, ..)| is_compacted(topic)) { "offset" } else { "record" };
     let mut lags = Vec::with_capacity(read.len());
@@ -274,6 +289,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
         lag_seconds: lags.iter().map(|lag| lag.lag_seconds).fold(0.0, f64::max),
+        lag_known: !lags.is_empty() && lags.iter().all(|lag| lag.available),
         partitions_unavailable: lags.iter().filter(|lag| !lag.available).count(),
         offsets: lags,
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
@@ -305,11 +321,12 @@ pub(crate) fn reads(
 fn consumed_partitions<'a>(
     topics: &'a [TopicMetadata],
     committed_offsets: &BTreeMap<RaftGroupId, CommittedOffset>,
+    assigned: &[TopicId],
     is_group: bool,
 ) -> Vec<(&'a TopicMetadata, usize, &'a PartitionMetadata)> {
     let all = topics
         .iter()
-        .filter(|topic| reads(committed_offsets, topic))
+        .filter(|topic| reads(committed_offsets, topic) || assigned.contains(&topic.id))
         .flat_map(|topic| partitions_of(std::slice::from_ref(topic)));
     all.filter(|(_, _, partition)| is_group || committed_offsets.contains_key(&partition.group)).collect()
 }
@@ -362,7 +379,7 @@ impl GroupDetails {
                 lag.commit_time_ms.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
             ]);
         }
-        let known = |text| units::if_known(self.partitions_unavailable == 0, text);
+        let known = |text| units::if_known(self.lag_known, text);
         let lag = known(units::counted(self.lag_records, self.lag_unit));
         let members: String =
             self.members.iter().map(|member| format!("member {}\n", member.escape_debug())).collect();

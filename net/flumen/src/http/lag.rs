@@ -79,7 +79,8 @@ impl LagTracker {
                 .filter_map(|(id, lag)| Some((metadata?.topic_by_id(id)?.name.to_string(), lag)));
             Lag { group: group.name.clone(), records, by_topic: named.collect(), time, unknown_partitions }
         };
-        groups().map(lag).collect()
+        // The lag of a group without known partitions is unknown, not 0.
+        groups().filter(|group| group.partitions > 0).map(lag).collect()
     }
 }
 

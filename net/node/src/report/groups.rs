@@ -2,6 +2,7 @@
 
 use super::{CoreReport, GroupReport, PartitionEnd};
 use flumen_engine::Shard;
+use flumen_engine::groups::assigned_topics;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::{Offsets, Subscription};
 use flumen_io::IoBackend;
@@ -56,6 +57,12 @@ async fn of_group<B: IoBackend>(
         }
         offsets.push((topic, number, entry.offset));
         committed.entry(topic).or_default().insert(number);
+    }
+    if let Some(generation) = subscription.generation().filter(|one| !one.members.is_empty()) {
+        pacer.pause().await;
+        for topic in assigned_topics(generation, view) {
+            committed.entry(topic).or_default();
+        }
     }
     topics.extend(committed.keys());
     // A consumer group reads every partition of its topics. A subscription may have chosen some.

@@ -85,6 +85,7 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "01000000 1100000000000000",
         "0000 01000000 1100000000000000 04000000 66756c6c 01000000 01000000 01000000 03000000",
     ),
+    (FrameKind::AssignedTopics, "01000000 67", "0000 00000000"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -292,4 +293,5 @@ fn the_messages_about_health_have_these_bytes() {
     let (raft_group, isr, offline) = (flumen_model::RaftGroupId(17), vec![NodeId(1)], vec![NodeId(3)]);
     let partitions = vec![PartitionHealth { raft_group, status: "full".into(), isr, offline }];
     check(DescribeHealthRequest { raft_groups: vec![raft_group] }, DescribeHealthReply { partitions });
+    check(AssignedTopicsRequest { group: "g".into() }, AssignedTopicsReply { topics: Vec::new() });
 }

@@ -19,7 +19,8 @@ use crate::groups::member::millis;
 use crate::metadata::MetadataView;
 use crate::offsets::{Generation, Protocol};
 use bytes::Bytes;
-use flumen_model::Mono;
+use flumen_model::{Mono, TopicId};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The protocol type of all members.
@@ -31,6 +32,18 @@ const HAS_SUBSCRIBER: u8 = 0x80;
 /// assignment.
 pub(in crate::groups) fn is_consumer_protocol(generation: &Generation) -> bool {
     generation.leader.is_empty() && !generation.protocol.is_empty()
+}
+
+/// The existing topics of which a generation's members were assigned partitions, in either protocol. Unlike a group's
+/// description, it lasts through a rebalance.
+pub fn assigned_topics(generation: &Generation, topics: &MetadataView) -> BTreeSet<TopicId> {
+    let consumers = generation.members.iter().filter(|_| &*generation.protocol_type == CONSUMER);
+    consumers
+        .filter_map(|member| EmbeddedAssignment::read(&member.assignment))
+        .flat_map(|assignment| assignment.partitions)
+        .filter(|(_, partitions)| !partitions.is_empty())
+        .filter_map(|(name, _)| Some(topics.topic(&name)?.id))
+        .collect()
 }
 
 impl ConsumerGroup {

@@ -144,7 +144,7 @@ impl Sampling for GroupsState {
             let groups = found.into_iter().map(|group| {
                 let mut history = earlier.remove(&group.name).unwrap_or_default();
                 history.retain(|(time_ms, _)| is_recent(*time_ms, now_ms));
-                history.push((now_ms, (group.partitions_unavailable == 0).then_some(group.lag_records)));
+                history.push((now_ms, group.lag_known.then_some(group.lag_records)));
                 histories.insert(group.name.clone(), history.clone());
                 (group, history)
             });

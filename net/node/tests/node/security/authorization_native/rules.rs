@@ -99,6 +99,9 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::DeleteSubscription => {
             on_group(R::DeleteSubscription(DeleteSubscriptionRequest { subscription }), Delete)
         }
+        K::AssignedTopics => {
+            on_group(R::AssignedTopics(node::AssignedTopicsRequest { group: subscription }), Describe)
+        }
         K::Readers => [on_group(readers(false), Describe), on_group(readers(true), Read)].concat(),
         K::Heartbeat => {
             let request = HeartbeatRequest {
