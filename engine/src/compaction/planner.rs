@@ -112,10 +112,14 @@ impl Planner {
 
     /// The end of the records that are stable, and older than `min.compaction.lag.ms`. It is a batch border.
     pub(crate) fn cleanable_end(&self, input: &PlanInput<'_>) -> Offset {
-        let aged = input.aged_to(&self.lag_min, input.settings.lag_ms_min, |certain, cutoff| {
+        self.aged_end(input).min(input.last_stable)
+    }
+
+    /// The end of the records that are older than `min.compaction.lag.ms`.
+    pub(crate) fn aged_end(&self, input: &PlanInput<'_>) -> Offset {
+        input.aged_to(&self.lag_min, input.settings.lag_ms_min, |certain, cutoff| {
             input.layout.stamped_by(certain.max(input.first_dirty()), cutoff)
-        });
-        aged.min(input.last_stable)
+        })
     }
 
     /// Decides on the next order. The leader's own pass for the previous one must have finished.

@@ -242,7 +242,9 @@ impl<B: IoBackend> Shard<B> {
             let input = self.plan_input(partition, state, &layout, orders.as_deref().unwrap_or(&none))?;
             state.planner.observe(&input);
             let target = state.planner.cleanable_end(&input).max(input.orders.latest().up_to);
-            let is_new = std::mem::replace(&mut state.requested, target) != target;
+            // The request outlasts an open transaction, so that another pass follows its end.
+            let requested = state.planner.aged_end(&input).max(target);
+            let is_new = std::mem::replace(&mut state.requested, requested) != requested;
             if is_new && state.round.is_none() {
                 state.progress.retry();
             }

@@ -4,8 +4,12 @@ use crate::common::cluster::Cluster;
 use crate::common::security::SecuredNode;
 use crate::common::small_disk::on_small_disk;
 use crate::common::{Node, assert_output, node, output_text, until};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -52,6 +56,40 @@ fn compacting_now_removes_replaced_values_from_consumers_and_from_segments() {
     node.produce(&words("t -p 1 -K :"), "a:young\n");
     assert_output(&node.run(&words("topic compact t")), 0, "min.compaction.lag.ms keeps 1 record");
     assert!(contents(&node, "t").starts_with("2:a:new\n"));
+    node.produce(&words("t -p 1 -K : --null"), "a:\n");
+    assert_output(&node.run(&words("topic compact t")), 75, "the tombstone at offset 5");
+}
+
+#[test]
+fn a_deletion_behind_an_open_transaction_is_not_reported_as_erased() {
+    let ((_directory, node), wait) = (node(), Duration::from_secs(60));
+    node.ok(&words("topic create t --compact --partitions 1"));
+    let producer: BaseProducer = rdkafka::ClientConfig::new()
+        .set("bootstrap.servers", node.kafka())
+        .set("transactional.id", "a")
+        .create()
+        .unwrap();
+    producer.init_transactions(wait).unwrap();
+    let delete_behind_transaction = || {
+        node.produce(&words("t -K :"), "a:secret-value\n");
+        producer.begin_transaction().unwrap();
+        producer.send(BaseRecord::to("t").key("b").payload("open")).unwrap();
+        producer.flush(wait).unwrap();
+        node.produce(&words("t -K : --null"), "a:\n");
+    };
+    delete_behind_transaction();
+    assert_output(&node.run(&words("topic compact t --timeout 2s")), 75, "a transaction is open at offset 1");
+    producer.abort_transaction(wait).unwrap();
+    until("a pass follows the transaction", || !contents(&node, "t").contains("secret-value"));
+
+    delete_behind_transaction();
+    let mut command = node.command(&words("topic compact t --timeout 60s"));
+    let mut waiting = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let note = BufReader::new(waiting.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    assert_eq!(note, "waiting for an open transaction in t/0");
+    producer.commit_transaction(wait).unwrap();
+    assert!(waiting.wait().unwrap().success());
+    assert_eq!(segments_with(&node.data, "secret-value"), 0);
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! `flumen topic compact`: requests a pass from each partition's leader, and watches all replicas until they have
 //! finished or cannot proceed.
 
+mod coverage;
 mod progress;
 
 use super::compaction_state::{self, is_compacted};
 use crate::cli::topic::CompactTopic;
 use crate::commands::node_client::NodeClient;
 use crate::print::{self, OutputFormat};
+use coverage::Coverage;
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Kind, Result};
 use flumen_wire::TopicMetadata;
@@ -38,16 +40,29 @@ pub(super) fn run(
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let mut progress = Progress::new(topic.partitions.len(), compaction_state::fetch(node_client, &topic)?);
-    poll(node_client, &topic, &mut progress, true)?;
-    if !args.no_wait {
-        wait(node_client, servers, &topic, &mut progress, args.timeout.map(Duration::from_millis))?;
-    }
-    let result = progress.result(name);
+    let result = if args.no_wait {
+        poll(node_client, &topic, &mut progress, true)?;
+        let mut result = progress.result(name);
+        result.done &= result.left_out() == 0;
+        result
+    } else {
+        compact_and_wait(
+            node_client,
+            servers,
+            &topic,
+            &mut progress,
+            args.timeout.map(Duration::from_millis),
+        )?
+    };
     output.print(&result, CompactResult::text);
     if result.done || (args.no_wait && progress.is_accepted()) {
         return Ok(());
     }
     let message = match progress.is_accepted() {
+        true if result.has_obstacles() => format!(
+            "topic {name} may still have deleted values; repeat the command when its transactions have \
+             ended and min.compaction.lag.ms has passed"
+        ),
         true => format!(
             "topic {name} is not compacted on all replicas yet; they continue when they can, and \
              `flumen topic describe {name}` shows their state"
@@ -57,6 +72,25 @@ pub(super) fn run(
         ),
     };
     Err(Error::new(Code::NotReady, message))
+}
+
+fn compact_and_wait(
+    node_client: &mut NodeClient,
+    servers: &Servers,
+    topic: &TopicMetadata,
+    progress: &mut Progress,
+    timeout: Option<Duration>,
+) -> Result<CompactResult> {
+    let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let coverage = Coverage::begin(node_client, topic)?;
+    coverage.wait_for_transactions(node_client, topic, timeout.unwrap_or(STALL_TIMEOUT));
+    poll(node_client, topic, progress, true)?;
+    wait(node_client, servers, topic, progress, until)?;
+    let mut result = progress.result(&topic.name);
+    result.add_obstacles(|number, left_out| {
+        coverage.obstacle(node_client, &topic.partitions[number], left_out, until)
+    });
+    Ok(result)
 }
 
 fn poll(
@@ -79,13 +113,13 @@ fn wait(
     servers: &Servers,
     topic: &TopicMetadata,
     progress: &mut Progress,
-    timeout: Option<Duration>,
+    until: Option<Instant>,
 ) -> Result<()> {
     let (bar, began) = (print::progress::fraction("compacting"), Instant::now());
     let (mut requested, mut noted, mut active) = (began, began, began);
     while !progress.is_settled()
         && active.elapsed() < STALL_TIMEOUT
-        && timeout.is_none_or(|timeout| began.elapsed() < timeout)
+        && until.is_none_or(|until| Instant::now() < until)
     {
         let fraction = progress.fraction();
         bar.set_position((fraction * print::progress::FRACTION_STEPS as f64) as u64);

@@ -2,11 +2,12 @@
 
 use crate::commands::topic::compaction_state::{Replica, State, is_held};
 use crate::print::units;
-use flumen_model::{NodeId, PartitionNumber};
+use flumen_model::{NodeId, Offset, PartitionNumber};
 use flumen_wire::node::{CompactionTarget, ReplicaCompaction};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::ops::Range;
 
 /// The most partitions or replicas that the text lists.
 const LISTED_MAX: usize = 20;
@@ -164,6 +165,7 @@ impl Progress {
                     .as_ref()
                     .map(|target| target.error.clone())
                     .filter(|error| !error.is_empty()),
+                obstacle: None,
                 replicas,
             }
         };
@@ -192,10 +194,32 @@ struct PartitionResult {
     bytes: u64,
     /// Why no leader accepted the request.
     error: Option<String>,
+    /// Why deleted values may remain even after the pass.
+    obstacle: Option<String>,
     replicas: Vec<Replica>,
 }
 
 impl CompactResult {
+    /// Calls `find` with each partition's number and the offsets that its pass leaves out.
+    pub(super) fn add_obstacles(&mut self, mut find: impl FnMut(usize, Range<Offset>) -> Option<String>) {
+        for (number, one) in self.partitions.iter_mut().enumerate() {
+            one.obstacle = one
+                .up_to
+                .zip(one.high_watermark)
+                .and_then(|(from, to)| find(number, Offset(from)..Offset(to)));
+        }
+        self.done &= !self.has_obstacles();
+    }
+
+    pub(super) fn has_obstacles(&self) -> bool {
+        self.partitions.iter().any(|one| one.obstacle.is_some())
+    }
+
+    /// The number of offsets that the passes leave out.
+    pub(super) fn left_out(&self) -> u64 {
+        self.partitions.iter().filter_map(|one| one.high_watermark?.checked_sub(one.up_to?)).sum()
+    }
+
     pub(super) fn text(&self) -> String {
         let name = &self.name;
         let replicas = || self.partitions.iter().flat_map(|partition| &partition.replicas);
@@ -203,6 +227,7 @@ impl CompactResult {
         let done = replicas().filter(|replica| replica.state == State::Done).count();
         let mut text = match self.done {
             true => format!("compacted {name}"),
+            false if self.has_obstacles() => format!("{name} is only partly compacted"),
             false => format!(
                 "{name} is compacted on {done} of {}",
                 units::counted(replicas().count() as u64, "replica")
@@ -222,12 +247,16 @@ impl CompactResult {
         let unfinished = replicas().filter(|replica| replica.state != State::Done);
         let unfinished = unfinished
             .map(|one| format!("{name}/{} on node {}: {}", one.partition, one.node, one.state_text()));
-        let lines: Vec<String> = errors.chain(unfinished).collect();
+        let obstacles = self
+            .partitions
+            .iter()
+            .filter_map(|one| Some(format!("{name}/{}: {}", one.partition, one.obstacle.as_ref()?)));
+        let lines: Vec<String> = errors.chain(obstacles).chain(unfinished).collect();
         lines.iter().take(LISTED_MAX).for_each(|line| text += &format!("\n  {line}"));
         if lines.len() > LISTED_MAX {
             let _ = write!(text, "\n  and {} more", lines.len() - LISTED_MAX);
         }
-        let too_young = sum(|one| one.high_watermark.unwrap_or(0).saturating_sub(one.up_to.unwrap_or(0)));
+        let too_young = self.left_out();
         if too_young > 0 {
             let _ = write!(
                 text,
@@ -243,7 +272,6 @@ impl CompactResult {
 mod tests {
     use super::*;
     use flumen_model::node::compaction_report::CompactionReport;
-    use flumen_model::{NodeId, Offset};
 
     /// A replica that has carried out an order up to `offset`.
     fn at(offset: u64) -> CompactionReport {
