@@ -64,11 +64,15 @@ function nodeTable({ nodes, status }) {
     if (status.controller === null) return "unknown";
     return stopped > 0 ? badge("warn", `stops ${counted(stopped, "partition")}`) : "no partition stops";
   };
+  const timeLeft = (left) => {
+    if (left === 0) return badge("bad", "full");
+    return left < DAY_SECONDS ? badge("warn", seconds(left)) : seconds(left);
+  };
   const same = (cell) => cell;
   return table([
     NODE, text("State", state, same), text("If it fails", failure, same), IN, OUT, number("Ack p99", p99("ack"), micros), SLOWEST,
     number("Disk free", (row) => row.disk?.free_bytes, bytes),
-    number("Full in", (row) => row.disk?.full_in_seconds ?? undefined, (left) => (left < DAY_SECONDS ? badge("warn", seconds(left)) : seconds(left))),
+    number("Full in", (row) => row.disk?.full_in_seconds ?? undefined, timeLeft),
   ], nodes);
 }
 

@@ -12,6 +12,7 @@ use flumen_model::{Code, Error, NodeId, Result};
 use serde::Serialize;
 use serde_json::Value;
 use snapshot::{Cluster, Connect, Node, number, strings, total, view};
+use std::collections::BTreeSet;
 
 /// A condition that makes the cluster unhealthy until it passes or is repaired.
 #[derive(Debug)]
@@ -163,6 +164,14 @@ pub(crate) fn replication_problems(shards: &[&Value]) -> Vec<String> {
     effects.into_iter().filter_map(problem).collect()
 }
 
+/// The problem of a node with a full disk. Release 0.1.0 does not report its directories.
+pub(crate) fn full_disk(shards: &[Value]) -> String {
+    let full = shards.iter().filter(|shard| shard["full"] == true);
+    let paths =
+        BTreeSet::from_iter(full.filter_map(|shard| Some(format!(" at {}", shard["directory"].as_str()?))));
+    format!("a full disk{}: free some space", Vec::from_iter(paths).join(" and"))
+}
+
 fn named_partitions(first: &[String], count: u64) -> String {
     match &first[..first.len().min(count as usize)] {
         [] => counted(count, "partition"),
@@ -189,7 +198,7 @@ impl Node {
             is_isolated.then(|| "is running, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)
                 .then(|| format!("has {} out of sync{to_copy}", counted(self.out_of_sync, "replica"))),
-            self.full.then(|| "has a full disk: free some space".to_owned()),
+            self.full.then(|| format!("has {}", full_disk(&self.shards))),
             (corrupt > 0).then(|| format!("has {}: see its log", counted(corrupt, "corrupt replica"))),
         ];
         problems.into_iter().flatten().collect()

@@ -65,10 +65,12 @@ fn problems(shards: &[Value]) -> Vec<String> {
     let controller =
         lacks_controller.then(|| "no contact with a controller; see `flumen cluster status`".to_owned());
     let replication = health::replication_problems(&Vec::from_iter(shards));
+    let full = shards.iter().any(|shard| shard["full"] == true).then(|| health::full_disk(shards));
     controller
         .into_iter()
         .chain(counts)
         .chain(shards.iter().flat_map(limits::problems))
+        .chain(full)
         .chain(replication)
         .collect()
 }

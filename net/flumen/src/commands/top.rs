@@ -150,11 +150,9 @@ fn nodes(overview: &Overview) -> String {
             bytes(node.per_second.bytes_in),
             bytes(node.per_second.bytes_out),
             cell(node.disk.map(|disk| bytes(disk.free_bytes))),
-            cell(
-                node.disk
-                    .and_then(|disk| disk.full_in_seconds)
-                    .map(|seconds| units::duration(Duration::from_secs(seconds))),
-            ),
+            cell(node.disk.and_then(|disk| disk.full_in_seconds).map(|seconds| {
+                if seconds == 0 { "full".to_owned() } else { units::duration(Duration::from_secs(seconds)) }
+            })),
         ]);
         let of = &node.latency;
         latency.row([

@@ -100,7 +100,9 @@ fn a_scrape_shows_produced_records_and_consumer_lag() {
 fn a_node_with_a_full_disk_stays_ready_and_says_why_it_rejects_records() {
     let directory = tempfile::tempdir().unwrap();
     // A new directory would be refused with these settings.
-    Node::start_with(directory.path(), 1, &[]).terminate();
+    let node = Node::start_with(directory.path(), 1, &[]);
+    node.ok(&["topic", "create", "t"]);
+    node.terminate();
     // More than any disk has free.
     let settings = ["limits.disk_warn_bytes=1000TiB", "limits.disk_refuse_bytes=1000TiB"];
     let mut command = start_command_with(directory.path(), "127.0.0.1:0", 1, &settings);
@@ -114,4 +116,10 @@ fn a_node_with_a_full_disk_stays_ready_and_says_why_it_rejects_records() {
         (http_request(http, "GET /clusterz").0, node.run(&["cluster", "check"]).status.code()),
         (503, Some(75))
     );
+    let place = format!(" at {}", directory.path().display());
+    for output in [node.run(&["status"]), node.run(&["top"]), node.feed(&["produce", "t"], b"x")] {
+        let text = output_text(&output);
+        assert!(text.contains(&place) && !text.contains(" 0 µs"), "{text}");
+    }
+    health::wait_for_status(&node, "t", "full");
 }
