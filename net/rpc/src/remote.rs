@@ -222,6 +222,7 @@ impl<B: IoBackend> Router<B> {
             let mut until = this.backend().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
             loop {
                 let error = match call {
+                    None if this.leaders().is_unreachable(raft_group) => no_majority(),
                     None => no_leader(),
                     Some((node, call)) => match this.leader_outcome(raft_group, node, call).await {
                         CallOutcome::Response(Err(error))
@@ -398,6 +399,12 @@ fn must_not_wait(request: &AnyRequest) -> bool {
 
 fn no_leader() -> Error {
     Error::new(Code::NotReady, "the cluster is electing a leader for this request; retry in a moment")
+}
+
+fn no_majority() -> Error {
+    let message = "this node reaches no leader for this request; a majority of the voting nodes must run \
+         and reach each other, see `flumen cluster status`";
+    Error::new(Code::NotReady, message)
 }
 
 fn connection_lost(node: NodeId, was_sent: bool) -> Error {

@@ -155,5 +155,7 @@ def test_a_page_names_a_lost_majority_and_says_when_it_is_out_of_date(page, clus
     cluster.nodes[2].kill()
     page.goto("#overview")
     shows(page, "no controller is known")
+    page.goto("#groups")
+    shows(page, "a majority of the voting nodes must run")
     cluster.nodes[1].kill()
     shows(page, "out of date")

@@ -82,6 +82,7 @@ fn an_isolated_node_fails_the_check_and_shows_unknown_values_as_unknown() {
         status == 200
             && serde_json::from_str::<Value>(body).unwrap()["reasons"].as_array().unwrap().len() == 2
     });
+    request_until(&cluster.addresses(1).http, "GET /console/api/groups", |_, body| body.contains("majority"));
     let status = node.json(&["cluster", "status"]);
     assert_eq!((&status["healthy"], &status["stopped"]), (&false.into(), &1.into()));
     assert_eq!(row(&node.ok(&["topic", "list"]), "orders")[2..4], ["?"; 2]);
