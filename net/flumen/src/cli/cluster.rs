@@ -9,6 +9,7 @@ use flumen_model::{NodeId, ShardId};
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum ClusterCommand {
     /// Show the nodes with their leaderships and lag, and the effect of one more node failure.
+    #[command(alias = "info")]
     Status,
     /// Check that the cluster is healthy, or that a node may restart now. Exits with 0 if so, otherwise with
     /// 75.
@@ -20,6 +21,7 @@ Examples:
   flumen cluster check
   flumen cluster check --restart
   flumen cluster check --restart 2")]
+    #[command(alias = "health")]
     Check(ClusterCheckArgs),
     /// Balance replicas and leaders across racks, nodes and cores, by count and by load.
     Balance {

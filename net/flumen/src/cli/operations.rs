@@ -12,7 +12,7 @@ fn interval(text: &str) -> Result<u64, String> {
 /// `flumen top`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Runs until Ctrl-C. With --json, or when piped, it prints one report. The latencies are p99 over the interval: ACK consists of
+Runs until q or Ctrl-C. With --json, or when piped, it prints one report. The latencies are p99 over the interval: ACK consists of
 QUEUE, the leader's DISK and the wait for FOLLOWERS. JOURNAL is one durable write, also as a follower.
 
 Examples:

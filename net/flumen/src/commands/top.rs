@@ -1,5 +1,7 @@
 //! `flumen top` and `flumen client list`: the monitor's overview in a terminal.
 
+mod quit_key;
+
 use super::node_client::connect;
 use crate::cli::operations::{ClientCommand, TopArgs};
 use crate::monitor::{ClientRow, Monitor, Overview, Percentiles};
@@ -68,6 +70,7 @@ pub(super) fn run(args: &TopArgs, servers: &Servers, output: OutputFormat) -> Re
     }
     let mut monitor = monitor(servers);
     let mut before = monitor.sample()?;
+    let _terminal = quit_key::QuitKey::watch();
     for pause in [args.interval.min(500)].into_iter().chain(std::iter::repeat(args.interval)) {
         std::thread::sleep(Duration::from_millis(pause));
         let [height, width] = <[u16; 2]>::from(console::Term::stdout().size()).map(usize::from);
@@ -92,8 +95,11 @@ pub(super) fn run(args: &TopArgs, servers: &Servers, output: OutputFormat) -> Re
 
 /// The topics and the clients share the lines that the nodes leave.
 fn screen(overview: &Overview, height: usize, name_width: usize) -> String {
-    let health =
-        if overview.problems.is_empty() { "healthy".to_owned() } else { overview.problems.join("; ") };
+    let health = if overview.problems.is_empty() {
+        "healthy".to_owned()
+    } else {
+        overview.problems.join(print::label("\n", "; "))
+    };
     let head = format!(
         "{}  {health}\n\n{}",
         units::time(UnixMillis(overview.time_ms / 1000 * 1000)),
@@ -137,7 +143,14 @@ fn nodes(overview: &Overview) -> String {
     );
     let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let p99 = |of: Option<Percentiles>| cell(of.map(|of| units::duration(Duration::from_micros(of.p99_us))));
-    for node in overview.nodes.iter().filter(|node| node.error.is_none()) {
+    for node in &overview.nodes {
+        if node.error.is_some() {
+            let unknown =
+                |column| if column == 0 { node.node.to_string() } else { units::UNKNOWN.to_owned() };
+            load.row(std::array::from_fn::<_, 6, _>(unknown));
+            latency.row(std::array::from_fn::<_, 7, _>(unknown));
+            continue;
+        }
         load.row([
             node.node.to_string(),
             cell(

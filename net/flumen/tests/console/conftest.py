@@ -37,8 +37,8 @@ class Cluster:
             self.nodes[n] = self.spawn(FLUMEN, "start", "--data", f"{data}/{n}", *flags.split(), stdout=subprocess.PIPE)
         assert all(node.stdout.readline().startswith(b"ready") for node in self.nodes.values())
 
-    def spawn(self, *command, stdout=subprocess.DEVNULL):
-        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=stdout, bufsize=0)
+    def spawn(self, *command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL):
+        process = subprocess.Popen(command, stdin=stdin, stdout=stdout, bufsize=0)
         self.stack.callback(self.stack.enter_context(process).kill)
         return process
 

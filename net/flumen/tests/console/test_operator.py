@@ -6,6 +6,7 @@ import pty
 import re
 import signal
 import subprocess
+import termios
 import time
 from pathlib import Path
 from urllib.error import HTTPError
@@ -47,12 +48,21 @@ def test_one_command_answers_each_question(cluster):
     assert all(0 < node["disk"]["free_bytes"] < node["disk"]["total_bytes"] and node["latency"]["slowest"] for node in top["nodes"])
     (client,) = json.loads(cluster.run("--json client list --topic telemetry"))["clients"]
     assert (client["client_id"], client["produces"]) == ("flumen-cli", ["telemetry"])
+
+
+@pytest.mark.parametrize("code", [0, -signal.SIGINT])
+def test_top_ends_at_q_or_a_signal_and_restores_the_terminal(cluster, code):
     terminal, its_end = pty.openpty()
-    live, screens = cluster.spawn(*cluster.command("top --interval 500ms"), stdout=its_end), b""
+    modes = termios.tcgetattr(terminal)
+    live, screens = cluster.spawn(*cluster.command("top --interval 500ms"), stdin=its_end, stdout=its_end), b""
     os.close(its_end)
     while screens.count(b"\x1b[J") < 3:
         screens += os.read(terminal, 4096)
-    live.kill()
+    if code:
+        live.send_signal(-code)
+    else:
+        os.write(terminal, b"q")
+    assert (live.wait(60), termios.tcgetattr(terminal)) == (code, modes)
     assert b"checkout" in screens and b"FOLLOWERS" in screens
 
 

@@ -57,6 +57,10 @@ fn every_view_shows_the_effects_of_a_dead_node_and_of_its_return() {
     });
     assert_eq!(partition(node, "single")["isr"], Value::Null);
     assert_output(&node.run(&["topic", "describe", "plain"]), 0, &format!(", offline {dead}"));
+    let top = node.ok(&["top", "--interval", "100ms"]);
+    assert!(top.lines().any(|row| row.split_whitespace().take(2).eq([&dead.to_string(), "?"])), "{top}");
+    assert_output(&node.run(&["cluster", "health"]), 75, "not healthy");
+    assert_output(&node.run(&["cluster", "info"]), 0, "REPLICAS");
     until("the problems name the partitions", || {
         let problems = page(node, "cluster")["problems"].to_string();
         ["serves 1 partition: single/0", "fails in 1 partition: strict/0", "plain/0"]
