@@ -189,7 +189,7 @@ export function clients(view, data) {
   const fields = [
     CLIENT, text("Principal", (row) => row.principal), ADDRESS, text("Software", (row) => row.software || "–"),
     topicLinks("Produces", (row) => row.produces), topicLinks("Consumes", (row) => row.consumes),
-    IN, OUT, ERRORS, number("Connections", (row) => row.connections),
+    IN, OUT, ERRORS, number("Conn.", (row) => row.connections),
   ];
   return [
     incomplete(data),

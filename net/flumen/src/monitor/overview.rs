@@ -267,17 +267,15 @@ fn topics(intervals: &[Interval<'_>], unreported: PartitionStatus) -> Vec<TopicR
 fn clients(intervals: &[Interval<'_>]) -> Vec<ClientRow> {
     let mut rows = BTreeMap::new();
     for interval in intervals {
-        for (key, client) in interval
-            .now
-            .clients
-            .iter()
-            .filter(|(_, one)| one.identity.client_id != CLIENT_ID || one.traffic != Traffic::default())
-        {
+        for (key, client) in &interval.now.clients {
             let earlier = match interval.before.clients.get(key) {
                 _ if client.age_us <= interval.micros => Traffic::default(),
                 // An older connection is missing from a sample while it migrates.
                 earlier => earlier.unwrap_or(client).traffic,
             };
+            if client.identity.client_id == CLIENT_ID && client.traffic == earlier {
+                continue;
+            }
             let address = client.address.ip().to_canonical();
             let row = rows.entry((&client.identity, address)).or_insert_with(|| ClientRow {
                 identity: client.identity.clone(),

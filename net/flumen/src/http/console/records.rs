@@ -3,6 +3,7 @@
 
 use crate::cli::values::OffsetSpec;
 use crate::commands::node_client::NodeClient;
+use crate::print::units;
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::records::{self, Record, Records};
@@ -28,7 +29,8 @@ const HEADERS_MAX: usize = 16;
 
 #[derive(Deserialize)]
 pub(super) struct Query {
-    partition: Option<u32>,
+    /// A number, or `all`.
+    partition: Option<String>,
     /// As for `flumen consume --from`, except that the end means the newest records.
     from: String,
     key: Option<String>,
@@ -47,13 +49,32 @@ struct Excerpt {
 
 impl Excerpt {
     fn of(bytes: &[u8], limit: usize) -> Excerpt {
-        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+        let text = as_text(bytes);
         let shown = text.map_or_else(
             || hex::encode(&bytes[..limit.min(bytes.len())]),
             |text| text[..text.floor_char_boundary(limit)].to_owned(),
         );
         Excerpt { text: shown, bytes: bytes.len(), is_hex: text.is_none(), is_cut: bytes.len() > limit }
     }
+}
+
+fn as_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
+}
+
+/// Whether a key is the typed one. A binary key is typed as it is shown, with or without the word `hex`.
+fn is_key(stored: &[u8], typed: &str) -> bool {
+    let digits = typed.trim().trim_start_matches("hex ").trim_start_matches("0x");
+    stored == typed.as_bytes()
+        || (digits.len() == 2 * stored.len()
+            && as_text(stored).is_none()
+            && hex::encode(stored).eq_ignore_ascii_case(digits))
+}
+
+/// A field without surrounding spaces, and without the thousands separators with which the console prints numbers.
+fn plain_number(field: &str) -> String {
+    let (field, digits) = (field.trim(), field.trim().replace(',', ""));
+    if digits.parse().is_ok_and(|number| units::count(number) == field) { digits } else { field.to_owned() }
 }
 
 #[derive(Serialize)]
@@ -89,18 +110,32 @@ impl Row {
 
 pub(super) fn read(client: &mut NodeClient, topic: &TopicMetadata, query: &Query) -> Result<Value> {
     let invalid = |message: &str| Error::new(Code::InvalidRequest, message);
-    let from = query.from.parse().map_err(|_| {
-        invalid("the position must be an offset such as 1500, or a time such as -5m or 2026-03-01T12:00:00Z")
-    })?;
+    let from = Some(plain_number(&query.from))
+        .filter(|text| !text.is_empty())
+        .map_or(Ok(OffsetSpec::End), |text| text.parse())
+        .map_err(|_| {
+            invalid(
+                "the position must be an offset such as 1500, or a time such as -5m or 2026-03-01T12:00:00Z",
+            )
+        })?;
     let mut cursor: BTreeMap<u32, u64> = serde_json::from_str(query.cursor.as_deref().unwrap_or("{}"))
         .map_err(|_| invalid("invalid cursor; reload the page"))?;
-    let selected: Vec<_> = match query.partition {
+    let only = query
+        .partition
+        .as_deref()
+        .map(plain_number)
+        .filter(|text| !text.is_empty() && !text.eq_ignore_ascii_case("all"));
+    let only = only
+        .map(|text| text.parse())
+        .transpose()
+        .map_err(|_| invalid("the partition must be a number, or all"))?;
+    let selected: Vec<_> = match only {
         Some(number) => vec![(number, NodeClient::partition(topic, PartitionNumber(number))?)],
         None => (0..).zip(&topic.partitions).take(PARTITIONS_MAX).collect(),
     };
     let states = client.describe(selected.iter().map(|(_, partition)| *partition))?;
     let (mut found, mut notes, mut scanned, mut is_limited) = (Vec::new(), Vec::new(), 0, false);
-    if query.partition.is_none() && selected.len() < topic.partitions.len() {
+    if only.is_none() && selected.len() < topic.partitions.len() {
         notes.push(format!(
             "Only the first {PARTITIONS_MAX} of {} partitions are read; enter a partition to see another.",
             topic.partitions.len()
@@ -219,7 +254,7 @@ impl Scan<'_> {
                     };
                     let next = record.offset.0 + 1;
                     self.records += 1;
-                    if self.key.is_none_or(|key| record.key == Some(key.as_bytes()))
+                    if self.key.is_none_or(|key| record.key.is_some_and(|stored| is_key(stored, key)))
                         && !take(Row::of(self.number, record))
                     {
                         return Ok(next);

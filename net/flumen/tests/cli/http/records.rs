@@ -100,3 +100,30 @@ fn a_search_stops_at_its_limit_and_continues_and_large_values_are_cut() {
         }
     });
 }
+
+#[test]
+fn the_form_accepts_what_the_console_prints() {
+    with_topic(&[], |node| {
+        node.produce(&["t", "--key-separator", ":"], &("k:old\n".repeat(1150) + "\0z:binary\n"));
+        for query in [
+            "from=1,150",
+            "from=+1150+&partition=+0+",
+            "from=1150&partition=all",
+            "from=0&key=007A",
+            "from=+&key=hex+007a",
+        ] {
+            assert_eq!(values(node, query).0, ["binary"], "{query}");
+        }
+        assert_eq!(values(node, "from=0&key=6b").0, [""; 0], "a text key is not shown in hexadecimal");
+        assert_eq!(http_request(http_of(node), "GET /console/api/records?name=t&from=1,5").0, 400);
+    });
+}
+
+#[test]
+fn the_consoles_connections_are_hidden_again_after_it_has_read_records() {
+    with_topic(&[], |node| {
+        node.produce(&["t"], "record\n");
+        assert_eq!(values(node, "from=0").0, ["record"]);
+        assert!(!node.ok(&["client", "list"]).contains("flumen-monitor"));
+    });
+}
