@@ -118,6 +118,8 @@ pub(crate) struct Config {
     pub(crate) console: ConsoleChoice,
     /// Further host names under which browsers reach it, separated by commas.
     pub(crate) console_hosts: String,
+    /// Whether the console samples the cluster without a visitor.
+    pub(crate) console_history: bool,
     /// The host and optional port advertised to Kafka clients, one for each address in `kafka`.
     pub(crate) kafka_advertised: Vec<Option<Advertised>>,
     /// Listen address for the other nodes of the cluster; `None` for a standalone node.
@@ -192,6 +194,7 @@ impl Default for Config {
             http: None,
             console: ConsoleChoice::Auto,
             console_hosts: String::new(),
+            console_history: false,
             kafka_advertised: vec![None],
             peer: None,
             initial_cluster: cluster::Members::new(),

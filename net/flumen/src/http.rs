@@ -112,7 +112,9 @@ impl HttpServer {
     /// Attaches the node once it is ready, so that requests report on it.
     pub(crate) fn attach(&self, node: Arc<Handle>, native: SocketAddr) {
         let security = self.state.access.as_ref().map(|access| access.security.clone());
-        let _ = self.state.probe.set(Probe { address: native, security, handle: node.clone() });
+        let probe = Probe { address: native, security, handle: node.clone() };
+        self.state.console.iter().for_each(|console| console.attach(&probe));
+        let _ = self.state.probe.set(probe);
         let (node, watch) = Node::watched(node);
         drop(self.runtime.spawn(watch));
         let _ = self.state.node.set(node);

@@ -233,6 +233,9 @@ fn security() -> Vec<Key> {
         key!("" "console_hosts", Text, console_hosts,
             "Host names under which browsers reach the console, separated by commas. IP addresses, \
              localhost and the advertised hosts are always accepted."),
+        key!("" "console_history", Switch, console_history,
+            "Whether the console samples the cluster even without a visitor, so that its plots cover the 15 \
+             minutes before the first visit. Each sample scans the partitions of every node."),
         key!("" "session_lifetime_ms", Duration, session_lifetime_ms,
             "How long a SASL login lasts before the client must repeat it on its connection (Kafka's \
              connections.max.reauth.ms). 0 sets no limit. A login with a token also ends with the token."),

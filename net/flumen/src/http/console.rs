@@ -10,6 +10,7 @@ mod sampler;
 mod viewer;
 
 use super::access::{Client, Refusal};
+use super::probe::Probe;
 use super::{HttpState, JSON, TEXT, refusal_response, response};
 use crate::commands::credentials::is_denied;
 use crate::config::{Config, ConsoleChoice};
@@ -70,11 +71,17 @@ impl Console {
                     hosts: configured.chain(config.advertised_hosts()).collect(),
                     requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
                     pool: Default::default(),
-                    cluster: Arc::default(),
-                    groups: Arc::default(),
+                    cluster: Arc::new(sampler::Sampled::new(config.console_history)),
+                    groups: Arc::new(sampler::Sampled::new(config.console_history)),
                 })
             },
         )
+    }
+
+    /// Called once the node is ready.
+    pub(super) fn attach(&self, probe: &Probe) {
+        self.cluster.start_if_permanent(probe);
+        self.groups.start_if_permanent(probe);
     }
 
     /// Another site can point its own name at this address, and would then read the console through a visitor's browser.

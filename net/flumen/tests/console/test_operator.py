@@ -110,6 +110,11 @@ def test_records_are_found_and_tailed_and_all_text_stays_text(page, cluster, scr
     assert "\x1b" not in cluster.run("client list")
 
 
+def test_a_node_that_keeps_history_has_plots_at_the_first_visit(cluster):
+    visit_ms = time.time() * 1000
+    assert json.loads(cluster.get("/console/api/cluster", 2))["history"][0]["time_ms"] < visit_ms
+
+
 def test_other_hosts_and_sites_get_no_console(cluster):
     for headers, status in ({"Host": "other.example"}, "421"), ({"Sec-Fetch-Site": "cross-site"}, "403"):
         with pytest.raises(HTTPError, match=status):

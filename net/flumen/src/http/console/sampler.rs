@@ -32,6 +32,8 @@ pub(super) trait Sampling: Send + Sync + Sized + 'static {
 pub(super) struct Sampled<T> {
     slot: Mutex<Slot<T>>,
     sampled: Condvar,
+    /// Whether the thread continues without a visitor.
+    is_permanent: bool,
 }
 
 struct Slot<T> {
@@ -40,15 +42,24 @@ struct Slot<T> {
     latest: Option<Result<Arc<T>>>,
 }
 
-impl<T> Default for Sampled<T> {
-    fn default() -> Self {
-        Sampled { slot: Mutex::new(Slot { last_used: None, latest: None }), sampled: Condvar::new() }
-    }
-}
-
 impl<T: Sampling> Sampled<T> {
+    pub(super) fn new(is_permanent: bool) -> Self {
+        Sampled {
+            slot: Mutex::new(Slot { last_used: None, latest: None }),
+            sampled: Condvar::new(),
+            is_permanent,
+        }
+    }
+
     fn slot(&self) -> MutexGuard<'_, Slot<T>> {
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the thread if it needs no visitor.
+    pub(super) fn start_if_permanent(self: &Arc<Self>, probe: &Probe) {
+        if self.is_permanent {
+            self.touch(probe);
+        }
     }
 
     /// Starts the thread, or keeps it running.
@@ -72,7 +83,7 @@ impl<T: Sampling> Sampled<T> {
         let mut sample = T::sampler(probe);
         loop {
             let (result, mut slot) = (sample().map(Arc::new), self.slot());
-            slot.last_used.take_if(|used| used.elapsed() > HISTORY);
+            slot.last_used.take_if(|used| !self.is_permanent && used.elapsed() > HISTORY);
             slot.latest = slot.last_used.map(|_| result);
             if slot.latest.is_none() {
                 return;
