@@ -167,11 +167,12 @@ fn messages_exit_codes_and_results_are_quoted_exactly() {
         );
     }
     let help = String::from_utf8(flumen(&["--help"]).stdout).unwrap();
-    for (code, meaning) in
-        help.split_once("Exit codes:").unwrap().1.lines().filter_map(|line| line.trim().split_once("  "))
-    {
-        assert!(read("docs/operate.md").contains(&format!("| {code} | {meaning} |")), "{code}");
-    }
+    let codes =
+        help.split_once("Exit codes:").unwrap().1.lines().filter_map(|line| line.trim().split_once("  "));
+    let codes: Vec<_> = codes.map(|(code, meaning)| format!("| {code} | {meaning} |")).collect();
+    let operate = read("docs/operate.md");
+    let table = operate.split("\n## ").find(|part| part.starts_with("Exit codes")).unwrap();
+    assert_eq!(table.lines().filter(|row| row.starts_with('|')).skip(2).collect::<Vec<_>>(), codes);
     let (readme, all) = (read("README.md"), read("docs/performance.md"));
     let figures = readme.split("## ").find(|part| part.starts_with("Performance")).unwrap();
     let rows: Vec<_> = figures.lines().filter(|row| row.starts_with("| ")).skip(1).collect();
