@@ -7,6 +7,7 @@ mod acquire;
 mod activity;
 mod apply_metadata;
 mod backfill;
+mod backup_holds;
 mod boot;
 mod clock;
 mod committed_records;

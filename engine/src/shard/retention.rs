@@ -194,6 +194,7 @@ impl<B: IoBackend> Shard<B> {
             }
         }
         if let Some(to) = to.map(|to| partition.deletable_to(to)).filter(|to| *to > partition.log_start())
+            && !(partition.is_compacted() && self.is_backup_reading(partition.raft_group()))
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
             summarize!(

@@ -3,6 +3,7 @@
 //! later.
 
 use super::Shard;
+use super::backup_holds::BackupHolds;
 use super::event_summary::summarize;
 use crate::partition_snapshot;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
@@ -52,8 +53,7 @@ pub(crate) struct CatchUpState {
     pub(super) lanes: [Cell<(RaftGroupId, bool)>; 3],
     /// When the rate limit allows the next chunk.
     pub(super) paced_until: Cell<Mono>,
-    /// The compacted partitions that a backup is reading, and when it counts as interrupted.
-    pub(super) backups: RefCell<BTreeMap<RaftGroupId, Mono>>,
+    pub(super) backups: RefCell<BackupHolds>,
 }
 
 impl CatchUpState {
@@ -96,7 +96,7 @@ impl CatchUpState {
         self.installs.borrow_mut().remove(&raft_group);
         self.incomplete.borrow_mut().remove(&raft_group);
         self.abandoned.borrow_mut().remove(&raft_group);
-        self.backups.borrow_mut().remove(&raft_group);
+        self.backups.borrow_mut().forget(raft_group);
     }
 }
 
@@ -296,6 +296,7 @@ impl<B: IoBackend> Shard<B> {
             "installed snapshot; older records will be backfilled",
             next = log.high_watermark().0
         );
+        self.catch_up.backups.borrow_mut().forget(log.raft_group());
         self.log_start_moved(log, log.log_start());
         if log.raft_group() == RaftGroupId::METADATA {
             self.publish_metadata();

@@ -2,12 +2,16 @@
 //! a new replica would receive them, in chunks that fit a frame. All data comes from leaders that have
 //! confirmed their leadership, because this node's own replicas may lag.
 
+mod hold;
+mod snapshots;
+
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
-use flumen_engine::CompactedChunk;
 use flumen_engine::groups::{AnyGroupRequest, FetchOffsets};
+use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
+use flumen_model::batch::Batches;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_rpc::{
@@ -32,7 +36,10 @@ impl<B: IoBackend> Connection<B> {
         self.take_copy()?;
         let &CopyCompactedRequest { raft_group, from, to } = request;
         let fetch = async {
-            let ((node, shard), _) = self.confirmed_partition_leader(raft_group, Some(from)).await?;
+            let ((node, shard), described) = self.confirmed_partition_leader(raft_group).await?;
+            if from < described.log_start {
+                return Err(deleted(from));
+            }
             let request = CompactedRecords { raft_group, range: (from, to), is_backup: true };
             self.router.call_node(node, shard, request).await
         };
@@ -119,11 +126,10 @@ impl<B: IoBackend> Connection<B> {
         Ok(view.version() >= newest && view.partition(raft_group).is_none())
     }
 
-    /// The leader of a partition, which has all acked records, and those from `from` on.
+    /// The leader of a partition, which has all acked records.
     async fn confirmed_partition_leader(
         &self,
         raft_group: RaftGroupId,
-        from: Option<Offset>,
     ) -> Result<(ShardAddress, PartitionDescription)> {
         let home = self.shard.view().partition(raft_group).map(|(_, placed)| placed.replicas[0].place());
         let home = home.ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
@@ -132,22 +138,23 @@ impl<B: IoBackend> Connection<B> {
         // A replica that responds to this request has all acked records.
         let described =
             single_result(self.router.call_node(node, shard, DescribePartitions(vec![raft_group])).await?)?;
-        match from {
-            Some(from) if from < described.log_start => Err(Error::new(
-                Code::OffsetOutOfRange,
-                format!("offset {from} has been deleted; continue at the log start offset"),
-            )),
-            _ => Ok(((node, shard), described)),
-        }
+        Ok(((node, shard), described))
     }
 
     async fn copy_partition(
         &self,
         &CopyRequest { group: raft_group, from, to, .. }: &CopyRequest,
     ) -> Result<(Bytes, Offset)> {
-        let ((node, shard), described) = self.confirmed_partition_leader(raft_group, from).await?;
+        let ((node, shard), described) = self.confirmed_partition_leader(raft_group).await?;
         if let Some(from) = from {
-            let records = self.router.call_node(node, shard, MissingRecords(raft_group, (from, to))).await?;
+            let records = self.router.call_node(node, shard, MissingRecords(raft_group, (from, to))).await;
+            let records = match from < described.log_start {
+                true => records
+                    .ok()
+                    .filter(|held| is_gapless(held, from, described.log_start))
+                    .ok_or_else(|| deleted(from))?,
+                false => records?,
+            };
             return Ok((records.runs.concat().into(), records.end));
         }
         if let Some(offset) = described.corrupt_from {
@@ -158,6 +165,22 @@ impl<B: IoBackend> Connection<B> {
         }
         Ok((self.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))
     }
+}
+
+/// Whether the records have every offset that they cover below the log start offset. A replica does not track which of
+/// those it lacks.
+fn is_gapless(records: &Records, from: Offset, log_start: Offset) -> bool {
+    let batches = records.runs.iter().flat_map(|run| Batches::new(run));
+    let end = batches
+        .fold(from, |next, batch| if batch.base_offset() <= next { batch.next_offset() } else { next });
+    end >= records.end.min(log_start)
+}
+
+fn deleted(offset: Offset) -> Error {
+    Error::new(
+        Code::OffsetOutOfRange,
+        format!("offset {offset} has been deleted; continue at the log start offset"),
+    )
 }
 
 fn out_of_order() -> Error {

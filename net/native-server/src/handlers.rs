@@ -92,6 +92,7 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Fetch(_)
             | AnyRequest::Take(_)
             | AnyRequest::Copy(_)
+            | AnyRequest::CopySnapshots(_)
             | AnyRequest::CopyCompacted(_) => body_bytes,
             AnyRequest::ListOffsets(ListOffsetsRequest {
                 of: OffsetOf::Earliest | OffsetOf::Latest, ..
@@ -292,6 +293,16 @@ impl<B: IoBackend> Connection<B> {
                 self.access.authorize_super_user()?;
                 Ok(reply::<flumen_wire::node::CopyCompactedRequest>(correlation, &piece))
             }
+            AnyRequest::CopySnapshots(request) => {
+                let copy = async |_| self.copy_snapshots(&request).await;
+                let piece = self.read_with_capacity(slot, CHUNK_BYTES_MAX, copy).await?;
+                self.access.authorize_super_user()?;
+                Ok(reply::<flumen_wire::node::CopySnapshotsRequest>(correlation, &piece))
+            }
+            AnyRequest::HoldRecords(request) => Ok(reply::<flumen_wire::node::HoldRecordsRequest>(
+                correlation,
+                &self.hold_records(&request).await,
+            )),
             AnyRequest::Order(request) => {
                 let progress = self.router.call_controller(request.order.clone()).await?;
                 if request.order != AdminOperation::Look {

@@ -198,6 +198,7 @@ kinds! {
     50 WriteMarkers;
     51 OpenTransactions;
     52 DescribeHealth;
+    53 HoldRecords;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

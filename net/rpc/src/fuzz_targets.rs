@@ -37,7 +37,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
     samples.extend(pairs! {
         CompactedRecords Compact DescribeCompaction JoinTransaction WriteMarkers OpenTransactions InitTransactions
         AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions DescribeTransaction
-        FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth
+        FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
     });
     samples
 }

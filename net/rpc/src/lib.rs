@@ -43,7 +43,7 @@ pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, 
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CommittedEnds,
     CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes,
-    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs,
+    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs,
     MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers,
     READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request, TransferLeadership,
 };

@@ -250,6 +250,16 @@ pub struct CompactedRecords {
     pub is_backup: bool,
 }
 
+/// Sets or renews a backup's hold on a shard's records. The response has the disk's free and total bytes if it was too
+/// full for the hold.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct HoldRecords {
+    /// The backup run.
+    pub run: u64,
+    /// The first offset that it needs of each partition.
+    pub partitions: Vec<(RaftGroupId, Offset)>,
+}
+
 /// Transfers all of the shard's leaderships to other nodes before shutdown. Responds when the transfers have
 /// finished or timed out.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -345,6 +355,7 @@ requests! {
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
     CommittedEnds(CommittedEnds) -> Vec<Result<Offset>>;
     CompactedRecords(CompactedRecords) -> CompactedChunk;
+    HoldRecords(HoldRecords) -> Option<(u64, u64)>;
     Compact(Compact) -> Vec<Result<(Offset, Offset)>>;
     DescribeCompaction(DescribeCompaction) -> Vec<Result<CompactionReport>>;
     JoinTransaction(JoinTransaction) -> ();

@@ -53,6 +53,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 FetchSnapshot => fetch_snapshot,
                 MissingRecords => missing_records,
                 CompactedRecords => compacted_records,
+                HoldRecords => hold_records,
                 Acquire => acquire,
                 Acknowledge => acknowledge,
                 LeaveQueue => leave_queue,

@@ -11,9 +11,9 @@ use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Code, Offset, Result, UnixMillis};
 use flumen_rpc::{
     CommittedEnds, CompactedRecords, DeleteRecords, DescribeHealth, DescribePartitions, DiskBytes,
-    ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot, ForceReconfigure, LeaderEpochs, MissingRecords,
-    NodeLeaderships, OffsetsByTime, OutOfSync, OutOfSyncReport, PartitionDescription, PollLeaderships,
-    Producers, TransferLeadership,
+    ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot, ForceReconfigure, HoldRecords, LeaderEpochs,
+    MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync, OutOfSyncReport, PartitionDescription,
+    PollLeaderships, Producers, TransferLeadership,
 };
 use std::rc::Rc;
 
@@ -159,6 +159,11 @@ impl<B: IoBackend> ShardService<B> {
             true => self.shard.compacted_records_for_backup(request.raft_group, request.range).await,
             false => self.shard.compacted_records(request.raft_group, request.range).await,
         }
+    }
+
+    pub(crate) async fn hold_records(self: Rc<Self>, request: HoldRecords) -> Result<Option<(u64, u64)>> {
+        let free = self.shard.hold_records(request.run, request.partitions);
+        Ok(free.map(|free| (free, self.shard.log().disk_bytes())))
     }
 
     pub(crate) async fn transfer_leadership(self: Rc<Self>, _: TransferLeadership) -> Result<()> {

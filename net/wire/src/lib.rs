@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod aliases;
+mod backup;
 mod cluster;
 mod compaction;
 mod conditional;

@@ -8,6 +8,7 @@ use crate::*;
 use bytes::{Bytes, BytesMut};
 use flumen_model::{Error, Offset, RaftGroupId, Result};
 
+pub use crate::backup::*;
 pub use crate::compaction::*;
 pub use crate::conditional::*;
 pub use crate::health::*;
@@ -30,6 +31,8 @@ pub const FEATURE_OPERATIONS: u64 = 16;
 pub const FEATURE_CONDITIONAL_APPEND: u64 = 32;
 /// The feature bit of a node that knows DescribeHealth and AssignedTopics.
 pub const FEATURE_HEALTH: u64 = 64;
+/// The feature bit of a node that knows CopySnapshots and HoldRecords.
+pub const FEATURE_BACKUP: u64 = 128;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -38,7 +41,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_TRANSACTIONS
     | FEATURE_OPERATIONS
     | FEATURE_HEALTH
-    | FEATURE_CONDITIONAL_APPEND;
+    | FEATURE_CONDITIONAL_APPEND
+    | FEATURE_BACKUP;
 
 kinds! {
     requests {
@@ -96,6 +100,10 @@ kinds! {
         DescribeHealth = 61, DescribeHealthRequest => DescribeHealthReply, Answered, Any, since 1;
         /// Returns the topics that are assigned to a consumer group's members.
         AssignedTopics = 62, AssignedTopicsRequest => AssignedTopicsReply, Answered, First, since 1;
+        /// Starts a copy of several snapshots, for a backup.
+        CopySnapshots = 63, CopySnapshotsRequest => CopyReply, Answered, First, since 4;
+        /// Defers the deletion and compaction of records for a backup.
+        HoldRecords = 64, HoldRecordsRequest => HoldRecordsReply, Answered, First, since 4;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

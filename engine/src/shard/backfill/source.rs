@@ -11,10 +11,6 @@ use flumen_model::batch::Batches;
 use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::rc::Rc;
-use std::time::Duration;
-
-/// A backup's request defers compaction orders for this many of the leader's checks.
-const BACKUP_DEFERRAL_CHECKS: u32 = 30;
 
 impl<B: IoBackend> Shard<B> {
     /// Reads stored records for another replica, on a leader or a follower: whole batches from the one that
@@ -103,19 +99,11 @@ impl<B: IoBackend> Shard<B> {
         (from, to): (Offset, Offset),
     ) -> Result<CompactedChunk> {
         self.partition(raft_group)?;
-        let deferral = Duration::from_millis(self.limits.compaction_check_ms) * BACKUP_DEFERRAL_CHECKS;
-        let until = self.backend.now().plus(deferral);
         match (from, to) != RESUME_COMPACTION {
-            true => self.catch_up.backups.borrow_mut().insert(raft_group, until),
-            false => self.catch_up.backups.borrow_mut().remove(&raft_group),
+            true => self.catch_up.backups.borrow_mut().reads.insert(raft_group, self.backup_lease_end()),
+            false => self.catch_up.backups.borrow_mut().reads.remove(&raft_group),
         };
         self.compacted_records(raft_group, (from, to)).await
-    }
-
-    /// Whether a backup is reading a compacted partition, whose leader should then propose no compaction
-    /// order. The backup is correct either way.
-    pub fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
-        self.catch_up.backups.borrow().get(&raft_group).is_some_and(|until| self.backend.now() < *until)
     }
 }
 

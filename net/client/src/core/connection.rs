@@ -126,7 +126,8 @@ impl Connection {
                 | FEATURE_SECURITY
                 | FEATURE_TRANSACTIONS
                 | node::FEATURE_OPERATIONS
-                | node::FEATURE_HEALTH,
+                | node::FEATURE_HEALTH
+                | node::FEATURE_BACKUP,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

@@ -13,8 +13,8 @@ use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueu
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
-    FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
+    FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion, MissingRecords,
+    NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -94,12 +94,12 @@ archived! {
     ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
     Compact, DescribeCompaction,
-    CommittedEnds, DescribeDrive, DescribeHealth,
+    CommittedEnds, DescribeDrive, DescribeHealth, HoldRecords,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
     // Responses.
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
-    StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
+    Option<(u64, u64)>, StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<ReplicaReport>, DriveReport, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,

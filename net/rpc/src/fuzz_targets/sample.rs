@@ -13,8 +13,8 @@ use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueu
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
-    FetchPart, FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords,
-    NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
+    FetchPart, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion,
+    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -139,6 +139,7 @@ structs! {
     FetchId { node core number }
     Records { runs end }
     CompactedRecords { raft_group range is_backup }
+    HoldRecords { run partitions }
     CompactedChunk { records cleaned horizon up_to stored_bytes }
     NodeLeaderships { version partitions }
     OutOfSyncReport { version replicas }

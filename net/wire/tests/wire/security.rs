@@ -86,6 +86,16 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "0000 01000000 1100000000000000 04000000 66756c6c 01000000 01000000 01000000 03000000",
     ),
     (FrameKind::AssignedTopics, "01000000 67", "0000 00000000"),
+    (
+        FrameKind::CopySnapshots,
+        "0900000000000000 01000000 1000000000000000",
+        "0000 0700000000000000 0000000000000000 0900000000000000 09000000 01000000 01000000 74",
+    ),
+    (
+        FrameKind::HoldRecords,
+        "0900000000000000 01000000 1000000000000000 0200000000000000",
+        "0000 01000000 0300000000000000 0400000000000000",
+    ),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -294,4 +304,18 @@ fn the_messages_about_health_have_these_bytes() {
     let partitions = vec![PartitionHealth { raft_group, status: "full".into(), isr, offline }];
     check(DescribeHealthRequest { raft_groups: vec![raft_group] }, DescribeHealthReply { partitions });
     check(AssignedTopicsRequest { group: "g".into() }, AssignedTopicsReply { topics: Vec::new() });
+}
+
+#[test]
+fn the_messages_for_backups_have_these_bytes() {
+    let mut piece = BytesMut::new();
+    flumen_wire::Body::put(&Snapshots { snapshots: vec![Bytes::from_static(b"t")] }, &mut piece);
+    check(
+        CopySnapshotsRequest { hold_ms: 9, raft_groups: vec![RaftGroupId(16)] },
+        flumen_wire::CopyReply { journal_bytes: 7, end: Offset(0), bytes: 9, piece: piece.freeze() },
+    );
+    check(
+        HoldRecordsRequest { run: 9, partitions: vec![(RaftGroupId(16), Offset(2))] },
+        HoldRecordsReply { low_disks: vec![(3, 4)] },
+    );
 }

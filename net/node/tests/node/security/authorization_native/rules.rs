@@ -138,6 +138,12 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::AbortTransaction => {
             needs(R::AbortTransaction(node::AbortTransactionRequest { id }), &[on_id(Write)])
         }
+        K::CopySnapshots => {
+            vec![(R::CopySnapshots(node::CopySnapshotsRequest { hold_ms: 0, raft_groups: Vec::new() }), None)]
+        }
+        K::HoldRecords => {
+            vec![(R::HoldRecords(node::HoldRecordsRequest { run: 1, partitions: Vec::new() }), None)]
+        }
         K::HoldMarkers => vec![(R::HoldMarkers(node::HoldMarkersRequest { timeout_ms: 1 }), None)],
         K::ReleaseMarkers => vec![(R::ReleaseMarkers(node::ReleaseMarkersRequest { token: 1 }), None)],
         K::Activity => on_cluster(R::Activity(node::ActivityRequest { from: 0 }), Describe),

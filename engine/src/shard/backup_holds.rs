@@ -1,0 +1,125 @@
+//! The holds with which running backups keep a shard from deleting and compacting the records that they still need.
+//! The log start offset moves as usual; only the files stay. A hold ends when it is not renewed, and is ignored while
+//! the disk is nearly full. A backup notices a missing record, so it is correct without a hold.
+
+use super::Shard;
+use flumen_io::{IoBackend, Mono};
+use flumen_model::node::limits::Limits;
+use flumen_model::{Offset, RaftGroupId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A hold lasts for this many compaction checks.
+const LEASE_CHECKS: u32 = 30;
+/// Further concurrent backups get no hold.
+const RUNS_MAX: usize = 16;
+/// Holds give way this many free space checks before the disk would be nearly full.
+const LOOKAHEAD_CHECKS: u64 = 4;
+
+struct Hold {
+    until: Mono,
+    needed_from: BTreeMap<RaftGroupId, Offset>,
+    /// The free bytes, if the hold was ignored since its last renewal.
+    ignored_at: Option<u64>,
+}
+
+/// The holds on one shard.
+#[derive(Default)]
+pub(super) struct BackupHolds {
+    by_run: BTreeMap<u64, Hold>,
+    /// The compacted partitions that a backup is reading, and when it counts as interrupted.
+    pub(super) reads: BTreeMap<RaftGroupId, Mono>,
+    /// The replicas that keep files below their log start offset, and from which offset.
+    kept: BTreeMap<RaftGroupId, Offset>,
+    free_bytes: u64,
+    is_disk_low: bool,
+}
+
+impl BackupHolds {
+    fn renew(&mut self, run: u64, needed_from: BTreeMap<RaftGroupId, Offset>, until: Mono) -> Option<u64> {
+        let ignored_at = self.by_run.remove(&run).and_then(|hold| hold.ignored_at);
+        if !needed_from.is_empty() && self.by_run.len() < RUNS_MAX {
+            self.by_run.insert(run, Hold { until, needed_from, ignored_at: None });
+        }
+        self.is_disk_low.then_some(self.free_bytes).or(ignored_at)
+    }
+
+    fn needed_from(&self, raft_group: RaftGroupId) -> Option<Offset> {
+        let offsets = self.by_run.values().filter_map(|hold| hold.needed_from.get(&raft_group));
+        offsets.min().copied().filter(|_| !self.is_disk_low)
+    }
+
+    /// The offset below which a replica may delete its files now. [`BackupHolds::expire`] returns it for the rest.
+    pub(super) fn deletable_below(&mut self, raft_group: RaftGroupId, log_start: Offset) -> Offset {
+        let kept = self.needed_from(raft_group).filter(|from| *from < log_start);
+        self.kept.extend(kept.map(|from| (raft_group, from)));
+        kept.unwrap_or(log_start)
+    }
+
+    /// Ends the holds on a replica that was removed or has skipped records.
+    pub(super) fn forget(&mut self, raft_group: RaftGroupId) {
+        self.reads.remove(&raft_group);
+        for hold in self.by_run.values_mut() {
+            hold.needed_from.remove(&raft_group);
+        }
+    }
+
+    fn observe_space(&mut self, free: u64, is_full: bool, limits: &Limits) {
+        let used = std::mem::replace(&mut self.free_bytes, free).saturating_sub(free);
+        let low = limits
+            .disk_refuse_bytes
+            .saturating_mul(2)
+            .min(limits.disk_warn_bytes)
+            .max(limits.disk_refuse_bytes);
+        self.is_disk_low = is_full || free.saturating_sub(used.saturating_mul(LOOKAHEAD_CHECKS)) <= low;
+        if self.is_disk_low {
+            self.by_run.values_mut().for_each(|hold| hold.ignored_at = Some(free));
+        }
+    }
+
+    /// Ends the holds that were not renewed, and returns the replicas that may delete more files.
+    fn expire(&mut self, now: Mono) -> Vec<RaftGroupId> {
+        self.by_run.retain(|_, hold| now < hold.until);
+        self.reads.retain(|_, until| now < *until);
+        let mut kept = std::mem::take(&mut self.kept);
+        let released = kept.extract_if(.., |raft_group, from| self.needed_from(*raft_group) != Some(*from));
+        let released = released.map(|(raft_group, _)| raft_group).collect();
+        self.kept = kept;
+        released
+    }
+}
+
+impl<B: IoBackend> Shard<B> {
+    /// Replaces a backup run's hold. Returns the free bytes if the disk was too full for it.
+    pub fn hold_records(&self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Option<u64> {
+        self.catch_up.backups.borrow_mut().renew(
+            run,
+            partitions.into_iter().collect(),
+            self.backup_lease_end(),
+        )
+    }
+
+    pub(super) fn backup_lease_end(&self) -> Mono {
+        self.backend.now().plus(Duration::from_millis(self.limits.compaction_check_ms) * LEASE_CHECKS)
+    }
+
+    /// Whether a backup needs a partition. If it is compacted, its leader then defers compaction orders and retention.
+    pub fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
+        let holds = self.catch_up.backups.borrow();
+        holds.needed_from(raft_group).is_some()
+            || (holds.reads.contains_key(&raft_group) && !holds.is_disk_low)
+    }
+
+    /// Deletes the files that are no longer held. It runs after each free space check.
+    pub(super) fn release_backup_holds(&self, free: Option<u64>) {
+        let mut holds = self.catch_up.backups.borrow_mut();
+        if let Some(free) = free {
+            holds.observe_space(free, self.log.is_full(), &self.limits);
+        }
+        let released = holds.expire(self.backend.now());
+        drop(holds);
+        for log in released.into_iter().filter_map(|raft_group| self.log.raft_group(raft_group)) {
+            self.log_start_moved(&log, log.log_start());
+        }
+    }
+}
