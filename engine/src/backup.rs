@@ -1,17 +1,17 @@
 //! One shard of a backup: a log without Raft drivers that stores snapshots and records copied from a running
-//! node. Each Raft group has one replica here, which has never voted. If a backup is interrupted, its
-//! previous contents stay readable.
+//! node. Each Raft group has one replica here, which has never voted. Copying deletes no file that a
+//! checkpoint lists, so the previous contents stay readable.
 
 mod compacted;
 mod transactions;
 
 use crate::compacted_chunk::order_of;
 use crate::metadata::{MetadataView, state_replica};
-use crate::{CompactedChunk, Records};
+use crate::{CompactedChunk, Records, partition_snapshot};
 use bytes::Bytes;
 use compacted::CompactedCopy;
-use flumen_io::IoBackend;
 use flumen_io::local::{Either, Notify, select2};
+use flumen_io::{IoBackend, Space};
 use flumen_log::recovery::{self, Replay};
 use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, RollLimits, ShardLog, ShardLogSpec};
 use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, BACKFILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
@@ -20,7 +20,7 @@ use flumen_model::{
 };
 use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use transactions::{PartialTransactions, check_may_advance};
 
@@ -45,8 +45,28 @@ pub trait BackupSource {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> impl Future<Output = Result<CompactedChunk>>;
+    /// Several snapshots from one request, during which markers are held back unless `hold_ms` is 0. Unavailable ones
+    /// are empty. A node before release 0.1.2 returns [`Code::Unsupported`].
+    fn snapshots(
+        &mut self,
+        _raft_groups: &[RaftGroupId],
+        _hold_ms: u64,
+    ) -> impl Future<Output = Result<Vec<Bytes>>> {
+        async { Err(Error::new(Code::Unsupported, "this source returns snapshots one by one")) }
+    }
+
+    /// Replaces a run's hold on all replicas, as [`crate::Shard::hold_records`] does, without retries. Returns the disks
+    /// that were too full for it.
+    fn hold_records(
+        &mut self,
+        _run: u64,
+        _partitions: Vec<(RaftGroupId, Offset)>,
+    ) -> impl Future<Output = Result<Vec<Space>>> {
+        async { Err(Error::new(Code::Unsupported, "this source cannot hold records")) }
+    }
+
     /// Makes the transaction coordinator hold back markers for at most this time, and returns a token. It is called
-    /// only if there are transactions.
+    /// only if there are transactions, and [`BackupSource::snapshots`] is unsupported.
     fn hold_markers(&mut self, _timeout_ms: u64) -> impl Future<Output = Result<u64>> {
         async { Err(Error::new(Code::Unsupported, "this source cannot copy transactions")) }
     }
@@ -56,7 +76,7 @@ pub trait BackupSource {
         async { Ok(false) }
     }
 
-    /// Announces how many records will be copied, for progress reporting.
+    /// Announces how many more records will be copied, for progress reporting.
     fn expect_records(&mut self, records: u64);
 }
 
@@ -117,13 +137,16 @@ pub struct BackupShard<B: IoBackend> {
 }
 
 impl<B: IoBackend> BackupShard<B> {
-    /// Opens the shard. Nothing is written outside [`BackupShard::write`].
+    /// Opens the shard, to continue in its journal or in a staged one. Copying needs [`BackupShard::write`].
     ///
     /// # Errors
     /// The shard cannot be read, or a node has been started on it.
-    pub async fn open(backend: &B, spec: ShardLogSpec) -> Result<BackupShard<B>> {
+    pub async fn open(backend: &B, spec: ShardLogSpec, is_staged: bool) -> Result<BackupShard<B>> {
         let (id, mut machines) = (spec.shard, StoredSnapshots::default());
-        let log = recovery::recover(backend, spec, &mut machines).await?.log;
+        let log = match is_staged {
+            true => recovery::recover_staged(backend, spec, &mut machines).await?,
+            false => recovery::recover(backend, spec, &mut machines).await?.log,
+        };
         if log.raft_groups().iter().any(|raft_group| raft_group.state().hard_state.vote != ReplicaId::NONE) {
             return Err(already_started());
         }
@@ -174,20 +197,12 @@ impl<B: IoBackend> BackupShard<B> {
         self.finish(&self.log.raft_group(raft_group).expect("the replica was just created"), snapshot).await
     }
 
-    /// Creates the partitions that the view places on this shard, and deletes those that it does not contain.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub async fn apply_metadata(&self, view: &MetadataView) -> Result<()> {
+    /// Creates the partitions that the view places on this shard, and removes those that it does not contain.
+    pub async fn apply_metadata(&self, view: &MetadataView) {
         let raft_groups = self.log.raft_groups().into_iter().map(|log| log.raft_group());
         raft_groups
             .filter(|raft_group| !raft_group.is_state() && view.partition(*raft_group).is_none())
             .for_each(|raft_group| self.log.remove_raft_group(raft_group));
-        for topic in
-            self.log.stored_topics().await?.into_iter().filter(|topic| view.topic_by_id(*topic).is_none())
-        {
-            self.log.delete_topic(topic).await?;
-        }
         // Create them in id order: recovery treats a missing id below an existing one as lost.
         let mut here: Vec<_> = view.partitions_of(NodeId::FIRST, self.id).collect();
         here.sort_unstable_by_key(|(_, placed, _)| placed.raft_group);
@@ -195,17 +210,36 @@ impl<B: IoBackend> BackupShard<B> {
             self.create_replica(placed.raft_group, (topic.id, placed.number), placed.initial_replicas.lowest)
                 .await;
         }
+    }
+
+    /// Deletes the files that the shard's state does not need. That state must be the committed one.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub async fn delete_unneeded(&self) -> Result<()> {
+        let logs = self.log.raft_groups();
+        let topics: BTreeSet<_> = logs.iter().map(|log| log.state().topic).collect();
+        self.log.empty_trash().await?;
+        for topic in self.log.stored_topics().await?.into_iter().filter(|topic| !topics.contains(topic)) {
+            self.log.delete_topic(topic).await?;
+        }
+        for log in logs.iter().filter(|log| log.corrupt_range().is_none()) {
+            if let Some(segments) = log.segments() {
+                segments.delete_unneeded(&self.backend, log.log_start()).await?;
+            }
+        }
         Ok(())
     }
 
     /// Durably copies a partition's records up to its snapshot. A compacted partition may end at a newer one.
     ///
     /// # Errors
-    /// An error of the source, an I/O error, or diverging histories.
+    /// [`Code::OffsetOutOfRange`] if the source no longer has the snapshot's records. Otherwise an error of the source,
+    /// an I/O error, or diverging histories.
     pub async fn copy(
         &self,
         raft_group: RaftGroupId,
-        mut snapshot: RaftGroupState,
+        snapshot: RaftGroupState,
         source: &mut impl BackupSource,
     ) -> Result<()> {
         let log = self.log.raft_group(raft_group).expect("the metadata was applied first");
@@ -224,20 +258,13 @@ impl<B: IoBackend> BackupShard<B> {
                     transactions.iter_mut().for_each(|partial| partial.add(&runs));
                     uncheckpointed_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
                 }
-                // Retention may have deleted the records in the meantime.
-                Err(error) if error.code == Code::OffsetOutOfRange => {
-                    let start =
-                        RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)?.log_start;
-                    snapshot.log_start =
-                        Some(start.min(snapshot.next_offset)).filter(|start| *start > from).ok_or(error)?;
-                    self.log.follow_snapshot(&log, &snapshot, from);
-                }
                 // The partition may have got its first compaction order in the meantime.
                 Err(error) if error.code == Code::Unsupported => {
                     let newer = RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)?;
                     order_of(&newer)?.ok_or(error)?;
                     check_may_advance(&snapshot, &newer)?;
-                    return Box::pin(self.copy(raft_group, newer, source)).await;
+                    return Box::pin(self.copy(raft_group, with_consumption_of(&snapshot, newer)?, source))
+                        .await;
                 }
                 Err(error) => return Err(error),
             }
@@ -246,8 +273,7 @@ impl<B: IoBackend> BackupShard<B> {
                 self.checkpoint(&log).await?;
             }
         }
-        self.finish(&log, &snapshot).await?;
-        log.segments().expect("a partition has segments").trim(&self.backend, log.log_start()).await
+        self.finish(&log, &snapshot).await
     }
 
     /// Makes a partially copied partition durable, and returns its end offset.
@@ -292,6 +318,30 @@ impl<B: IoBackend> BackupShard<B> {
             self.log.wait_for_capacity().await;
         }
     }
+}
+
+/// A partition's snapshot with the log start offset and the share groups of an earlier one. A record that was consumed
+/// in between is delivered again after a restore, because the backup may lack its results.
+///
+/// # Errors
+/// A snapshot is invalid.
+pub fn with_consumption_of(earlier: &RaftGroupState, later: RaftGroupState) -> Result<RaftGroupState> {
+    let (shares, parts) =
+        (partition_snapshot::split(&earlier.machine)?.shares, partition_snapshot::split(&later.machine)?);
+    let machine = match shares == parts.shares {
+        true => later.machine,
+        false => partition_snapshot::join(
+            parts.producers,
+            &shares,
+            parts.orders.as_ref(),
+            parts.transactions.as_ref(),
+        ),
+    };
+    let is_trimmed = |epoch: &&(Term, Offset)| {
+        later.epochs.first().is_none_or(|first| epoch.0 < first.0 && epoch.1 < first.1)
+    };
+    let epochs = earlier.epochs.iter().filter(is_trimmed).chain(&later.epochs).copied().collect();
+    Ok(RaftGroupState { log_start: earlier.log_start.min(later.log_start), epochs, machine, ..later })
 }
 
 /// Rejects a source that has lost records since they were copied: the backup may hold the only copy.

@@ -278,6 +278,13 @@ impl<B: IoBackend> RaftGroupLog<B> {
         self.state.borrow_mut().machine = Bytes::new();
     }
 
+    /// Forgets which journal files it needs, because it continues in an empty journal.
+    pub(crate) fn forget_journal(&self) {
+        self.spans.take();
+        self.checkpoint.take();
+        self.parts_from.take();
+    }
+
     /// Records that a journal file holds frames of this Raft group. Returns true the first time for each
     /// file.
     pub(crate) fn touched(&self, file_seq: u64, index_max: u64) -> bool {

@@ -118,7 +118,7 @@ pub async fn recover<B: IoBackend>(
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
     let ReplayResult { raft_groups: mut replayed, by_file, unread, orphans, report } =
-        replay_journal(backend, &spec, &open_files, replay).await?;
+        replay_journal(backend, &spec, spec.journal_spec(), &open_files, replay).await?;
     // A corrupt replica has no Raft driver to commit the entries that are only in the journal. Unless they
     // are applied or discarded here, no checkpoint would cover them, and the journal could not free their
     // file or any later one.
@@ -145,6 +145,29 @@ pub async fn recover<B: IoBackend>(
     Ok(Recovered { log, raft_groups, unread, orphans, report })
 }
 
+/// Recovers a shard of a backup, and continues in a new [staged](journal::staged) journal. The caller must checkpoint
+/// every Raft group that it wants to keep.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_staged<B: IoBackend>(
+    backend: &B,
+    spec: ShardLogSpec,
+    replay: &mut impl Replay,
+) -> Result<Rc<ShardLog<B>>> {
+    let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
+    let budget =
+        Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
+    let replayed =
+        replay_journal(backend, &spec, spec.journal_spec(), &open_files, replay).await?.raft_groups;
+    let logs: BTreeMap<_, _> = replayed.into_iter().map(|(id, raft_group)| (id, raft_group.log)).collect();
+    logs.values().for_each(|log| log.forget_journal());
+    let staged = journal::staged::create(backend, &spec.journal_spec()).await?;
+    let report = journal::scan(backend, &staged, &mut CheckpointScan::new(replay)).await?;
+    let journal = Rc::new(Journal::open(backend, staged, &report).await?);
+    Ok(ShardLog::assemble(backend.clone(), spec, journal, logs, BTreeMap::new(), budget, open_files))
+}
+
 /// Like [`recover`], but writes nothing; for `flumen check`. It keeps in memory the batches that are only in
 /// the journal and those that bypassed it: at most twice the journal's size.
 ///
@@ -156,9 +179,10 @@ pub async fn inspect<B: IoBackend>(
     replay: &mut impl Replay,
 ) -> Result<Inspected<B>> {
     spec.limits.cache_bytes = usize::MAX;
+    let journal_spec = journal::staged::committed(backend, &spec).await?;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let ReplayResult { raft_groups: mut replayed, unread, orphans, report, .. } =
-        replay_journal(backend, &spec, &open_files, replay).await?;
+        replay_journal(backend, &spec, journal_spec, &open_files, replay).await?;
     for (&id, raft_group) in &mut replayed {
         raft_group.apply_durable(id, replay)?;
     }
@@ -177,10 +201,10 @@ struct ReplayResult<B: IoBackend> {
 async fn replay_journal<B: IoBackend>(
     backend: &B,
     spec: &ShardLogSpec,
+    journal_spec: JournalSpec,
     open_files: &Rc<OpenFiles<B>>,
     replay: &mut impl Replay,
 ) -> Result<ReplayResult<B>> {
-    let journal_spec = spec.journal_spec();
     let mut checkpoint_scan = CheckpointScan::new(replay);
     // Only the visitor fails with `Unsupported`. The scan's own errors already have a path.
     journal::scan(backend, &journal_spec, &mut checkpoint_scan)

@@ -4,6 +4,7 @@
 
 use super::{
     BackupShard, BackupSource, DEFER_COMPACTION, RESUME_COMPACTION, check_history, check_may_advance,
+    with_consumption_of,
 };
 use crate::CompactedChunk;
 use crate::compacted_chunk::{Admission, NOTHING_STAGED, Receiver, order_of};
@@ -45,16 +46,13 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
     pub(super) async fn run(mut self) -> Result<()> {
         let segments = self.log.segments().expect("a partition has segments");
         self.shard.log.enable_feature(Feature::Compaction).await?;
-        // An interrupted run may have left a whole staged copy.
-        segments.remove_orphans(&self.shard.backend).await?;
-        self.delete_replaced().await?;
         let source_bytes =
             self.source.compacted_records(self.log.raft_group(), DEFER_COMPACTION).await?.stored_bytes;
         let mut is_whole = segments.stored_bytes() > source_bytes.saturating_mul(2)
             || segments.segments() as u64 > SMALL_SEGMENTS_MAX + source_bytes / BACKFILL_SEGMENT_BYTES;
         loop {
             let copied = self.copy(is_whole).await;
-            let deleted = self.delete_replaced().await;
+            let deleted = segments.delete_aborted(&self.shard.backend).await;
             if deleted.and(copied)? {
                 break;
             }
@@ -63,7 +61,7 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
         }
         // This only lets the source resume compaction early.
         drop(self.source.compacted_records(self.log.raft_group(), RESUME_COMPACTION).await);
-        segments.trim(&self.shard.backend, self.log.log_start()).await
+        Ok(())
     }
 
     /// Copies the new records, or all of them. Returns false, and changes nothing, if that could bring a deleted
@@ -79,10 +77,7 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
         let mut replacement = shard.log.begin_replacement(log, from, roll).await?;
         let (mut next, mut staged) = (from, NOTHING_STAGED);
         while next < self.snapshot.next_offset {
-            let Some(chunk) = self.fetch(next).await? else {
-                next = self.snapshot.log_start;
-                continue;
-            };
+            let chunk = self.fetch(next).await?;
             // A copy from the log start offset also replaces the segment that contains that offset.
             let older_cleaned =
                 segments.cleaned_within(log.log_start(), from).filter(|_| from > log.log_start());
@@ -92,8 +87,8 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
                 Admission::StaleReceiver(_) => return Ok(false),
                 Admission::StaleChunk => {
                     return Err(Error::new(
-                        Code::NotReady,
-                        "the leader has not compacted the partition as far as the backup has; run the backup again later",
+                        Code::OffsetOutOfRange,
+                        "the leader has not compacted the partition as far as the backup has",
                     ));
                 }
             };
@@ -105,36 +100,24 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
         shard.finish(log, &self.snapshot).await.map(|()| true)
     }
 
-    /// The chunk at an offset; `None` if the log start offset has passed it.
-    async fn fetch(&mut self, from: Offset) -> Result<Option<CompactedChunk>> {
+    /// The chunk at an offset.
+    async fn fetch(&mut self, from: Offset) -> Result<CompactedChunk> {
         let range = (from, self.snapshot.next_offset);
-        let chunk = match self.source.compacted_records(self.log.raft_group(), range).await {
-            Err(error) if error.code == Code::OffsetOutOfRange => {
-                self.renew_snapshot().await?;
-                return if self.snapshot.log_start > from { Ok(None) } else { Err(error) };
-            }
-            chunk => chunk?,
-        };
+        let chunk = self.source.compacted_records(self.log.raft_group(), range).await?;
         chunk.check_range(range)?;
         while !chunk.is_covered_by(self.order) {
             self.count_retry()?;
             self.renew_snapshot().await?;
         }
-        Ok(Some(chunk))
+        Ok(chunk)
     }
 
     async fn renew_snapshot(&mut self) -> Result<()> {
         let raft_group = self.log.raft_group();
         let snapshot = RaftGroupState::decode(self.source.snapshot(raft_group).await?, raft_group)?;
         check_history(&self.snapshot, &snapshot)?;
-        let snapshot = match check_may_advance(&self.snapshot, &snapshot) {
-            // Retention has deleted records, which needs no later end.
-            Err(_) if snapshot.log_start > self.snapshot.log_start => RaftGroupState {
-                log_start: snapshot.log_start.min(self.snapshot.next_offset),
-                ..self.snapshot.clone()
-            },
-            checked => checked.map(|()| snapshot)?,
-        };
+        check_may_advance(&self.snapshot, &snapshot)?;
+        let snapshot = with_consumption_of(&self.snapshot, snapshot)?;
         self.shard.log.follow_snapshot(self.log, &snapshot, self.log.high_watermark());
         (self.order, self.snapshot) = (order_of(&snapshot)?, snapshot);
         Ok(())
@@ -144,10 +127,5 @@ impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
         self.retries += 1;
         let message = "the source compacts the partition faster than it is copied; run the backup again with a higher --rate";
         if self.retries <= RETRIES_MAX { Ok(()) } else { Err(Error::new(Code::NotReady, message)) }
-    }
-
-    async fn delete_replaced(&self) -> Result<()> {
-        self.shard.wait_for_capacity().await;
-        self.shard.log.delete_replaced(self.log, &*self.shard.machines).await
     }
 }

@@ -16,8 +16,8 @@ pub(super) fn check_may_advance(cut: &RaftGroupState, newer: &RaftGroupState) ->
     {
         return Ok(());
     }
-    let message = "the partition has transactions, and was compacted during the backup; run the backup again";
-    Err(Error::new(Code::NotReady, message))
+    let message = "the partition has transactions, and was compacted during the backup";
+    Err(Error::new(Code::OffsetOutOfRange, message))
 }
 
 /// The open transactions of a partial copy, derived from its batches. If an operator starts a node on an incomplete

@@ -103,7 +103,7 @@ pub async fn check_directory<B: IoBackend>(backend: &B, data: &DataPaths, limits
     }
     let mut report = Report {
         unlocked: lock.is_none(),
-        backup: Label::of(&superblock),
+        backup: Label::read(backend, data, &superblock).await?,
         shards: superblock.shards,
         ..Report::default()
     };

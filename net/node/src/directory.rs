@@ -251,7 +251,7 @@ pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
 }
 
 /// The names in a directory; none if it is missing.
-async fn list<B: IoBackend>(backend: &B, dir: &Path) -> Result<Vec<String>> {
+pub(crate) async fn list<B: IoBackend>(backend: &B, dir: &Path) -> Result<Vec<String>> {
     let entries = match backend.list_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed.map_err(|error| failed("failed to list", dir, &error))?,

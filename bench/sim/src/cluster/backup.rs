@@ -7,13 +7,13 @@ use crate::transport::{NativeClient, Response};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::backup::BackupSource;
 use flumen_engine::{CompactedChunk, Records};
-use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend};
+use flumen_io::{IoBackend, Space};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, ShardId};
 use flumen_node::NodeConfig;
 use flumen_node::backup::back_up;
-use flumen_wire::node::{CopyCompactedRequest, HoldMarkersRequest, ReleaseMarkersRequest};
-use flumen_wire::{CopyReply, CopyRequest};
+use flumen_wire::node::{CopyCompactedRequest, CopySnapshotsRequest, HoldRecordsRequest, Snapshots};
+use flumen_wire::{Body, CopyReply, CopyRequest};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -104,20 +104,22 @@ impl BackupSource for ClusterSource {
         .await
     }
 
-    async fn hold_markers(&mut self, timeout_ms: u64) -> Result<u64> {
-        let request = HoldMarkersRequest { timeout_ms };
-        Ok(self
-            .with_retry(async |client| result(client.request_node(ShardId(0), &request).await))
-            .await?
-            .token)
+    async fn snapshots(&mut self, raft_groups: &[RaftGroupId], hold_ms: u64) -> Result<Vec<Bytes>> {
+        let request = CopySnapshotsRequest { hold_ms, raft_groups: raft_groups.to_vec() };
+        let rest = CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
+        self.with_retry(async |client| {
+            let first = result(client.request_node(ShardId(0), &request).await)?;
+            Ok(Snapshots::get(&complete(client, &rest, first).await?.runs[0])?.snapshots)
+        })
+        .await
     }
 
-    async fn release_markers(&mut self, token: u64) -> Result<bool> {
-        let request = ReleaseMarkersRequest { token };
-        Ok(self
-            .with_retry(async |client| result(client.request_node(ShardId(0), &request).await))
-            .await?
-            .has_lasted)
+    async fn hold_records(&mut self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Result<Vec<Space>> {
+        // Half of the runs have no hold, which they must be correct without.
+        let partitions = if run.is_multiple_of(2) { partitions } else { Vec::new() };
+        let reply =
+            result(self.client.request_node(ShardId(0), &HoldRecordsRequest { run, partitions }).await)?;
+        Ok(reply.low_disks.into_iter().map(|(free, total)| Space { free, total }).collect())
     }
 
     fn expect_records(&mut self, _: u64) {}

@@ -22,6 +22,7 @@ mod roll;
 mod scan;
 pub mod sparse;
 mod spec;
+pub mod staged;
 mod stats;
 mod window;
 mod write_builder;

@@ -11,15 +11,17 @@ use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::backup::BackupSource;
 use flumen_engine::{CompactedChunk, Records};
+use flumen_io::Space;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_node::{NodeConfig, on_one_core};
 use flumen_wire::node::{
-    CopyCompactedReply, CopyCompactedRequest, HoldMarkersRequest, ReleaseMarkersRequest,
+    CopyCompactedReply, CopyCompactedRequest, CopySnapshotsRequest, FEATURE_BACKUP, HoldMarkersRequest,
+    HoldRecordsRequest, ReleaseMarkersRequest, SNAPSHOTS_BYTES_MAX, Snapshots,
 };
-use flumen_wire::{CopyReply, CopyRequest, FrameKind, HelloReply};
+use flumen_wire::{Body, CopyReply, CopyRequest, FrameKind, HelloReply};
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -40,6 +42,7 @@ struct BackupSummary {
     seconds: f64,
     #[serde(flatten, serialize_with = "json_keys::snapshot_time_ms")]
     snapshot_time_ms: i64,
+    committed: bool,
     missing: Vec<String>,
     deleted: Vec<String>,
 }
@@ -131,7 +134,7 @@ fn join_pieces(connection: &mut RawConnection, request: &CopyRequest, first: Cop
         if joined.len() as u64 >= reply.bytes {
             return Ok(CopyReply { piece: joined.freeze(), ..reply });
         }
-        if reply.piece.is_empty() || joined.len() > PEER_FRAME_BYTES_MAX {
+        if reply.piece.is_empty() || joined.len() > PEER_FRAME_BYTES_MAX + SNAPSHOTS_BYTES_MAX {
             return Err(Error::new(
                 Code::Corrupt,
                 "the node's response is truncated or too large; check its log",
@@ -139,6 +142,15 @@ fn join_pieces(connection: &mut RawConnection, request: &CopyRequest, first: Cop
         }
         reply = connection.call(&CopyRequest { position: joined.len() as u64, ..*request })?;
     }
+}
+
+/// Whether the node knows CopySnapshots and HoldRecords. An older one would close the connection.
+fn is_current(connection: &RawConnection) -> bool {
+    connection.hello().features & FEATURE_BACKUP != 0
+}
+
+fn too_old() -> Error {
+    Error::new(Code::Unsupported, "the node is older than release 0.1.2; upgrade it")
 }
 
 // These methods block, which is fine because the core has no other work.
@@ -167,6 +179,29 @@ impl BackupSource for RemoteSource {
         Ok(CompactedChunk { records: self.count(began, from, copy), cleaned, horizon, up_to, stored_bytes })
     }
 
+    async fn snapshots(&mut self, raft_groups: &[RaftGroupId], hold_ms: u64) -> Result<Vec<Bytes>> {
+        let request = CopySnapshotsRequest { hold_ms, raft_groups: raft_groups.to_vec() };
+        let rest = CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
+        let copy = self.with_retries(|connection| {
+            let first = is_current(connection).then(|| connection.call_node(&request));
+            first.map(|first| join_pieces(connection, &rest, first?)).transpose()
+        })?;
+        Ok(Snapshots::get(&copy.ok_or_else(too_old)?.piece)?.snapshots)
+    }
+
+    async fn hold_records(&mut self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Result<Vec<Space>> {
+        let request = HoldRecordsRequest { run, partitions };
+        let reply = self.try_call(|connection| {
+            is_current(connection).then(|| connection.call_node(&request)).transpose()
+        })?;
+        Ok(reply
+            .ok_or_else(too_old)?
+            .low_disks
+            .into_iter()
+            .map(|(free, total)| Space { free, total })
+            .collect())
+    }
+
     async fn hold_markers(&mut self, timeout_ms: u64) -> Result<u64> {
         Ok(self.with_retries(|connection| connection.call_node(&HoldMarkersRequest { timeout_ms }))?.token)
     }
@@ -176,7 +211,7 @@ impl BackupSource for RemoteSource {
     }
 
     fn expect_records(&mut self, records: u64) {
-        self.bar.set_length(records);
+        self.bar.set_length(self.bar.position().saturating_add(records));
     }
 }
 
@@ -221,12 +256,19 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         topics: backup.view.topics().count(),
         partitions: backup.view.partition_count(),
         snapshot_time_ms: backup.moment.0,
+        committed: backup.is_committed,
         missing: backup.missing.iter().map(|(partition, _)| partition.clone()).collect(),
         deleted: backup.deleted.iter().cloned().collect(),
         ..copied
     };
-    output.print(&copied, |it| {
-        format!(
+    output.print(&copied, |it| match (it.committed, backup.previous) {
+        (false, Some(previous)) => format!(
+            "{} keeps its backup as of {}, because this run is incomplete\n",
+            it.directory,
+            units::time(previous)
+        ),
+        (false, None) => format!("{} is an incomplete backup; run the command again\n", it.directory),
+        (true, _) => format!(
             "{} has {} as of {}; {} copied, {} in {}\n",
             it.directory,
             units::counted(it.topics as u64, "topic"),
@@ -234,16 +276,16 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
             units::counted(it.records, "record"),
             units::bytes(it.bytes),
             units::duration(began.elapsed())
-        )
+        ),
     });
     for topic in &backup.deleted {
-        print::note(&format!(
-            "note: topic {topic} was deleted during the backup; a partial copy remains until the next \
-             backup"
-        ));
+        print::note(&format!("note: topic {topic} was deleted during the backup, and is not part of it"));
     }
     for (partition, error) in &backup.missing {
         print::report_error(&format!("failed to copy {partition}: {}", error.message));
+    }
+    if !backup.is_committed && backup.previous.is_some() {
+        print::note("note: to copy only the other partitions, back up into an empty directory");
     }
     Ok(backup.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
 }

@@ -1,111 +1,186 @@
-//! The snapshots that define a backup's point in time.
+//! The snapshots that define a backup's point in time. They are read in this order, so that a record counts as consumed
+//! only if the backup has its results:
 //!
-//! The offsets come first, so none points beyond the copied records. They and the partitions with transactions are
-//! read while the coordinator holds back markers, so that the cut tears no transaction. Those partitions are not
-//! known in advance: a cut that finds a new one is repeated.
+//! 1. the partitions, for their log start offsets and share groups
+//! 2. the committed offsets, and the metadata
+//! 3. the partitions again, for everything else
+//!
+//! Step 2 and the partitions with transactions are read while the coordinator holds back markers, so that the cut tears
+//! no transaction. If step 3 finds a new such partition, both steps are repeated.
 
-use super::source::DeferringSource;
-use flumen_engine::backup::BackupSource;
-use flumen_engine::metadata::Metadata;
+use bytes::Bytes;
+use flumen_engine::backup::{BackupSource, with_consumption_of};
+use flumen_engine::metadata::{Metadata, MetadataView};
 use flumen_engine::partition_snapshot;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupState;
-use flumen_model::{Code, Error, Kind, RaftGroupId, Result};
+use flumen_model::node::limits::MARKER_HOLD_MS_MAX;
+use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 const ATTEMPTS_MAX: usize = 8;
-/// The hold ends by itself after this time, plus that for each partition. Each timeout doubles the total.
-const HOLD_MS: u64 = 1000;
-const HOLD_MS_PER_PARTITION: u64 = 1;
+/// The snapshots per request, outside a hold.
+const PAGE: usize = 256;
+const INTERNAL: [RaftGroupId; 2] = [RaftGroupId::OFFSETS, RaftGroupId::METADATA];
+
+pub(super) type Snapshots = BTreeMap<RaftGroupId, Result<RaftGroupState>>;
 
 /// The snapshots of all Raft groups.
 pub(super) struct Cut {
     pub(super) offsets: RaftGroupState,
     pub(super) metadata: RaftGroupState,
     pub(super) machine: Metadata,
-    pub(super) partitions: BTreeMap<RaftGroupId, Result<RaftGroupState>>,
+    pub(super) partitions: Snapshots,
+    pub(super) transactional: BTreeSet<RaftGroupId>,
 }
 
 impl Cut {
-    pub(super) async fn take<B: IoBackend>(
-        source: &mut DeferringSource<'_, B, impl BackupSource>,
+    /// `view` is the source's recent metadata.
+    pub(super) async fn take(
+        backend: &impl IoBackend,
+        source: &mut impl BackupSource,
+        view: &MetadataView,
     ) -> Result<Cut> {
-        let (mut transactional, mut timeouts) = (BTreeSet::new(), 0);
+        let mut earlier = read(source, view.partitions().map(|partition| partition.raft_group)).await?;
+        let mut transactional = with_transactions(view, &earlier)?;
         for _ in 0..ATTEMPTS_MAX {
-            let hold_ms = (HOLD_MS + HOLD_MS_PER_PARTITION * transactional.len() as u64) << timeouts;
-            let hold =
-                if transactional.is_empty() { None } else { Some(source.hold_markers(hold_ms).await?) };
-            let mut cut = Cut::begin(source).await?;
-            cut.add(source, |raft_group| transactional.contains(raft_group)).await?;
-            if let Some(token) = hold
-                && !source.release_markers(token).await?
-            {
-                transactional.retain(|raft_group| cut.partitions.get(raft_group).is_some_and(Result::is_ok));
-                timeouts += 1;
-                continue;
-            }
-            cut.add(source, |raft_group| !transactional.contains(raft_group)).await?;
-            let (view, known) = (cut.machine.view(), transactional.len());
-            let mut topics = BTreeSet::new();
-            for snapshot in cut
-                .partitions
-                .iter()
-                .filter(|(id, _)| !transactional.contains(id))
-                .flat_map(|(_, snapshot)| snapshot)
-            {
-                topics.extend(
-                    partition_snapshot::split(&snapshot.machine)?.transactions.map(|_| snapshot.topic),
-                );
-            }
-            // The other partitions of such a topic are likely to be next.
-            for topic in topics.into_iter().filter_map(|topic| view.topic_by_id(topic)) {
-                let available =
-                    topic.partitions.iter().map(|one| one.raft_group).filter(|id| cut.partitions[id].is_ok());
-                for raft_group in available {
-                    if transactional.insert(raft_group) && topic.settings.is_compacted() {
-                        source.defer_compaction(raft_group).await;
-                    }
+            let began = backend.now();
+            let held = read_held(backend, source, &transactional).await?;
+            // Producers get twice the time of a hold before the next one.
+            let pause = 2 * backend.now().since(began).min(Duration::from_millis(MARKER_HOLD_MS_MAX));
+            if let Some(held) = held {
+                let cut = Cut::complete(source, held, &earlier).await?;
+                if cut.transactional.is_subset(&transactional) {
+                    return Ok(cut);
                 }
+                transactional = cut.transactional;
+            } else {
+                // This waits for elections outside a hold.
+                let again = read(source, INTERNAL.into_iter().chain(transactional.clone())).await?;
+                earlier.extend(again.into_iter().filter(|(_, snapshot)| snapshot.is_err()));
+                transactional.retain(|raft_group| earlier.get(raft_group).is_none_or(Result::is_ok));
             }
-            if transactional.len() == known {
-                return Ok(cut);
-            }
+            backend.sleep(pause).await;
         }
         Err(Error::new(
             Code::NotReady,
-            "failed to take snapshots that agree on transactions; check the cluster's health, and run the backup again",
+            "failed to take snapshots that agree on transactions without stalling producers; check the cluster's \
+             health, upgrade nodes older than 0.1.2, and run the backup again",
         ))
     }
 
-    async fn begin(source: &mut impl BackupSource) -> Result<Cut> {
-        let offsets = snapshot(source, RaftGroupId::OFFSETS).await?;
-        let metadata = snapshot(source, RaftGroupId::METADATA).await?;
+    /// Adds the partitions without transactions, and what was consumed earlier.
+    async fn complete(
+        source: &mut impl BackupSource,
+        mut later: Snapshots,
+        earlier: &Snapshots,
+    ) -> Result<Cut> {
+        let [offsets, metadata] = INTERNAL.map(|id| later.remove(&id).expect("it was requested"));
+        let (offsets, metadata) = (offsets?, metadata?);
+        let machine = Metadata::restore(&metadata.machine)?;
+        let view = machine.view();
+        later.extend(
+            earlier.iter().filter_map(|(id, snapshot)| Some((*id, Err(snapshot.as_ref().err()?.clone())))),
+        );
+        later.retain(|raft_group, _| view.partition(*raft_group).is_some());
+        let rest =
+            view.partitions().map(|partition| partition.raft_group).filter(|id| !later.contains_key(id));
+        let rest = read(source, rest).await?;
+        let rewind = |raft_group, later: RaftGroupState| match earlier.get(&raft_group) {
+            Some(Ok(earlier)) => with_consumption_of(earlier, later),
+            _ => with_consumption_of(
+                &RaftGroupState { log_start: Offset(0), machine: Bytes::new(), ..later.clone() },
+                later,
+            ),
+        };
+        let partitions = later
+            .into_iter()
+            .chain(rest)
+            .map(|(id, later)| (id, later.and_then(|later| rewind(id, later))))
+            .collect();
         Ok(Cut {
             offsets,
-            machine: Metadata::restore(&metadata.machine)?,
             metadata,
-            partitions: BTreeMap::new(),
+            machine,
+            transactional: with_transactions(&view, &partitions)?,
+            partitions,
         })
-    }
-
-    async fn add(
-        &mut self,
-        source: &mut impl BackupSource,
-        is_due: impl Fn(&RaftGroupId) -> bool,
-    ) -> Result<()> {
-        for raft_group in
-            self.machine.view().partitions().map(|partition| partition.raft_group).filter(is_due)
-        {
-            match snapshot(source, raft_group).await {
-                // If no node is reachable, the other partitions would fail too.
-                Err(error) if error.kind() == Kind::Closed => return Err(error),
-                snapshot => self.partitions.insert(raft_group, snapshot),
-            };
-        }
-        Ok(())
     }
 }
 
-async fn snapshot(source: &mut impl BackupSource, raft_group: RaftGroupId) -> Result<RaftGroupState> {
-    RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)
+/// The source's current metadata.
+pub(super) async fn current_view(source: &mut impl BackupSource) -> Result<MetadataView> {
+    let snapshot =
+        RaftGroupState::decode(source.snapshot(RaftGroupId::METADATA).await?, RaftGroupId::METADATA)?;
+    Ok(Metadata::restore(&snapshot.machine)?.view())
+}
+
+/// The available partitions of the topics with transactions. Those that have none yet are likely to be next.
+fn with_transactions(view: &MetadataView, snapshots: &Snapshots) -> Result<BTreeSet<RaftGroupId>> {
+    let mut topics = BTreeSet::new();
+    for snapshot in snapshots.values().flatten() {
+        topics.extend(partition_snapshot::split(&snapshot.machine)?.transactions.map(|_| snapshot.topic));
+    }
+    let partitions =
+        topics.into_iter().filter_map(|topic| view.topic_by_id(topic)).flat_map(|topic| &topic.partitions);
+    Ok(partitions.map(|partition| partition.raft_group).filter(|id| snapshots[id].is_ok()).collect())
+}
+
+/// Reads snapshots in any order. Only a partition's error is kept in the result.
+async fn read(
+    source: &mut impl BackupSource,
+    raft_groups: impl IntoIterator<Item = RaftGroupId>,
+) -> Result<Snapshots> {
+    let mut snapshots = Snapshots::new();
+    for page in Vec::from_iter(raft_groups).chunks(PAGE) {
+        let mut batched = source.snapshots(page, 0).await.unwrap_or_default().into_iter();
+        for &raft_group in page {
+            let snapshot = match batched.next().filter(|snapshot| !snapshot.is_empty()) {
+                Some(snapshot) => Ok(snapshot),
+                None => source.snapshot(raft_group).await,
+            };
+            match snapshot.and_then(|snapshot| RaftGroupState::decode(snapshot, raft_group)) {
+                // If no node is reachable, the other partitions would fail too.
+                Err(error) if error.kind() == Kind::Closed || raft_group.is_state() => return Err(error),
+                snapshot => snapshots.insert(raft_group, snapshot),
+            };
+        }
+    }
+    Ok(snapshots)
+}
+
+/// Reads the internal Raft groups and then these partitions. `None` if that did not succeed within one hold on markers.
+async fn read_held(
+    backend: &impl IoBackend,
+    source: &mut impl BackupSource,
+    partitions: &BTreeSet<RaftGroupId>,
+) -> Result<Option<Snapshots>> {
+    let all: Vec<_> = INTERNAL.iter().chain(partitions).copied().collect();
+    let snapshots = match partitions.is_empty() {
+        true => vec![source.snapshot(all[0]).await?, source.snapshot(all[1]).await?],
+        false => match source.snapshots(&all, MARKER_HOLD_MS_MAX).await {
+            Err(error) if error.code == Code::Unsupported => {
+                read_held_one_by_one(backend, source, &all).await?
+            }
+            snapshots => snapshots?,
+        },
+    };
+    let is_complete = snapshots.len() == all.len() && !snapshots.iter().any(Bytes::is_empty);
+    let decoded =
+        all.into_iter().zip(snapshots).map(|(id, snapshot)| (id, RaftGroupState::decode(snapshot, id)));
+    Ok(is_complete.then(|| decoded.collect()))
+}
+
+async fn read_held_one_by_one(
+    backend: &impl IoBackend,
+    source: &mut impl BackupSource,
+    raft_groups: &[RaftGroupId],
+) -> Result<Vec<Bytes>> {
+    let token = source.hold_markers(MARKER_HOLD_MS_MAX).await?;
+    let (until, mut snapshots) = (backend.now().plus(Duration::from_millis(MARKER_HOLD_MS_MAX)), Vec::new());
+    for raft_group in raft_groups.iter().take_while(|_| backend.now() < until) {
+        snapshots.push(source.snapshot(*raft_group).await.unwrap_or_default());
+    }
+    Ok(if source.release_markers(token).await? { snapshots } else { Vec::new() })
 }

@@ -1,13 +1,14 @@
 //! The label of a backup: its source cluster, its point in time, and whether partitions are missing. It is
 //! stored as the node name in the superblock. Until the first run completes, a marker file also keeps nodes
-//! from starting; it is created before the superblock, and an operator can delete it. With transactions, every run sets
-//! it, because an incomplete one may leave half a transaction.
+//! from starting; it is created before the superblock, and an operator can delete it. Release 0.1.1 also set it
+//! during later runs.
 
 use crate::NodeConfig;
-use crate::directory::{failed, journal_specs};
+use crate::directory::{DataPaths, failed, journal_specs, list};
 use flumen_io::{Access, IoBackend};
-use flumen_log::journal::sparse;
+use flumen_log::journal::{sparse, staged};
 use flumen_log::superblock::Superblock;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -22,7 +23,7 @@ pub(super) const RESTORED: &str = "restored";
 pub struct Label {
     /// The cluster that was copied.
     pub of: Uuid,
-    /// The start time of the last completed run; `None` until the first run completes.
+    /// The time of the last completed run; `None` if the backup is unfinished.
     pub moment: Option<UnixMillis>,
     /// Partitions that this run could not copy.
     pub missing: usize,
@@ -31,7 +32,8 @@ pub struct Label {
 impl Label {
     /// `None` if the directory is not a backup, or no longer one.
     pub(crate) fn of(superblock: &Superblock) -> Option<Label> {
-        match superblock.node_name.split(' ').collect::<Vec<_>>()[..] {
+        match superblock.node_name.trim_end_matches(staged::COMMITTED_SUFFIX).split(' ').collect::<Vec<_>>()[..]
+        {
             ["backup", "of", of] => Some(Label { of: of.parse().ok()?, moment: None, missing: 0 }),
             ["backup", "of", of, "at", ms, "without", missing] => {
                 let moment = Some(UnixMillis(ms.parse().ok()?));
@@ -41,6 +43,20 @@ impl Label {
         }
     }
 
+    /// As [`Label::of`], but without a time if a node would refuse the directory.
+    pub(crate) async fn read<B: IoBackend>(
+        backend: &B,
+        data: &Path,
+        superblock: &Superblock,
+    ) -> Result<Option<Label>> {
+        let is_finished = refuse_unfinished(data, &list(backend, data).await?).is_ok();
+        Ok(Label::of(superblock).map(|label| Label { moment: label.moment.filter(|_| is_finished), ..label }))
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.moment.is_some() && self.missing == 0
+    }
+
     pub(super) fn name(&self) -> String {
         match self.moment {
             None => format!("backup of {}", self.of),
@@ -48,15 +64,15 @@ impl Label {
         }
     }
 
-    /// Marks a run as complete.
+    /// Marks the first run as complete.
     pub(super) async fn finish<B: IoBackend>(&self, backend: &B, data: &Path) -> Result<()> {
+        Superblock::rename(backend, data, &self.name()).await?;
         let path = data.join(UNFINISHED);
         match backend.remove_file(&path).await {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(failed("failed to remove", &path, &error))
             }
-            // This also fsyncs the directory.
-            _ => Superblock::rename(backend, data, &self.name()).await,
+            _ => backend.sync_dir(data).await.map_err(|error| failed("failed to fsync", data, &error)),
         }
     }
 }
@@ -66,6 +82,19 @@ pub(super) async fn begin<B: IoBackend>(backend: &B, data: &Path) -> Result<()> 
     let path = data.join(UNFINISHED);
     backend.open(&path, Access::WRITE).await.map_err(|error| failed("failed to create", &path, &error))?;
     backend.sync_dir(data).await.map_err(|error| failed("failed to fsync", data, &error))
+}
+
+/// Completes or discards an interrupted run, if the directory is a backup.
+pub(crate) async fn finish_staged<B: IoBackend>(
+    backend: &B,
+    data: &DataPaths,
+    superblock: &Superblock,
+    limits: &Limits,
+) -> Result<()> {
+    if Label::of(superblock).is_none() {
+        return Ok(());
+    }
+    staged::finish(backend, data, &superblock.node_name, &journal_specs(data, superblock, limits)).await
 }
 
 /// Keeps a node from starting on a backup that has the marker file.
@@ -105,6 +134,7 @@ pub(crate) async fn restore<B: IoBackend>(
             );
         }
     }
+    finish_staged(backend, &config.data, superblock, &config.limits).await?;
     sparse::preallocate(backend, &journal_specs(&config.data, superblock, &config.limits), progress).await?;
     RESTORED.clone_into(&mut superblock.node_name);
     Superblock::rename(backend, &config.data, RESTORED).await

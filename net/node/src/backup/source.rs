@@ -1,61 +1,113 @@
-//! A backup's source that keeps compaction away from partitions until they are copied. The copy of a partition
-//! with transactions must end at the cut, and a pass beyond it would remove values whose successors it lacks.
+//! A backup's source that keeps a hold on the records that are not copied yet.
 
 use bytes::Bytes;
-use flumen_engine::backup::{BackupSource, DEFER_COMPACTION, RESUME_COMPACTION};
+use flumen_engine::backup::{BackupSource, DEFER_COMPACTION};
 use flumen_engine::{CompactedChunk, Records};
-use flumen_io::{IoBackend, Mono};
-use flumen_model::{Offset, RaftGroupId, Result};
-use std::collections::BTreeSet;
+use flumen_io::{IoBackend, Mono, Space};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
-/// A tenth of the time for which a leader defers.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
+/// Renewals take at most a tenth of the time, within these bounds on their interval. A hold lasts 30 s.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct DeferringSource<'a, B, S> {
+pub(super) struct HoldingSource<'a, B, S> {
     backend: &'a B,
     source: &'a mut S,
-    deferred: BTreeSet<RaftGroupId>,
+    destination: &'a Path,
+    run: u64,
+    needed_from: BTreeMap<RaftGroupId, Offset>,
+    /// The compacted partitions with transactions. A node before release 0.1.2 defers their compaction one by one.
+    pub(super) compacted: BTreeSet<RaftGroupId>,
     next_renewal: Mono,
+    /// A disk of the source was too full for the hold.
+    has_given_way: bool,
 }
 
-impl<'a, B: IoBackend, S: BackupSource> DeferringSource<'a, B, S> {
-    pub(super) fn new(backend: &'a B, source: &'a mut S) -> Self {
-        DeferringSource { backend, source, deferred: BTreeSet::new(), next_renewal: Mono::default() }
-    }
-
-    /// If this fails and a pass runs, the copy notices it.
-    pub(super) async fn defer_compaction(&mut self, raft_group: RaftGroupId) {
-        if self.source.compacted_records(raft_group, DEFER_COMPACTION).await.is_ok() {
-            self.deferred.insert(raft_group);
+impl<'a, B: IoBackend, S: BackupSource> HoldingSource<'a, B, S> {
+    pub(super) fn new(backend: &'a B, source: &'a mut S, destination: &'a Path) -> Self {
+        HoldingSource {
+            backend,
+            source,
+            destination,
+            run: backend.entropy(),
+            needed_from: BTreeMap::new(),
+            compacted: BTreeSet::new(),
+            next_renewal: Mono::default(),
+            has_given_way: false,
         }
     }
 
-    pub(super) async fn resume_compaction(&mut self, raft_group: RaftGroupId) {
-        if self.deferred.remove(&raft_group) {
-            // After a failure, the deferral expires.
-            drop(self.source.compacted_records(raft_group, RESUME_COMPACTION).await);
-        }
+    /// Holds these records, and releases all others.
+    pub(super) async fn hold(&mut self, needed_from: BTreeMap<RaftGroupId, Offset>) {
+        self.needed_from = needed_from;
         self.renew().await;
     }
 
-    async fn renew(&mut self) {
-        if self.backend.now() >= self.next_renewal {
-            for raft_group in std::mem::take(&mut self.deferred) {
-                self.defer_compaction(raft_group).await;
+    /// Releases a partition with the next renewal.
+    pub(super) fn release(&mut self, raft_group: RaftGroupId) {
+        self.needed_from.remove(&raft_group);
+    }
+
+    /// Whether the source has ignored the hold for lack of disk space.
+    pub(super) async fn has_given_way(&mut self) -> bool {
+        self.renew().await;
+        self.has_given_way
+    }
+
+    /// Returns the source's disks that are nearly full. If a renewal fails and a record is deleted, the copy notices it.
+    async fn renew(&mut self) -> Vec<Space> {
+        let began = self.backend.now();
+        let held = self.source.hold_records(self.run, self.needed_from.clone().into_iter().collect()).await;
+        if held.as_ref().is_err_and(|error| error.code == Code::Unsupported) {
+            for raft_group in self.compacted.iter().filter(|id| self.needed_from.contains_key(id)) {
+                drop(self.source.compacted_records(*raft_group, DEFER_COMPACTION).await);
             }
-            self.next_renewal = self.backend.now().plus(RENEWAL_INTERVAL);
         }
+        let (now, low_disks) = (self.backend.now(), held.unwrap_or_default());
+        self.next_renewal =
+            now.plus((now.since(began) * 10).clamp(RENEWAL_INTERVAL_MIN, RENEWAL_INTERVAL_MAX));
+        self.has_given_way |= !low_disks.is_empty();
+        low_disks
+    }
+
+    async fn renew_if_due(&mut self) -> Vec<Space> {
+        if self.backend.now() >= self.next_renewal { self.renew().await } else { Vec::new() }
+    }
+
+    /// Renews the hold, and fails if the backup itself is filling a disk of the source. Such a disk is recognized by
+    /// its size and free space.
+    async fn prepare_read(&mut self) -> Result<()> {
+        for low in self.renew_if_due().await {
+            if self
+                .backend
+                .space(self.destination)
+                .await
+                .is_ok_and(|own| own.total == low.total && own.free <= low.free)
+            {
+                let message = "the backup shares a nearly full disk with a node; free space, or back up to another disk";
+                return Err(Error::new(Code::DiskFull, message));
+            }
+        }
+        Ok(())
     }
 }
 
-impl<B: IoBackend, S: BackupSource> BackupSource for DeferringSource<'_, B, S> {
+impl<B: IoBackend, S: BackupSource> BackupSource for HoldingSource<'_, B, S> {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         self.source.snapshot(raft_group).await
     }
 
+    async fn snapshots(&mut self, raft_groups: &[RaftGroupId], hold_ms: u64) -> Result<Vec<Bytes>> {
+        self.renew_if_due().await;
+        self.source.snapshots(raft_groups, hold_ms).await
+    }
+
     async fn records(&mut self, raft_group: RaftGroupId, range: (Offset, Offset)) -> Result<Records> {
-        self.renew().await;
+        self.needed_from.insert(raft_group, range.0);
+        self.prepare_read().await?;
         self.source.records(raft_group, range).await
     }
 
@@ -64,7 +116,7 @@ impl<B: IoBackend, S: BackupSource> BackupSource for DeferringSource<'_, B, S> {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> Result<CompactedChunk> {
-        self.renew().await;
+        self.prepare_read().await?;
         self.source.compacted_records(raft_group, range).await
     }
 

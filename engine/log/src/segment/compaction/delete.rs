@@ -4,7 +4,7 @@
 use crate::segment::files::SegmentId;
 use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
-use flumen_model::Result;
+use flumen_model::{Offset, Result};
 
 /// The replaced segments that can be deleted after two more checkpoints.
 pub(crate) struct Deletable {
@@ -14,8 +14,17 @@ pub(crate) struct Deletable {
 }
 
 impl<B: IoBackend> Segments<B> {
+    /// Deletes all files that the current state does not need, for a backup whose journal has that state.
+    pub async fn delete_unneeded(&self, backend: &B, log_start: Offset) -> Result<()> {
+        self.trim(backend, log_start).await?;
+        if let Some(state) = &mut self.inner_mut().compaction {
+            (state.replaced, state.aborted, state.is_list_recent) = (Vec::new(), Vec::new(), false);
+        }
+        self.remove_orphans(backend).await
+    }
+
     /// Deletes the output of aborted replacements.
-    pub(crate) async fn delete_aborted(&self, backend: &B) -> Result<()> {
+    pub async fn delete_aborted(&self, backend: &B) -> Result<()> {
         let aborted = self.inner().compaction.as_ref().map(|state| state.aborted.clone());
         self.delete_unlisted(backend, aborted.unwrap_or_default()).await
     }

@@ -1,6 +1,8 @@
 //! Tests of backups: the backup machine loses power at random disk writes while the source nodes fail in
 //! turn, and backups through a lagging node.
 
+mod interference;
+
 use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, ms};
 use bytes::Bytes;

@@ -1,0 +1,183 @@
+//! The copying of a backup run. If the source loses a record of the cut before it is copied, because a node has
+//! restarted or a topic was deleted, the run keeps what it has and continues with a new cut.
+
+use super::BackupOutcome;
+use super::cut::{Cut, Snapshots, current_view};
+use super::destination::Destination;
+use super::source::HoldingSource;
+use crate::security::marker::{self, Marker};
+use flumen_engine::Feature;
+use flumen_engine::backup::BackupSource;
+use flumen_engine::metadata::MetadataView;
+use flumen_engine::offsets::Offsets;
+use flumen_io::IoBackend;
+use flumen_log::RaftGroupState;
+use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, UnixMillis};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Features that the Raft groups' snapshots may use. They are always enabled, since the snapshots are not
+/// inspected.
+const FEATURES: [Feature; 4] =
+    [Feature::SettingsAsText, Feature::Queues, Feature::ShareGroups, Feature::Delays];
+
+const CUTS_MAX: u32 = 12;
+/// The pause before a new cut grows by this much, so that a new leader can finish its compaction.
+const BACKOFF: Duration = Duration::from_millis(250);
+
+pub(super) struct Run<'a, B: IoBackend, S> {
+    destination: &'a Destination<'a, B>,
+    source: HoldingSource<'a, B, S>,
+    /// The partitions that the last cut has lost records of.
+    outdated: BTreeSet<RaftGroupId>,
+    deleted: BTreeSet<String>,
+}
+
+impl<'a, B: IoBackend, S: BackupSource> Run<'a, B, S> {
+    pub(super) fn new(destination: &'a Destination<'a, B>, source: &'a mut S) -> Self {
+        let source = HoldingSource::new(destination.backend, source, &destination.config.data);
+        Run { destination, source, outdated: BTreeSet::new(), deleted: BTreeSet::new() }
+    }
+
+    /// Copies the source, whose recent metadata is `view`.
+    pub(super) async fn copy(mut self, view: MetadataView) -> Result<BackupOutcome> {
+        let outcome = self.copy_cuts(view).await;
+        self.source.hold(BTreeMap::new()).await;
+        outcome.map(|outcome| BackupOutcome { deleted: self.deleted, ..outcome })
+    }
+
+    async fn copy_cuts(&mut self, mut view: MetadataView) -> Result<BackupOutcome> {
+        let (backend, mut cuts) = (self.destination.backend, 0);
+        loop {
+            self.source.hold(self.copied_ends(&view)).await;
+            let moment = UnixMillis(backend.wall_ms());
+            let cut = Box::pin(Cut::take(backend, &mut self.source, &view)).await?;
+            let outcome = Box::pin(self.copy_cut(cut, moment)).await?;
+            cuts += 1;
+            if self.outdated.is_empty() || cuts == CUTS_MAX {
+                return Ok(outcome);
+            }
+            backend.sleep(BACKOFF * cuts).await;
+            view = current_view(&mut self.source).await?;
+        }
+    }
+
+    fn copied_ends(&self, view: &MetadataView) -> BTreeMap<RaftGroupId, Offset> {
+        view.partitions().map(|one| (one.raft_group, self.destination.end_of(one.raft_group))).collect()
+    }
+
+    async fn copy_cut(&mut self, cut: Cut, moment: UnixMillis) -> Result<BackupOutcome> {
+        let Destination { backend, config, superblock, previous, shards } = self.destination;
+        let Cut { offsets, metadata, machine, partitions, mut transactional } = cut;
+        let committed = Offsets::restore(&offsets.machine)?;
+        let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
+        let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
+        transactional
+            .retain(|id| view.partition(*id).is_some_and(|(topic, _)| topic.settings.is_compacted()));
+        self.source.compacted = transactional;
+        self.source.hold(self.copied_ends(&view)).await;
+        if super::is_enforcing(&view) && !self.destination.is_staged() {
+            marker::store(*backend, &config.data, Some(Marker::Enforced)).await?;
+        }
+        for feature in features(&view, &committed) {
+            shards[0].log().enable_feature(feature).await?;
+        }
+        shards[0].store_state_machine(RaftGroupId::METADATA, &metadata).await?;
+        for shard in shards {
+            shard.apply_metadata(&view).await;
+        }
+        let (mut missing, mut ends) = (Vec::new(), BTreeMap::new());
+        for (raft_group, snapshot) in self.plan(&view, partitions) {
+            let (topic, partition) =
+                view.partition(raft_group).expect("the cut has the metadata's partitions");
+            let shard = &shards[usize::from(partition.shard().0)];
+            if let Err(error) = async { shard.copy(raft_group, snapshot?, &mut self.source).await }.await {
+                let name = format!("{}/{}", topic.name.as_str(), partition.number);
+                self.deleted.extend((error.code == Code::UnknownTopic).then(|| topic.name.to_string()));
+                let error = self.partition_error(raft_group, &name, &error).await?;
+                missing.push((name, error));
+                ends.insert((topic.id, partition.number), shard.checkpoint_partial(raft_group).await?);
+            }
+            self.source.release(raft_group);
+        }
+        let machine = committed.to_standalone(moment, &ends).snapshot();
+        shards[0].store_state_machine(RaftGroupId::OFFSETS, &RaftGroupState { machine, ..offsets }).await?;
+        // An incomplete run never replaces a complete one, and with transactions it may hold half of one.
+        let is_committed =
+            missing.is_empty() || !(previous.is_complete() || committed.transactions().is_used());
+        Ok(BackupOutcome {
+            view,
+            moment,
+            missing,
+            deleted: BTreeSet::new(),
+            is_committed,
+            previous: previous.moment,
+        })
+    }
+
+    /// Announces the number of records, and orders the partitions so that the most costly holds end first.
+    fn plan(
+        &mut self,
+        view: &MetadataView,
+        partitions: Snapshots,
+    ) -> Vec<(RaftGroupId, Result<RaftGroupState>)> {
+        let new_records = |(id, snapshot): (&RaftGroupId, &Result<RaftGroupState>)| {
+            snapshot.as_ref().map_or(0, |one| {
+                one.next_offset.0.saturating_sub(self.destination.end_of(*id).max(one.log_start).0)
+            })
+        };
+        self.source.expect_records(partitions.iter().map(new_records).fold(0, u64::saturating_add));
+        let (mut ordered, outdated) = (Vec::from_iter(partitions), std::mem::take(&mut self.outdated));
+        ordered.sort_by_cached_key(|(id, snapshot)| {
+            let is_idle = snapshot.as_ref().is_ok_and(|one| one.next_offset <= self.destination.end_of(*id));
+            let kind = view
+                .partition(*id)
+                .map(|(topic, _)| (!topic.settings.is_queue(), !topic.settings.is_compacted()));
+            (!outdated.contains(id), kind, !is_idle)
+        });
+        ordered
+    }
+
+    /// The error to report for a partition. An error that affects more than this partition aborts the run.
+    async fn partition_error(&mut self, raft_group: RaftGroupId, name: &str, error: &Error) -> Result<Error> {
+        // The source node may have named the partition already.
+        let cause = error.message.strip_prefix(&format!("partition {name}: ")).unwrap_or(&error.message);
+        if error.code == Code::OffsetOutOfRange && self.source.has_given_way().await {
+            let message = format!(
+                "failed to copy {name}: a node was low on disk space, and deleted records that the backup needed; free \
+                 space there, or run the backup with a higher --rate"
+            );
+            return Err(Error::new(Code::NotReady, message));
+        }
+        match error.kind() {
+            _ if matches!(error.code, Code::OffsetOutOfRange | Code::UnknownTopic) => {
+                self.outdated.insert(raft_group);
+                let message = "the source keeps deleting or compacting records before they are copied; upgrade nodes \
+                     older than 0.1.2, or run the backup with a higher --rate";
+                Ok(Error::new(Code::NotReady, message))
+            }
+            Kind::Corrupt | Kind::NotLeader | Kind::Retry if error.code != Code::DiskFull => {
+                Ok(Error::new(error.code, cause))
+            }
+            _ => Err(Error::new(error.code, format!("{name}: {cause}"))),
+        }
+    }
+}
+
+/// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
+fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Feature> + use<> {
+    let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());
+    FEATURES
+        .into_iter()
+        .chain(names_validation.then_some(Feature::CompressionValidation))
+        .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
+        .chain(
+            view.topics()
+                .any(|topic| topic.settings.is_replicated_memory())
+                .then_some(Feature::ReplicatedMemory),
+        )
+        .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
+        .chain(committed.transactions().is_used().then_some(Feature::Transactions))
+        .chain(view.security().mode().map(|_| Feature::Security))
+        .chain((!view.settings().is_empty()).then_some(Feature::LiveSettings))
+}
