@@ -2,6 +2,11 @@
 //! on a stopped node and is logged. Apart from `flumen cluster recover`, it is the only operation that
 //! discards acked data.
 
+mod lost_markers;
+
+pub use lost_markers::InDoubtTransaction;
+
+use crate::backup::label;
 use crate::directory::{DataPaths, drives};
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::{Shard, ShardConfig, inspect};
@@ -11,7 +16,15 @@ use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, Result, ShardId};
 
-/// Discards a partition's corrupt records, on one core. Returns the discarded offset ranges, half-open.
+/// The result of repairing one partition.
+pub struct RepairOutcome {
+    /// The discarded offset ranges, half-open.
+    pub lost: Vec<(Offset, Offset)>,
+    /// The transactions whose marker may have been in those ranges.
+    pub in_doubt: Vec<InDoubtTransaction>,
+}
+
+/// Discards a partition's corrupt records, on one core.
 ///
 /// # Errors
 /// The directory is in use by a running node, the partition is unknown or not corrupt, or the disk fails.
@@ -21,7 +34,7 @@ pub fn accept_loss<M: Machine>(
     limits: Limits,
     topic: String,
     partition: PartitionNumber,
-) -> Result<Vec<(Offset, Offset)>> {
+) -> Result<RepairOutcome> {
     on_one_core(
         machine,
         move |backend| async move { accept(&backend, &data, &limits, &topic, partition).await },
@@ -38,10 +51,11 @@ pub async fn accept<B: IoBackend>(
     limits: &Limits,
     topic: &str,
     partition: PartitionNumber,
-) -> Result<Vec<(Offset, Offset)>> {
+) -> Result<RepairOutcome> {
     let _lock = lock(backend, data).await?;
     let superblock = Superblock::load(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
     let _locks = drives::open(backend, data.all(), &superblock).await?;
+    label::finish_staged(backend, data, &superblock, limits).await?;
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
     let view = inspect(backend, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {
@@ -70,10 +84,12 @@ pub async fn accept<B: IoBackend>(
     let (shard, _) = Shard::open(backend.clone(), config).await?;
     shard.start(|error| tracing::error!(%error, "failed to repair the partition"));
     // A partition whose whole state is lost is created again when the shard applies the metadata.
-    let accepted = match shard.apply_metadata(view).await {
-        Ok(()) => shard.accept_loss(raft_group).await,
-        Err(error) => Err(error),
-    };
+    let accepted = async {
+        shard.apply_metadata(view).await?;
+        let lost = shard.accept_loss(raft_group).await?;
+        Ok(RepairOutcome { in_doubt: lost_markers::find(&shard, raft_group, &lost).await?, lost })
+    }
+    .await;
     shard.close();
     shard.ended().await;
     accepted

@@ -86,7 +86,7 @@ pub fn accept_loss(
     topic: String,
     partition: PartitionNumber,
 ) -> Result<Vec<(Offset, Offset)>> {
-    crate::repair::accept_loss(machine, data, limits, topic, partition)
+    crate::repair::accept_loss(machine, data, limits, topic, partition).map(|outcome| outcome.lost)
 }
 
 /// Formats a data directory.

@@ -33,7 +33,7 @@ struct CheckResult {
 
 #[derive(Serialize)]
 struct BackupInfo {
-    /// `None` until the first backup run has finished.
+    /// `None` if the backup is unfinished.
     #[serde(flatten, serialize_with = "json_keys::snapshot_time_ms")]
     snapshot_time_ms: Option<i64>,
     partitions_missing: usize,
@@ -285,12 +285,38 @@ pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
 }
 
 /// The result of `flumen repair`.
-#[derive(Serialize)]
+#[derive(Serialize, Default)]
 struct RepairResult {
     directory: PathBuf,
     accepted: Vec<String>,
     /// The offsets discarded from each partition.
     lost: Vec<LostRange>,
+    transactions_in_doubt: Vec<InDoubtResult>,
+}
+
+/// The remaining records of a transaction whose marker may have been discarded.
+#[derive(Serialize)]
+struct InDoubtResult {
+    topic: String,
+    partition: u32,
+    producer_id: i64,
+    records: u64,
+    #[serde(flatten)]
+    range: Range,
+}
+
+impl InDoubtResult {
+    fn text(&self) -> String {
+        format!(
+            "warning: {}/{}: a transaction of producer {} may have lost its abort marker; consumers now get its {} at {} \
+             as committed; check them, or restore a backup\n",
+            self.topic,
+            self.partition,
+            self.producer_id,
+            units::counted(self.records, "record"),
+            self.range.text()
+        )
+    }
 }
 
 /// A range of discarded records.
@@ -309,7 +335,12 @@ impl RepairResult {
         };
         let lost =
             |one: &LostRange| format!("  {}/{}: {} lost\n", one.topic, one.partition, one.range.text());
-        self.accepted.iter().map(line).chain(self.lost.iter().map(lost)).collect()
+        self.accepted
+            .iter()
+            .map(line)
+            .chain(self.lost.iter().map(lost))
+            .chain(self.transactions_in_doubt.iter().map(InDoubtResult::text))
+            .collect()
     }
 }
 
@@ -317,24 +348,30 @@ impl RepairResult {
 pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
     let path = &directories(&args.directories)?;
     logging::start_default()?;
-    let (mut accepted, mut all_lost) = (Vec::new(), Vec::new());
-    for lost in &args.accept_loss {
-        let name = format!("{}/{}", lost.topic, lost.partition);
+    let mut repaired = RepairResult { directory: path.to_path_buf(), ..RepairResult::default() };
+    let result = args.accept_loss.iter().try_for_each(|lost| {
+        let (name, partition) = (format!("{}/{}", lost.topic, lost.partition), lost.partition.0);
         let machine = machine::for_tool(false)?;
         let (topic, limits) = (lost.topic.clone(), Limits::production());
-        let ranges = flumen_node::repair::accept_loss(machine, path.clone(), limits, topic, lost.partition)
+        let outcome = flumen_node::repair::accept_loss(machine, path.clone(), limits, topic, lost.partition)
             .inspect_err(|_| note(&format!("failed to repair {name}")))?;
-        accepted.push(name);
-        let ranges = Range::all_of(&ranges).into_iter();
-        all_lost.extend(ranges.map(|range| LostRange {
+        repaired.accepted.push(name);
+        let ranges = Range::all_of(&outcome.lost).into_iter();
+        repaired.lost.extend(ranges.map(|range| LostRange { topic: lost.topic.clone(), partition, range }));
+        repaired.transactions_in_doubt.extend(outcome.in_doubt.iter().map(|one| InDoubtResult {
             topic: lost.topic.clone(),
-            partition: lost.partition.0,
-            range,
+            partition,
+            producer_id: one.producer.0,
+            records: one.records,
+            range: Range { from: one.from.0, to: one.to.0 },
         }));
+        Ok(())
+    });
+    // The partitions before a failed one stay repaired, and no later run would report them.
+    if !repaired.accepted.is_empty() {
+        output.print(&repaired, RepairResult::text);
     }
-    let repaired = RepairResult { directory: path.to_path_buf(), accepted, lost: all_lost };
-    output.print(&repaired, RepairResult::text);
-    Ok(Exit::Ok)
+    result.map(|()| Exit::Ok)
 }
 
 /// The result of `flumen finalize`.
