@@ -1,6 +1,8 @@
 //! Tests of `flumen backup` on running nodes: `check` passes on the backup, and a node started from it has
 //! the same data.
 
+mod transactions;
+
 use crate::common::{
     ChildGuard, Node, assert_checks, assert_output, flumen, node, numbers, start_command, until,
 };
@@ -195,7 +197,7 @@ fn a_restored_group_has_its_committed_offsets_and_no_members() {
 }
 
 #[test]
-fn a_topic_deleted_during_a_backup_is_reported_and_removed_by_the_next_backup() {
+fn a_topic_deleted_during_a_backup_is_reported_and_left_out() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
     node.ok(&["topic", "create", "t"]);
@@ -206,7 +208,7 @@ fn a_topic_deleted_during_a_backup_is_reported_and_removed_by_the_next_backup() 
         node.ok(&["topic", "delete", "t"]);
         assert_output(&ran.join().unwrap(), 0, "topic t was deleted during the backup");
     });
-    assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 0, "0 topics");
+    assert_output(&flumen(&["check", copy.to_str().unwrap()]), 0, "0 topics");
 }
 
 /// The length of all journal files, and the disk space that they take.

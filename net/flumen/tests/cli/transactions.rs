@@ -28,7 +28,7 @@ pub fn open(node: &Node, id: &str, value: &'static str) -> TransactionalProducer
     producer
 }
 
-fn settled(node: &Node) -> String {
+pub fn settled(node: &Node) -> String {
     until("all markers are written", || {
         node.json(&["transaction", "list", "--open"])["transactions"][0].is_null()
     });
