@@ -142,7 +142,11 @@ impl Cluster {
         // These follow from the problems above, and must not forbid the restart of the node that causes them.
         let node = problems.first().and_then(|cause| cause.node);
         let shards = Vec::from_iter(self.nodes.iter().flat_map(|node| &node.shards));
-        problems.extend(replication_problems(&shards).into_iter().map(|text| Problem { node, text }));
+        problems.extend(replication_problems(&shards).into_iter().map(|text| Problem {
+            node,
+            text,
+            allows_restarts: false,
+        }));
         problems
     }
 }
