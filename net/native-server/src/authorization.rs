@@ -78,13 +78,9 @@ impl<B: IoBackend> Connection<B> {
             R::Status(_) | R::Activity(_) => access.authorize(Describe, Cluster),
             R::Order(request) if request.order == AdminOperation::Look => access.authorize(Describe, Cluster),
             R::Order(_) => access.authorize(Alter, Cluster),
-            R::Copy(_)
-            | R::CopyCompacted(_)
-            | R::CopySnapshots(_)
-            | R::HoldRecords(_)
-            | R::Recover(_)
-            | R::HoldMarkers(_)
-            | R::ReleaseMarkers(_) => access.authorize_super_user(),
+            R::Copy(_) | R::CopyCompacted(_) | R::CopySnapshots(_) => access.authorize_super_user(),
+            R::HoldRecords(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => access.authorize_super_user(),
+            R::Recover(_) => access.authorize_super_user(),
 
             // `flumen security enforce` finds the nodes without security by this request.
             R::SecurityStatus(_) if !access.is_enabled() => Ok(()),
