@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// The maximum number of slices in one vectored write.
 pub(crate) const SLICES_MAX: usize = 64;
+/// A producer may hold batches back behind this many unsent bytes, so it steps again once they are written.
+pub(crate) const LARGE_WRITE_BYTES: usize = 1024 * 1024;
 
 /// Connects to the first address that accepts.
 pub(crate) fn open_socket(addr: impl ToSocketAddrs, timeout: Duration) -> Result<TcpStream> {

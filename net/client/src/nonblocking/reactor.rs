@@ -3,7 +3,7 @@
 use super::socket::Socket;
 use super::waker::Waker;
 use super::{Client, Resolver};
-use crate::blocking::socket::failed;
+use crate::blocking::socket::{LARGE_WRITE_BYTES, failed};
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
 use crate::fork::Process;
@@ -22,8 +22,6 @@ const WAKER_TOKEN: u64 = u64::MAX;
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// A longer wait would not fit the milliseconds of `epoll_wait`.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
-/// A producer may hold batches back behind this many unsent bytes, so it steps again once they are written.
-const LARGE_WRITE_BYTES: usize = 1024 * 1024;
 
 /// The engines of one handle.
 pub(super) trait Engines {

@@ -38,8 +38,10 @@ impl Socket {
                 Ok(0) => return Err(gone()),
                 Ok(sent) => out.advance(sent),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.blocked.store(true, Ordering::Relaxed);
-                    self.changed.notify_one();
+                    // The task writes too, and must not wake itself forever.
+                    if !self.blocked.swap(true, Ordering::Relaxed) {
+                        self.changed.notify_one();
+                    }
                     return Ok(());
                 }
                 Err(error) => return Err(failed("write to", &error)),

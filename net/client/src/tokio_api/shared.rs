@@ -1,11 +1,13 @@
 //! The state that a client's handles and tasks share: the engine, behind a lock that is never held across an
 //! await, its sockets, and its timer task.
 
+use crate::blocking::socket::LARGE_WRITE_BYTES;
 use crate::core::moment::Moment;
 use crate::core::session::{Engine, SocketId};
 use crate::servers::Servers;
 use crate::target::Target;
 use crate::tokio_api::connection::{self, Socket};
+use bytes::Buf;
 use flumen_model::{Code, Error, Result};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -149,17 +151,17 @@ impl<E: AsyncEngine> Shared<E> {
         }
     }
 
-    /// Writes as much as the sockets accept. Returns true if the engine needs another step: a socket has failed, or is no
-    /// longer full.
+    /// Writes as much as the sockets accept. Returns true if the engine needs another step: a socket has failed, or has
+    /// taken a large write.
     fn write(&self, state: &mut State<E>, now: Moment) -> bool {
         let (mut lost, mut has_drained) = (Vec::new(), false);
         for (socket, open_socket) in &state.sockets {
             let Some(out) = state.engine.session().outgoing(*socket) else { continue };
-            let was_blocked = open_socket.is_blocked();
+            let is_large = out.remaining() >= LARGE_WRITE_BYTES;
             if let Err(error) = open_socket.write(out) {
                 lost.push((*socket, error));
             }
-            has_drained |= was_blocked && !open_socket.is_blocked();
+            has_drained |= is_large && !out.has_remaining();
         }
         let any = has_drained || !lost.is_empty();
         lost.into_iter().for_each(|(socket, error)| drop_socket(state, socket, error, now));
