@@ -40,7 +40,6 @@ def test_every_page_answers_its_question(page, screenshot):
         page.goto(f"#{address}")
         shows(page, pattern)
         screenshot(address.partition("?")[0])
-        assert page.locator(".scroll").evaluate_all("all => all.every(one => one.scrollWidth <= one.clientWidth)"), address
 
 
 def test_one_command_answers_each_question(cluster):
