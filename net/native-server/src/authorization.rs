@@ -69,10 +69,7 @@ impl<B: IoBackend> Connection<B> {
             R::DeleteSubscription(request) => access.authorize(Delete, Group(&request.subscription)),
             R::Readers(request) if request.is_reader => access.authorize(Read, Group(&request.subscription)),
             R::Readers(request) => access.authorize(Describe, Group(&request.subscription)),
-            R::Heartbeat(request) => {
-                access.authorize(Read, Group(&request.subscription))?;
-                request.topics.iter().try_for_each(|name| access.authorize(Describe, Topic(name)))
-            }
+            R::Heartbeat(request) => self.authorize_member(&request.subscription, &request.topics),
 
             R::ChangeSettings(_) => access.authorize(AlterConfigs, Cluster),
             R::Status(_) | R::Activity(_) => access.authorize(Describe, Cluster),
@@ -140,6 +137,11 @@ impl<B: IoBackend> Connection<B> {
         partitions.iter().try_for_each(|raft_group| self.authorize_produce(*raft_group))?;
         let offsets = offsets.filter(|offsets| !offsets.positions.is_empty());
         offsets.map_or(Ok(()), |offsets| self.authorize_commit(&offsets.subscription, &offsets.positions))
+    }
+
+    fn authorize_member(&self, group: &str, topics: &[String]) -> Result<()> {
+        self.access.authorize(Read, Group(group))?;
+        topics.iter().try_for_each(|name| self.access.authorize(Describe, Topic(name)))
     }
 
     fn authorize_commit(&self, group: &str, offsets: &[OffsetCommit]) -> Result<()> {
