@@ -53,6 +53,8 @@ fn combine(rng: &mut Rng, plan: &mut ClusterPlan) {
     let has = |feature| features.contains(&feature);
     if has(Feature::Reassignment) {
         let last = [Change::Move, Change::Die, Change::Remove][rng.index(3)];
+        // A dead replica and a corrupt one leave no majority, which needs `flumen cluster recover`.
+        let last = if last == Change::Die && has(Feature::Corruption) { Change::Remove } else { last };
         topology::plan_changes(rng, plan, REPLICAS, vec![Change::Join, Change::Move, last]);
     }
     plan.faults.truncate(4);

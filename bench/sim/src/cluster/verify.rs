@@ -111,8 +111,10 @@ async fn look(context: &Rc<ClusterContext>) -> Outstanding {
     }
     let keys: Vec<PartitionKey> =
         context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
-    let too_many =
-        keys.into_iter().filter(|key| outstanding.without.get(key).copied().unwrap_or(0) < outstanding.spare);
+    let unchecked = context.used().filter(|sim_node| sim_node.has_bit_rot()).count();
+    let too_many = keys
+        .into_iter()
+        .filter(|key| outstanding.without.get(key).copied().unwrap_or(0) + unchecked < outstanding.spare);
     outstanding
         .left
         .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", context.describe(key))));
