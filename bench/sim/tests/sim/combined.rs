@@ -1,6 +1,6 @@
 //! Fixed seeds of the scenario that combines features. They must also show that they reached each feature.
 
-use crate::compaction::holds_until;
+use crate::compaction::{holds_until, verdict};
 
 #[test]
 fn invariants_hold_where_features_meet() {
@@ -16,4 +16,12 @@ fn invariants_hold_where_features_meet() {
         "fault: rot",
     ];
     holds_until("combined", counters.into());
+}
+
+#[test]
+fn a_backup_has_no_output_of_a_transaction_that_its_restore_aborts() {
+    for verdict in [4, 76].map(|seed| verdict(seed, "combined")) {
+        assert_eq!(verdict.violation, None, "{}", verdict.plan);
+        assert!(verdict.stats.of("transactions: backups restored") > 0, "{}", verdict.plan);
+    }
 }

@@ -6,7 +6,8 @@
 //! 3. the partitions again, for everything else
 //!
 //! Step 2 and the partitions with transactions are read while the coordinator holds back markers, so that the cut tears
-//! no transaction. If step 3 finds a new such partition, both steps are repeated.
+//! no transaction. If step 3 finds a new such partition, both steps are repeated. The other partitions are read within
+//! the hold too, if it allows: read later, they may have the results of a transaction that a restore aborts.
 
 use bytes::Bytes;
 use flumen_engine::backup::{BackupSource, with_consumption_of};
@@ -20,6 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const ATTEMPTS_MAX: usize = 8;
+/// The first attempts also read the partitions without transactions in their hold, unless there are too many.
+const WHOLE_ATTEMPTS_MAX: usize = 6;
+const HELD_PLAIN_PARTITIONS_MAX: usize = 2_000;
 /// The snapshots per request, outside a hold.
 const PAGE: usize = 256;
 const INTERNAL: [RaftGroupId; 2] = [RaftGroupId::OFFSETS, RaftGroupId::METADATA];
@@ -44,9 +48,14 @@ impl Cut {
     ) -> Result<Cut> {
         let mut earlier = read(source, view.partitions().map(|partition| partition.raft_group)).await?;
         let mut transactional = with_transactions(view, &earlier)?;
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 0..ATTEMPTS_MAX {
+            let available = earlier.iter().filter(|(_, snapshot)| snapshot.is_ok()).map(|(id, _)| *id);
+            let mut plain = Vec::from_iter(available.filter(|id| !transactional.contains(id)));
+            if attempt >= WHOLE_ATTEMPTS_MAX || plain.len() > HELD_PLAIN_PARTITIONS_MAX {
+                plain.clear();
+            }
             let began = backend.now();
-            let held = read_held(backend, source, &transactional).await?;
+            let held = read_held(backend, source, &transactional, &plain).await?;
             // Producers get twice the time of a hold before the next one.
             let pause = 2 * backend.now().since(began).min(Duration::from_millis(MARKER_HOLD_MS_MAX));
             if let Some(held) = held {
@@ -57,7 +66,8 @@ impl Cut {
                 transactional = cut.transactional;
             } else {
                 // This waits for elections outside a hold.
-                let again = read(source, INTERNAL.into_iter().chain(transactional.clone())).await?;
+                let again =
+                    read(source, INTERNAL.into_iter().chain(transactional.clone()).chain(plain)).await?;
                 earlier.extend(again.into_iter().filter(|(_, snapshot)| snapshot.is_err()));
                 transactional.retain(|raft_group| earlier.get(raft_group).is_none_or(Result::is_ok));
             }
@@ -70,7 +80,7 @@ impl Cut {
         ))
     }
 
-    /// Adds the partitions without transactions, and what was consumed earlier.
+    /// Adds the remaining partitions, and what was consumed earlier.
     async fn complete(
         source: &mut impl BackupSource,
         mut later: Snapshots,
@@ -151,19 +161,24 @@ async fn read(
 }
 
 /// Reads the internal Raft groups and then these partitions. `None` if that did not succeed within one hold on markers.
+/// The `plain` ones are left out if there is no hold, or if each takes a round trip.
 async fn read_held(
     backend: &impl IoBackend,
     source: &mut impl BackupSource,
-    partitions: &BTreeSet<RaftGroupId>,
+    transactional: &BTreeSet<RaftGroupId>,
+    plain: &[RaftGroupId],
 ) -> Result<Option<Snapshots>> {
-    let all: Vec<_> = INTERNAL.iter().chain(partitions).copied().collect();
-    let snapshots = match partitions.is_empty() {
+    let mut all: Vec<_> = INTERNAL.iter().chain(transactional).copied().collect();
+    let snapshots = match transactional.is_empty() {
         true => vec![source.snapshot(all[0]).await?, source.snapshot(all[1]).await?],
-        false => match source.snapshots(&all, MARKER_HOLD_MS_MAX).await {
+        false => match source.snapshots(&[&all, plain].concat(), MARKER_HOLD_MS_MAX).await {
             Err(error) if error.code == Code::Unsupported => {
                 read_held_one_by_one(backend, source, &all).await?
             }
-            snapshots => snapshots?,
+            snapshots => {
+                all.extend(plain);
+                snapshots?
+            }
         },
     };
     let is_complete = snapshots.len() == all.len() && !snapshots.iter().any(Bytes::is_empty);
