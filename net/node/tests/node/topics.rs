@@ -53,7 +53,7 @@ struct Observed {
 #[test]
 fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
     let (mut lost, mut survived) = (0, 0);
-    for seed in 0..12_u64 {
+    for seed in 0..60_u64 {
         let world = MemWorld::new();
         let observed: Arc<Mutex<Observed>> = Arc::default();
         let log = observed.clone();
