@@ -58,7 +58,7 @@ pub struct InitialReplicas {
 impl InitialReplicas {
     /// Their ids.
     pub fn ids(self) -> impl Iterator<Item = ReplicaId> {
-        (self.lowest.0..).take(self.count.into()).map(ReplicaId)
+        (0..self.count).map(move |index| ReplicaId(self.lowest.0.saturating_add(index.into())))
     }
 }
 
