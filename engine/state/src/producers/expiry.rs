@@ -85,4 +85,15 @@ mod tests {
         }
         assert_eq!(restored(&table), [(1, 7), (2, 0)]);
     }
+
+    #[test]
+    fn the_snapshot_of_a_release_that_ignored_the_older_epoch_opens() {
+        let mut table = Producers::new(10);
+        table.replay(&batch(1, 5, 0), Offset(0), UnixMillis(0));
+        table.replay(&batch(2, 0, 0), Offset(1), UnixMillis(0));
+        let key = table.by_id[&ProducerId(1)];
+        table.unlink(key);
+        table.link_newest(key);
+        assert_eq!(restored(&table), [(1, 0), (2, 0)]);
+    }
 }

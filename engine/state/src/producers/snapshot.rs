@@ -97,11 +97,6 @@ impl Producers {
         if self.by_id.contains_key(&producer) {
             return Err("a producer appears twice");
         }
-        let newest = self.slots.get(self.newest).and_then(|slot| slot.history.newest());
-        let grows = newest.map(BatchMetadata::last_offset) < history.newest().map(BatchMetadata::last_offset);
-        if !grows {
-            return Err("its producers are not sorted by last offset");
-        }
         let key = self.slot_of(producer);
         self.slots[key] = Slot { history, newest_pending: NONE, ..self.slots[key].clone() };
         self.link_newest(key);
