@@ -103,6 +103,11 @@ impl Message {
         self.0.entries.iter().map(|entry| &entry.data)
     }
 
+    /// The same, each with the kind of its entry.
+    pub fn typed_payloads(&self) -> impl Iterator<Item = (EntryKind, &Bytes)> {
+        self.0.entries.iter().map(|entry| (kind_of(entry), &entry.data))
+    }
+
     /// Decodes the next message from `heads`, and takes its payloads from `payloads` without copying.
     ///
     /// # Errors

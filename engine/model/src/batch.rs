@@ -51,7 +51,7 @@ pub const BATCH_MAGIC: u8 = 2;
 /// The bytes that the length field does not count: the base offset and the length field itself.
 const LENGTH_STARTS: usize = 12;
 /// The start of the checksummed part, which is the attributes field.
-const CRC_STARTS: usize = 21;
+pub(crate) const CRC_STARTS: usize = 21;
 
 const ATTRIBUTE_CODEC: u16 = 0b111;
 const ATTRIBUTE_APPEND_TIME: u16 = 1 << 3;
@@ -133,11 +133,13 @@ impl<'a> BatchView<'a> {
     /// Views the batch at the start of `bytes`, which may hold more data after it. Fails with `InvalidBatch`
     /// if the batch is truncated or its framing is invalid: magic, length, codec, or a negative offset or
     /// count.
+    #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>> {
         BatchView::peek(bytes)?.ok_or_else(|| truncated(bytes.len()))
     }
 
     /// Like [`BatchView::parse`], but `None` when more bytes are needed.
+    #[inline]
     pub fn peek(bytes: &'a [u8]) -> Result<Option<BatchView<'a>>> {
         let Ok((header, _)) = Header::ref_from_prefix(bytes) else { return Ok(None) };
         let total = header.total_bytes()?;
@@ -291,35 +293,57 @@ impl fmt::Debug for BatchView<'_> {
     }
 }
 
+enum HeaderFault {
+    Magic,
+    Length,
+    Negative,
+    Codec,
+}
+
 impl Header {
     /// Validates the header's fields and returns the size of the batch in bytes.
+    #[inline]
     fn total_bytes(&self) -> Result<usize> {
-        if self.magic != BATCH_MAGIC {
-            return Err(invalid(format!(
+        let total = (self.length.get() as u32 as usize).saturating_add(LENGTH_STARTS);
+        let fault = if self.magic != BATCH_MAGIC {
+            HeaderFault::Magic
+        } else if !(BATCH_HEADER_BYTES..=BATCH_BYTES_HARD_MAX).contains(&total) {
+            HeaderFault::Length
+        } else if self.base_offset.get() < 0
+            || self.last_offset_delta.get() < 0
+            || self.record_count.get() < 0
+        {
+            HeaderFault::Negative
+        } else if Compression::of_attributes(self.attributes.get()).is_none() {
+            HeaderFault::Codec
+        } else {
+            return Ok(total);
+        };
+        Err(self.error(fault))
+    }
+
+    #[cold]
+    fn error(&self, fault: HeaderFault) -> Error {
+        invalid(match fault {
+            HeaderFault::Magic => format!(
                 "the batch has magic {}, but only message format 2 is supported; use a client for \
                  Kafka 0.11 or later",
                 self.magic
-            )));
-        }
-        let total = usize::try_from(self.length.get()).ok().map_or(0, |length| length + LENGTH_STARTS);
-        if !(BATCH_HEADER_BYTES..=BATCH_BYTES_HARD_MAX).contains(&total) {
-            return Err(invalid(format!(
+            ),
+            HeaderFault::Length => format!(
                 "the batch's length field is {}; a batch must be {BATCH_HEADER_BYTES} to \
                  {BATCH_BYTES_HARD_MAX} bytes",
                 self.length
-            )));
-        }
-        if self.base_offset.get() < 0 || self.last_offset_delta.get() < 0 || self.record_count.get() < 0 {
-            return Err(invalid("the batch's base offset, last offset delta or record count is negative"));
-        }
-        if Compression::of_attributes(self.attributes.get()).is_none() {
-            return Err(invalid(format!(
+            ),
+            HeaderFault::Negative => {
+                "the batch's base offset, last offset delta or record count is negative".to_owned()
+            }
+            HeaderFault::Codec => format!(
                 "the batch has unknown compression codec {}; supported codecs are 0 to 4: none, gzip, \
                  snappy, lz4, zstd",
                 self.attributes.get() & ATTRIBUTE_CODEC
-            )));
-        }
-        Ok(total)
+            ),
+        })
     }
 }
 

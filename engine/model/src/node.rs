@@ -1,6 +1,7 @@
 //! The parts that belong to the node and change with each release: limits, topic settings and the log cleaner. The client
 //! crate does not re-export this module, and its compatibility promise does not cover it.
 
+pub mod checksum;
 #[cfg(feature = "compression")]
 pub mod cleaner;
 pub mod compaction_report;

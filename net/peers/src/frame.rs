@@ -1,13 +1,15 @@
 //! The frames of a peer link. One frame carries Raft messages of many Raft groups: all message headers first,
 //! then the payloads. Payloads are shared when sent, and large ones stay in the receive buffer. No
-//! I/O; nothing is trusted before the checksum is verified.
+//! I/O; no message is delivered before the checksums are verified.
 
 use crate::greeting::refused;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::batch::BatchView;
+use flumen_model::node::checksum::append_batch;
 use flumen_model::node::limits::PEER_FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_replication::Message;
+use flumen_replication::{EntryKind, Message};
+use smallvec::SmallVec;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -71,6 +73,8 @@ pub(crate) struct FrameBuilder {
     front: BytesMut,
     /// The first slice is a placeholder for `front`.
     slices: Vec<Bytes>,
+    /// Whether each payload is a batch.
+    are_batches: SmallVec<[bool; 64]>,
     payload_bytes: usize,
     messages: u16,
 }
@@ -82,13 +86,14 @@ impl FrameBuilder {
         spare.push(Bytes::new());
         let mut front = BytesMut::with_capacity(1024);
         front.put_bytes(0, HEADER_BYTES);
-        FrameBuilder { front, slices: spare, payload_bytes: 0, messages: 0 }
+        FrameBuilder { front, slices: spare, are_batches: SmallVec::new(), payload_bytes: 0, messages: 0 }
     }
 
     pub(crate) fn add(&mut self, raft_group: RaftGroupId, message: &Message) {
         self.front.put_u64_le(raft_group.0);
         message.encode(&mut self.front);
-        for payload in message.payloads().filter(|payload| !payload.is_empty()) {
+        for (kind, payload) in message.typed_payloads().filter(|(_, payload)| !payload.is_empty()) {
+            self.are_batches.push(kind == EntryKind::Batch);
             self.payload_bytes += payload.len();
             self.slices.push(payload.clone());
         }
@@ -111,11 +116,20 @@ impl FrameBuilder {
         };
         self.front[..HEADER_BYTES].copy_from_slice(header.as_bytes());
         let crc = crc32c::crc32c(&self.front[UNCOVERED_BYTES..]);
-        header.crc = U32::new(self.slices.iter().fold(crc, |crc, slice| crc32c::crc32c_append(crc, slice)));
+        header.crc =
+            U32::new(self.are_batches.iter().copied().zip(&self.slices[1..]).fold(crc, append_payload));
         self.front[..HEADER_BYTES].copy_from_slice(header.as_bytes());
         self.slices[0] = self.front.freeze();
         self.slices
     }
+}
+
+fn append_payload(crc: u32, (is_batch, payload): (bool, &Bytes)) -> u32 {
+    if is_batch { append_batch(crc, payload) } else { crc32c::crc32c_append(crc, payload) }
+}
+
+fn corrupt() -> Error {
+    refused("a frame was corrupted in transit; check for faulty network hardware or memory")
 }
 
 /// A keepalive frame.
@@ -148,7 +162,7 @@ fn header_of(kind: u16, body: &[Bytes]) -> Bytes {
 pub(crate) enum Next {
     /// This many more bytes are needed.
     NeedMore(usize),
-    /// A complete frame with a valid checksum.
+    /// A complete frame. [`ReceivedFrame::read`] verifies one with Raft messages; any other has a valid checksum.
     Complete(ReceivedFrame),
 }
 
@@ -180,8 +194,8 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
     }
     let buffer_bytes = (bytes + received.capacity() - received.len()).max(RECEIVE_BYTES);
     let mut frame = received.split_to(bytes).freeze();
-    if crc32c::crc32c(&frame[UNCOVERED_BYTES..]) != header.crc.get() {
-        return Err(refused("a frame was corrupted in transit; check for faulty network hardware or memory"));
+    if header.kind.get() != MESSAGES && crc32c::crc32c(&frame[UNCOVERED_BYTES..]) != header.crc.get() {
+        return Err(corrupt());
     }
     frame.advance(HEADER_BYTES);
     Ok(Next::Complete(ReceivedFrame { header, body: frame, fills_buffer: bytes >= buffer_bytes / 4 * 3 }))
@@ -199,25 +213,39 @@ impl ReceivedFrame {
         if self.header.kind.get() == RPC { Ok(self.body) } else { Err(self) }
     }
 
-    /// Passes each Raft message and its Raft group to `on_message`, up to the first invalid one.
+    /// Passes each Raft message and its Raft group to `on_message`, if all are valid.
     ///
     /// # Errors
     /// The frame is not one that a node of this version sends.
     pub(crate) fn read(self, mut on_message: impl FnMut(RaftGroupId, Message)) -> Result<()> {
-        let ReceivedFrame { header, body, fills_buffer } = self;
-        match header.kind.get() {
+        match self.header.kind.get() {
             MESSAGES => {}
             KEEPALIVE => return Ok(()),
             kind => {
                 return Err(refused(format!("this node does not support frames of kind {kind}; upgrade it")));
             }
         }
+        let crc = crc32c::crc32c(&self.header.as_bytes()[UNCOVERED_BYTES..]);
+        let messages = self.decode(crc).map_err(|error| {
+            if crc32c::crc32c_append(crc, &self.body) == self.header.crc.get() { error } else { corrupt() }
+        })?;
+        let small = if self.fills_buffer { self.body.len() / PART_MIN } else { usize::MAX };
+        for (raft_group, message) in messages {
+            on_message(raft_group, message.copy_small_payloads(small));
+        }
+        Ok(())
+    }
+
+    /// Decodes and verifies the messages, given the checksum of the header. One pass over a batch verifies both its
+    /// own checksum and its part of the frame's.
+    fn decode(&self, crc: u32) -> Result<Vec<(RaftGroupId, Message)>> {
+        let (header, body) = (&self.header, &self.body);
         let heads_bytes = header.heads_bytes.get() as usize;
         let Some((mut heads, _)) = body.split_at_checked(heads_bytes) else {
             return Err(refused("the message headers are longer than the frame"));
         };
         let mut payloads = body.slice(heads_bytes..);
-        let small = if fills_buffer { body.len() / PART_MIN } else { usize::MAX };
+        let (mut crc, mut messages) = (crc32c::crc32c_append(crc, heads), Vec::new());
         for _ in 0..header.messages.get() {
             let Some((raft_group, rest)) = heads.split_first_chunk() else {
                 return Err(refused("the frame has fewer messages than its header says"));
@@ -226,20 +254,24 @@ impl ReceivedFrame {
             let message =
                 Message::decode(&mut heads, &mut payloads).map_err(|error| refused(error.to_string()))?;
             message.batches().try_for_each(|batch| check_batch(batch))?;
-            on_message(RaftGroupId(u64::from_le_bytes(*raft_group)), message.copy_small_payloads(small));
+            let payloads =
+                message.typed_payloads().map(|(kind, payload)| (kind == EntryKind::Batch, payload));
+            crc = payloads.fold(crc, append_payload);
+            messages.push((RaftGroupId(u64::from_le_bytes(*raft_group)), message));
         }
         match heads.is_empty() && payloads.is_empty() {
-            true => Ok(()),
+            true if crc == header.crc.get() => Ok(messages),
+            true => Err(corrupt()),
             false => Err(refused("the frame has more bytes than messages")),
         }
     }
 }
 
-/// Checks that an entry is exactly one batch, which all later stages rely on.
+/// Checks that an entry is exactly one intact batch, which all later stages rely on.
 fn check_batch(bytes: &[u8]) -> Result<()> {
     let batch = BatchView::parse(bytes)?;
     match batch.total_bytes() == bytes.len() {
-        true => Ok(()),
+        true => batch.check_crc(),
         false => Err(Error::new(Code::InvalidBatch, "a replicated entry has trailing bytes after its batch")),
     }
 }

@@ -2,6 +2,7 @@
 //! header is accepted only if its checksum, LSN and kind are valid.
 
 use bytes::Bytes;
+use flumen_model::node::checksum::append_batch;
 use flumen_model::{Lsn, RaftGroupId};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;
@@ -171,7 +172,10 @@ pub(crate) fn encode_header(
         durable_back: place.at,
         group_end_ahead: place.write_bytes - place.at,
         payload_len: payload.len() as u32,
-        crc_payload: crc32c::crc32c_append(seed, payload),
+        crc_payload: match frame.kind {
+            FrameKind::Batch => append_batch(seed, payload),
+            _ => crc32c::crc32c_append(seed, payload),
+        },
         group: frame.raft_group.0,
         index: frame.index,
         term: frame.term,

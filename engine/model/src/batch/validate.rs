@@ -65,7 +65,7 @@ pub fn check_produced(bytes: &[u8], batch_bytes_max: usize) -> Result<(BatchView
     check_producer(&batch)?;
     batch.check_crc()?;
     let times = match batch.compression() {
-        Compression::None => check_records(&batch)?,
+        Compression::None => scan_records(&batch).map_or_else(|| check_records(&batch), Ok)?,
         _ => Times::of_header(&batch),
     };
     Ok((batch, times))
@@ -123,6 +123,47 @@ fn check_producer(batch: &BatchView<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Accepts ordinary records without decoding them. `None` leaves the decision, and the error, to [`check_records`].
+fn scan_records(batch: &BatchView<'_>) -> Option<Times> {
+    let (mut rest, base) = (batch.payload(), batch.base_timestamp());
+    let mut times = Times { oldest: UnixMillis(i64::MAX), newest: base };
+    for place in 0..batch.record_count() {
+        let record = &mut field(&mut rest, false)?.get(1..)?;
+        let delta = i64::from(short_varint(record)?);
+        times = times.with(UnixMillis(base.0.checked_add((delta >> 1) ^ -(delta & 1))?));
+        short_varint(record).filter(|offset_delta| *offset_delta == 2 * place)?;
+        field(record, true)?;
+        field(record, true)?;
+        for _ in 0..short_varint(record).filter(|headers| headers % 2 == 0)? / 2 {
+            field(record, false)?;
+            field(record, true)?;
+        }
+        record.is_empty().then_some(())?;
+    }
+    rest.is_empty().then_some(times)
+}
+
+/// A varint of up to three bytes, still zig-zag encoded.
+#[inline(always)]
+fn short_varint(bytes: &mut &[u8]) -> Option<u32> {
+    let bits = |byte: &u8, place: u32| u32::from(byte & 0x7f) << (7 * place);
+    let value;
+    (value, *bytes) = match *bytes {
+        [a @ ..0x80, rest @ ..] => (u32::from(*a), rest),
+        [a, b @ ..0x80, rest @ ..] => (bits(a, 0) | bits(b, 1), rest),
+        [a, b, c @ ..0x80, rest @ ..] => (bits(a, 0) | bits(b, 1) | bits(c, 2), rest),
+        _ => return None,
+    };
+    Some(value)
+}
+
+/// Length-prefixed bytes.
+#[inline(always)]
+fn field<'a>(bytes: &mut &'a [u8], is_nullable: bool) -> Option<&'a [u8]> {
+    let length = short_varint(bytes).filter(|length| length % 2 == 0 || (is_nullable && *length == 1))?;
+    bytes.split_off(..length as usize / 2)
+}
+
 fn check_records(batch: &BatchView<'_>) -> Result<Times> {
     let mut times = Times { oldest: UnixMillis(i64::MAX), newest: batch.base_timestamp() };
     for (place, record) in Records::new(batch, batch.payload()).enumerate() {
@@ -143,4 +184,32 @@ fn too_large(bytes: usize, batch_bytes_max: usize) -> Error {
             "the batch has {bytes} bytes, over the limit of {batch_bytes_max}; send smaller batches or raise max.message.bytes"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::BATCH_HEADER_BYTES;
+
+    #[test]
+    fn the_scan_accepts_only_what_the_decoder_accepts_with_the_same_times() {
+        // A record with a key, a value and a header, and one with nulls.
+        let records = [24, 0, 6, 0, 2, b'k', 2, b'v', 2, 2, b'h', 2, b'x', 12, 0, 5, 2, 1, 1, 0];
+        let mut valid = [&[0; BATCH_HEADER_BYTES][..], &records].concat();
+        (valid[11], valid[16], valid[26], valid[60]) = (valid.len() as u8 - 12, 2, 1, 2);
+        let places = || BATCH_HEADER_BYTES..valid.len();
+        let mut accepted = 0;
+        for (first, second) in places().flat_map(|first| places().map(move |second| (first, second))) {
+            for values in (0..=255).flat_map(|one| [0, 1, 2, 3, 4, 0x80].map(|other| (other, one))) {
+                let mut bytes = valid.clone();
+                (bytes[first], bytes[second]) = values;
+                let batch = BatchView::parse(&bytes).unwrap();
+                if let Some(times) = scan_records(&batch) {
+                    assert_eq!(check_records(&batch), Ok(times));
+                    accepted += 1;
+                }
+            }
+        }
+        assert!(accepted > 1000);
+    }
 }

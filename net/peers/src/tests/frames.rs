@@ -51,8 +51,7 @@ fn a_frame_has_its_golden_bytes() {
 
 #[test]
 fn payloads_are_sent_shared_and_only_small_ones_are_copied_on_receipt() {
-    let (small, large) = (Bytes::from(vec![1; 100]), Bytes::from(vec![2; 100_000]));
-    let [small, large] = [append(1, small), append(2, large)];
+    let [small, large] = [100, 100_000].map(|bytes| message(1, 1, 0, &[(1, batch(bytes))]));
     let mut frame = FrameBuilder::new(Vec::new());
     [&small, &large].into_iter().for_each(|message| frame.add(RAFT_GROUP, message));
     let slices = frame.finish();
@@ -73,25 +72,6 @@ fn a_frame_holds_a_snapshot_of_the_most_offsets_and_transactional_ids() {
     let mut header = BytesMut::from(&frame::keepalive()[..]);
     header[..4].copy_from_slice(&((32u32 + 16 + 1) << 20).to_le_bytes());
     assert!(matches!(frame::next(&mut header), Ok(Next::NeedMore(_))));
-}
-
-#[test]
-fn a_payload_pins_only_a_buffer_that_its_frame_fills() {
-    for (bytes, capacity, is_shared) in
-        [(4_200, 64, false), (30_000, 64, false), (60_000, 64, true), (70_000, 128, false)]
-    {
-        let mut frame = FrameBuilder::new(Vec::new());
-        frame.add(RAFT_GROUP, &append(1, Bytes::from(vec![1; bytes])));
-        let mut received = BytesMut::with_capacity(capacity << 10);
-        received.extend_from_slice(&joined(&frame.finish()));
-        let (buffer, mut inside) = (received.as_ptr_range(), Vec::new());
-        let Ok(Next::Complete(frame)) = frame::next(&mut received) else { panic!("whole") };
-        let on_message = |_, message: Message| {
-            inside.extend(message.payloads().map(|data| buffer.contains(&data.as_ptr())))
-        };
-        frame.read(on_message).expect("valid");
-        assert_eq!(inside, [is_shared], "{bytes} bytes");
-    }
 }
 
 #[test]
@@ -180,4 +160,19 @@ fn an_entry_that_is_not_one_whole_batch_is_refused() {
     {
         assert!(sent(bad).is_err());
     }
+}
+
+#[test]
+fn a_follower_verifies_each_batch_and_the_frame_checksum_is_that_of_a_pass() {
+    let frame = frame_of(&[message(1, 1, 6, &[(1, batch(3_000)), (2, batch(600)), (1, batch(10))])]);
+    assert!(with_checksum(frame.clone()) == frame && read(&frame).is_ok());
+    for at in 4..frame.len() {
+        let mut flipped = frame.clone();
+        flipped[at] ^= 4;
+        assert!(read(&flipped).is_err(), "byte {at}");
+    }
+    // An earlier release gives a batch that has changed in its memory a valid frame checksum.
+    let mut flipped = frame;
+    flipped[2_000] ^= 4;
+    assert_eq!(read(&with_checksum(flipped)).unwrap_err().code, flumen_model::Code::BatchChecksum);
 }

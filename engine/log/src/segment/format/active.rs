@@ -11,6 +11,7 @@ use crate::segment::format::sealed::SealedSegment;
 use crate::segment::format::seed::SegmentSeed;
 use bytes::Bytes;
 use crc32c::crc32c_append;
+use flumen_model::node::checksum::{append_batch, append_split_batch};
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use zerocopy::IntoBytes;
 
@@ -148,9 +149,35 @@ impl ActiveSegment {
         (pending - pending % BLOCK) as usize
     }
 
-    /// Consumes and checksums the next bytes of whole blocks, which are on disk or being written.
-    pub(crate) fn take(&mut self, partition_seed: u32, bytes: &[u8]) {
-        self.advance(SegmentSeed::new(partition_seed, self.base_offset), bytes);
+    /// Consumes and checksums the whole blocks, which are on disk or being written. They consist of the tail and of
+    /// the batches that were placed after it.
+    pub(crate) fn take<'a>(&mut self, partition_seed: u32, batches: impl Iterator<Item = &'a BatchRef>) {
+        let (seed, end) =
+            (SegmentSeed::new(partition_seed, self.base_offset), self.bytes - self.bytes % BLOCK);
+        if self.flushed_bytes == end {
+            return;
+        }
+        let tail = std::mem::take(&mut self.tail);
+        self.advance(seed, &tail);
+        for BatchRef { bytes, .. } in batches {
+            let (left, chunk_left) = (end - self.flushed_bytes, CHUNK - self.flushed_bytes % CHUNK);
+            let len = bytes.len() as u64;
+            if len > left || len >= chunk_left + CHUNK {
+                self.advance(seed, &bytes[..len.min(left) as usize]);
+                continue;
+            }
+            if len < chunk_left {
+                self.chunk_crc = append_batch(self.chunk_crc, bytes);
+            } else {
+                let chunk = self.flushed_bytes / CHUNK;
+                let crcs = (self.chunk_crc, seed.chunk(chunk as u32 + 1));
+                let (closed, opened) = append_split_batch(crcs, bytes, chunk_left as usize);
+                self.chunk_crc = closed;
+                self.close_chunk(seed, chunk * CHUNK);
+                self.chunk_crc = opened;
+            }
+            self.flushed_bytes += len;
+        }
     }
 
     /// Stores the bytes after the last whole block.

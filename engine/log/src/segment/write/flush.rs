@@ -130,16 +130,15 @@ impl<B: IoBackend> Segments<B> {
             return None;
         }
         let (position, end) = (next.flushed_bytes, next.flushed_bytes + next.whole_blocks() as u64);
-        let mut blocks = Vec::new();
+        let (mut blocks, mut at) = (Vec::new(), position);
         for skipped in written.into_iter().chain(std::iter::once(end..end)) {
-            if next.flushed_bytes < skipped.start {
-                let (at, buf) =
-                    (next.flushed_bytes, stream.fill(backend, skipped.start - next.flushed_bytes));
-                next.take(self.spec.seed, buf.bytes());
-                blocks.push((at, buf));
+            if at < skipped.start {
+                blocks.push((at, stream.fill(backend, skipped.start - at)));
             }
-            stream.consume(skipped.end - skipped.start, |part| next.take(self.spec.seed, part));
+            stream.consume(skipped.end - skipped.start, |_| {});
+            at = skipped.end;
         }
+        next.take(self.spec.seed, inner.cache.pending().skip(skip).take(batches));
         next.take_tail(stream.rest());
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
     }
