@@ -285,8 +285,10 @@ static int end_waits(void) {
 
 static void open_disk(const char *path) {
     disk = open(path, O_CREAT | O_WRONLY | O_DIRECT | O_DSYNC, 0600), memory = memfd_create("batches", 0);
-    gathered = aligned_alloc(BLOCK_BYTES, WRITE_BYTES_MAX);
+    size_t huge_page = 2 << 20, bytes = (WRITE_BYTES_MAX + huge_page - 1) / huge_page * huge_page;
+    gathered = aligned_alloc(huge_page, bytes);
     if (disk < 0 || memory < 0 || !gathered) err(1, "cannot open %s", path);
+    madvise(gathered, bytes, MADV_HUGEPAGE);
     memset(gathered, 1, WRITE_BYTES_MAX);
     for (int part = 0; part < FILE_BYTES / WRITE_BYTES_MAX; part++) gathered_bytes = WRITE_BYTES_MAX, write_gathered();
 }

@@ -25,6 +25,12 @@ pub(crate) fn pin(pid: u32, cpus: &[usize]) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Requests huge pages for page-aligned memory that is not in use yet. The kernel may refuse.
+pub(crate) fn advise_huge_pages(memory: &mut [u8]) {
+    // SAFETY: the range is that of the slice, and this advice does not change its contents.
+    unsafe { libc::madvise(memory.as_mut_ptr().cast(), memory.len(), libc::MADV_HUGEPAGE) };
+}
+
 /// The CPUs this thread may run on, ascending. Respects `taskset`, cgroups and a unit's `CPUAffinity=`.
 pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
     let mut mask = [0u64; CPUS_MAX / 64];

@@ -2,7 +2,11 @@
 
 use flumen_model::node::limits::BLOCK_BYTES;
 
-/// An aligned buffer of whole blocks.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// The C library maps fresh pages for an allocation of this size. Used pages would not become huge ones.
+const FRESH_BYTES: usize = 64 << 20;
+
+/// An aligned buffer of whole blocks, in huge pages like a node's.
 pub struct Aligned {
     bytes: Box<[u8]>,
     start: usize,
@@ -13,9 +17,10 @@ impl Aligned {
     /// Allocates `len` bytes (a whole number of blocks) of incompressible data.
     pub fn noise(len: usize) -> Aligned {
         assert!(len.is_multiple_of(BLOCK_BYTES), "direct I/O moves whole blocks");
-        let bytes = vec![0; len + BLOCK_BYTES].into_boxed_slice();
-        let start = bytes.as_ptr().align_offset(BLOCK_BYTES);
-        assert!(start <= BLOCK_BYTES, "bytes can always be aligned");
+        let pages = len.next_multiple_of(HUGE_PAGE_BYTES);
+        let mut bytes = vec![0; (pages + HUGE_PAGE_BYTES).max(FRESH_BYTES)].into_boxed_slice();
+        let start = bytes.as_ptr().align_offset(HUGE_PAGE_BYTES);
+        crate::sys::advise_huge_pages(&mut bytes[start..start + pages]);
         let mut buffer = Aligned { bytes, start, len };
         let mut state = 0x9e37_79b9_7f4a_7c15u64;
         for word in buffer.bytes_mut().chunks_exact_mut(8) {

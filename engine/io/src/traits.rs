@@ -12,6 +12,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The contents of an unzeroed buffer in the simulator and in debug builds. They must reach no file and no client.
+pub const STALE_BYTE: u8 = 0xa5;
+
 /// The index of a core, from 0. Not a CPU number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Core(pub usize);

@@ -99,3 +99,13 @@ fn the_plain_backend_needs_neither_io_uring_nor_pwritev2() {
     forbid(&mut command, &[(libc::SYS_io_uring_setup, libc::EPERM), (libc::SYS_pwritev2, libc::EOPNOTSUPP)]);
     passes(&command.arg("contract::on_plain::").output().unwrap());
 }
+
+#[test]
+fn files_work_without_huge_pages_or_prefaulting() {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    forbid(&mut command, &[(libc::SYS_madvise, libc::EINVAL)]);
+    match command.args(["executor::arena", "contract::on_plain::files"]).output() {
+        Ok(output) => passes(&output),
+        Err(error) => eprintln!("skipped: this machine does not allow a seccomp filter: {error}"),
+    }
+}

@@ -133,7 +133,7 @@ impl IoBackend for CoreBackend {
     }
 
     fn buf_unzeroed(&self, len: usize) -> CoreBuf {
-        CoreBuf::unzeroed(len)
+        self.running.buf(len)
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<CoreFile>> + 'static {

@@ -10,6 +10,8 @@
 //! It never spins while an urgent durable write is in flight, because the kernel worker or helper thread that
 //! completes the write needs this CPU. A core that spins without a limit yields the CPU between polls.
 
+use super::arena;
+use super::buf::CoreBuf;
 use super::helper::Helper;
 use super::reactor::Reactor;
 use super::spin::Spin;
@@ -74,6 +76,15 @@ impl Core {
     /// Whether this core has a dedicated CPU.
     pub(super) fn is_dedicated(&self) -> bool {
         !self.spin.limit().is_zero()
+    }
+
+    /// An unzeroed buffer. A helper faults in the arena's next pages, since zeroing a huge page would delay acks.
+    pub(super) fn buf(&self, len: usize) -> CoreBuf {
+        let buf = CoreBuf::unzeroed(len);
+        if let Some(prefault) = arena::take_prefault() {
+            drop(self.helper.call(prefault));
+        }
+        buf
     }
 
     /// Spawns a task. It runs to completion even if its handle is dropped.

@@ -95,7 +95,7 @@ impl CoreFile {
 
     async fn read(self, position: u64, len: usize, is_idle: bool) -> io::Result<Bytes> {
         check::read(position, len)?;
-        let mut transfer = self.transfer(CoreBuf::unzeroed(len), position);
+        let mut transfer = self.transfer(self.0.core.buf(len), position);
         // A read that stops within a block has reached the end of the file.
         while !transfer.is_done() && transfer.done.is_multiple_of(BLOCK_BYTES) {
             let (got, back) = self.0.core.read(transfer, is_idle).await;

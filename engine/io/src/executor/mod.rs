@@ -5,11 +5,13 @@
 //! Read `core` first (the loop, tasks and timers), then `reactor` (what differs between the backends), then
 //! the rest.
 
+mod arena;
 mod backend;
 mod buf;
 mod channel;
 mod core;
 mod file;
+mod free_list;
 mod helper;
 mod listener;
 mod machine;

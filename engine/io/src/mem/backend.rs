@@ -14,6 +14,7 @@ use super::stream::{MemListener, MemParts, MemStream};
 use super::trace::EventKind;
 use super::wait::{OpWait, Sleep};
 use super::world::MemWorld;
+use crate::STALE_BYTE;
 use crate::traits::{Access, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::{RefCell, RefMut};
@@ -25,8 +26,6 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The initial contents of a buffer that the caller has promised to fill.
-const STALE_BYTE: u8 = 0xa5;
 /// The base latency of path lookups and directory changes.
 const NAME_NANOS: u64 = 20_000;
 /// The least latency of work on a compute thread, and the range of its random extra latency.

@@ -39,6 +39,7 @@ mod released_names;
 mod security;
 mod sizing;
 mod space;
+mod stale_memory;
 mod start;
 mod stop;
 mod systemd;
