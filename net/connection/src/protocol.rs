@@ -1,6 +1,6 @@
 //! The traits through which a server plugs its protocol into the connection layer. All calls are statically dispatched.
 
-use crate::reader::ReadPlan;
+use crate::receive_buffer::ReadPlan;
 use crate::responses::SendBuffer;
 use crate::transport::Transport;
 use bytes::BytesMut;

@@ -1,8 +1,8 @@
-//! The reader task of a connection. It dispatches all complete requests in the receive buffer before it reads again. The
-//! buffer grows with the bytes that have arrived, so a length field alone cannot cause a large allocation.
+//! The reader task of a connection. It dispatches all complete requests in the receive buffer before it reads again.
 
 use crate::close::{close, stop_and_linger};
 use crate::protocol::{AfterError, Frame, Protocol};
+use crate::receive_buffer::split_frame;
 use crate::tls::{UNEXPECTED_TLS, starts_tls};
 use crate::transport::Migration;
 use bytes::BytesMut;
@@ -11,39 +11,11 @@ use flumen_model::{Error, Result};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The receive buffer size of a busy connection. A larger request gets more once part of it has arrived.
-pub const RECEIVE_BYTES: usize = 64 * 1024;
-/// The minimum spare capacity for a read. Less is not worth a system call.
-pub const RECEIVE_BYTES_MIN: usize = 4 * 1024;
-/// The buffer for a large request grows by at most this multiple of the bytes received.
-const GROWTH: usize = 4;
 /// Over TLS, librdkafka sends each record of a batch in a packet of its own. The reader pauses after such a small read
 /// while much of the request is missing, since reading every packet doubles its CPU time.
 const SMALL_READ_BYTES: usize = 8 * 1024;
 const PAUSE_MISSING_BYTES_MIN: usize = 128 * 1024;
 const PAUSE: Duration = Duration::from_micros(300);
-
-/// The inputs for sizing the receive buffer before a read.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadPlan {
-    /// The number of bytes to make space for.
-    pub missing: usize,
-    /// How much may be allocated at once, however little has arrived. Growing in steps copies the buffer at each step.
-    pub trusted: usize,
-    /// The minimum size of a new allocation.
-    pub allocation_min: usize,
-}
-
-impl ReadPlan {
-    /// Reserves capacity for the next read.
-    pub fn reserve(self, received: &mut BytesMut) {
-        let allowed = received.len().saturating_mul(GROWTH).max(RECEIVE_BYTES).max(self.trusted);
-        let wanted = self.missing.min(allowed).max(RECEIVE_BYTES_MIN);
-        if received.capacity() - received.len() < wanted {
-            received.reserve(wanted.max(self.allocation_min));
-        }
-    }
-}
 
 /// Runs until the client disconnects or violates the protocol, or the connection is closed or migrates. `received` holds the
 /// bytes that were read before the handoff.
@@ -66,7 +38,7 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
     while !transport.is_closed() {
         match connection.next_frame(&state, received).map_err(|error| explain(error, received))? {
             Frame::Complete { header, bytes } => {
-                connection.handle(&mut state, header, received.split_to(bytes)).await?;
+                connection.handle(&mut state, header, split_frame(received, bytes)).await?;
                 if let Some(core) = connection.preferred_core() {
                     start_migration(&**connection, core, received).await;
                     return Ok(());
@@ -123,7 +95,6 @@ async fn start_migration<P: Protocol>(connection: &P, core: usize, received: &mu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flumen_model::node::limits::FRAME_BYTES_MAX;
 
     #[test]
     fn only_a_small_read_far_from_the_end_of_a_request_causes_a_pause() {
@@ -131,17 +102,5 @@ mod tests {
         assert!(!is_trickling(16 * 1024, 1 << 20));
         assert!(!is_trickling(1024, 16 * 1024));
         assert!(!is_trickling(1024, 4), "a read may go beyond the missing bytes");
-    }
-
-    #[test]
-    fn an_untrusted_length_reserves_only_a_multiple_of_the_bytes_received() {
-        let plan = ReadPlan { missing: FRAME_BYTES_MAX, trusted: 0, allocation_min: RECEIVE_BYTES };
-        let mut received = BytesMut::from(&[0; 16][..]);
-        plan.reserve(&mut received);
-        assert!(received.capacity() <= 2 * RECEIVE_BYTES, "{} bytes for 16", received.capacity());
-        received.resize(RECEIVE_BYTES, 0);
-        plan.reserve(&mut received);
-        let capacity = received.capacity();
-        assert!(capacity <= (GROWTH + 2) * RECEIVE_BYTES, "{capacity} bytes for 64 KiB");
     }
 }

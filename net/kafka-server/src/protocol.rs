@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A request larger than [`RECEIVE_BYTES`] reserves its memory once this much of it has arrived, so that a length field alone
-/// takes nothing from other clients.
+/// takes nothing from other clients. It need not wait if the previous request had at least half its size.
 const RESERVE_AFTER_BYTES: usize = RECEIVE_BYTES / 2;
 /// A request up to this size gets its whole buffer at once. A larger one's buffer grows as it arrives.
 const TRUSTED_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -33,6 +33,7 @@ pub(crate) struct ReadState {
     /// The size of the next receive buffer. It starts small: most connections send little, and a large buffer would cost more
     /// than the data in it.
     buffer_bytes: usize,
+    last_frame_bytes: usize,
     /// The next frame is a SASL message without a request header.
     expects_bare_message: bool,
 }
@@ -61,7 +62,12 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn start_reading(&self) -> ReadState {
         self.access.await_login();
-        ReadState { reservation: None, buffer_bytes: RECEIVE_BYTES_MIN, expects_bare_message: false }
+        ReadState {
+            reservation: None,
+            buffer_bytes: RECEIVE_BYTES_MIN,
+            last_frame_bytes: 0,
+            expects_bare_message: false,
+        }
     }
 
     /// A frame that is allowed before the login is too small to reserve memory from the core's budgets.
@@ -78,6 +84,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     async fn handle(self: &Rc<Self>, state: &mut ReadState, (): (), mut frame: BytesMut) -> Result<()> {
+        state.last_frame_bytes = frame.len();
         frame.advance(LENGTH_BYTES);
         self.wait_for_capacity().await;
         self.receiving_since.set(None);
@@ -94,7 +101,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
     async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
         let (bytes, budget) =
             (received.len() + missing, self.server.budgets().receive_budget(api_of(received)));
-        if bytes > RECEIVE_BYTES && received.len() >= RESERVE_AFTER_BYTES && state.reservation.is_none() {
+        let is_credible = received.len() >= RESERVE_AFTER_BYTES
+            || (bytes <= 2 * state.last_frame_bytes && api_of(received).is_some());
+        if bytes > RECEIVE_BYTES && is_credible && state.reservation.is_none() {
             // A client that does not read its responses must not hold the memory while it waits.
             self.wait_for_capacity().await;
             state.reservation = Some(budget.reserve(bytes).await);
@@ -104,14 +113,18 @@ impl<B: IoBackend> Protocol for Connection<B> {
         let bytes = if state.reservation.is_some() { bytes } else { bytes.min(RECEIVE_BYTES) };
         let missing = bytes.saturating_sub(received.len());
         let trusted = if bytes <= TRUSTED_BYTES_MAX { missing } else { 0 };
-        ReadPlan { missing, trusted, allocation_min: state.buffer_bytes }
+        ReadPlan {
+            missing,
+            trusted,
+            allocation_min: ReadPlan::allocation_after(state.last_frame_bytes, state.buffer_bytes),
+        }
     }
 
     fn on_received(&self, state: &mut ReadState, received: &BytesMut, bytes: usize) {
         self.pending_read.take();
         state.buffer_bytes = match received.len() == received.capacity() {
             true => RECEIVE_BYTES,
-            false => state.buffer_bytes.min(bytes).max(RECEIVE_BYTES_MIN),
+            false => (4 * bytes).next_power_of_two().clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES),
         };
         self.metrics().received(bytes);
     }

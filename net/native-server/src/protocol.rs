@@ -161,10 +161,10 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// Once a frame has started, it may get as much buffer at once as the previous frame needed.
+/// Once a frame has started, it may get about as much buffer at once as the previous frame needed.
 fn read_plan(received: &[u8], missing: usize, last_frame_bytes: usize) -> ReadPlan {
-    let trusted = if received.is_empty() { 0 } else { last_frame_bytes };
-    ReadPlan { missing, trusted, allocation_min: RECEIVE_BYTES }
+    let trusted = if received.is_empty() { 0 } else { last_frame_bytes + last_frame_bytes / 4 };
+    ReadPlan { missing, trusted, allocation_min: ReadPlan::allocation_after(last_frame_bytes, RECEIVE_BYTES) }
 }
 
 #[cfg(test)]

@@ -148,6 +148,7 @@ macro_rules! whole_contract {
                 bytes_arrive_in_order,
                 a_slow_reader_applies_backpressure,
                 each_direction_shuts_down_separately,
+                the_end_is_seen_when_it_arrives_with_the_last_bytes,
                 a_dropped_read_loses_nothing,
                 a_reset_ends_a_write,
                 shutdown_wakes_a_waiting_read,

@@ -228,3 +228,17 @@ pub(crate) fn a_dropped_write_closes_the_stream<M: Machine>(fixture: Fixture<M>)
         eventually(&backend, "end of stream", || ended.get()).await;
     });
 }
+
+pub(crate) fn the_end_is_seen_when_it_arrives_with_the_last_bytes<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
+        let finish = async {
+            backend.sleep(Duration::from_millis(5)).await;
+            send(&client, b"x").await.unwrap();
+            client.shutdown(Shutdown::Write).unwrap();
+        };
+        let ((read, _), ()) = join2(server.read(BytesMut::with_capacity(64)), finish).await;
+        assert_eq!(read.unwrap(), Read::Bytes(1));
+        assert_eq!(timeout(&backend, Duration::from_secs(5), is_at_end(&server)).await, Ok(true));
+    });
+}

@@ -20,8 +20,10 @@ use super::wake::{self, WakeQueue};
 use crate::check::OnDrop;
 use crate::real::clock::mono;
 use crate::real::cores::SPIN_ALWAYS;
+use crate::real::pool::Pool;
 use crate::traits::Mono;
 use async_task::Task;
+use bytes::BytesMut;
 use pin_project_lite::pin_project;
 use slab::Slab;
 use std::cell::{Cell, RefCell};
@@ -46,6 +48,8 @@ pub(crate) struct Core {
     pub(super) reactor: Reactor,
     pub(super) timers: Timers,
     pub(super) helper: Helper,
+    /// The empty buffers of the streams that began to wait last.
+    pub(super) receive_buffers: Pool<BytesMut, { 1 << 20 }>,
     wake_queue: Arc<WakeQueue>,
     spin: Spin,
     /// All live tasks, so that they can be dropped when the core stops.
@@ -66,6 +70,7 @@ impl Core {
             reactor: reactor(wake_queue.event())?,
             timers: Timers::default(),
             helper,
+            receive_buffers: Pool::new(),
             wake_queue,
             spin: Spin::new(spin),
             tasks: RefCell::default(),

@@ -105,7 +105,7 @@ pub(super) enum Interest {
 
 impl Interest {
     /// Waits until the socket may be ready in this direction. Call only after an attempt returned
-    /// `WouldBlock`.
+    /// `WouldBlock`, or a read was short.
     pub(super) fn poll(
         &self,
         socket: &Rc<OwnedFd>,

@@ -21,6 +21,8 @@ pub struct CoreStream {
     socket: Rc<OwnedFd>,
     peer: SocketAddr,
     interest: Interest,
+    /// The last read has emptied the socket, so the next one waits first.
+    is_drained: Cell<bool>,
     reading: Cell<bool>,
     writing: Cell<bool>,
 }
@@ -38,6 +40,7 @@ impl CoreStream {
             socket: Rc::new(socket),
             peer,
             interest: core.reactor.interest(),
+            is_drained: Cell::new(false),
             reading: Cell::new(false),
             writing: Cell::new(false),
         }
@@ -79,19 +82,28 @@ impl Stream for CoreStream {
         assert!(buf.capacity() > buf.len(), "a read needs spare capacity");
         let _only = check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let read = loop {
+            if self.is_drained.take() {
+                // Thousands of idle connections wait here, and only the busy ones get their buffers back.
+                let (pool, capacity) = (&self.core.receive_buffers, buf.capacity());
+                if buf.is_empty() {
+                    pool.put(capacity, std::mem::take(&mut buf));
+                }
+                let ready = self.ready(Direction::In).await;
+                if buf.is_empty() {
+                    buf = pool.take(capacity).unwrap_or_else(|| BytesMut::with_capacity(capacity));
+                }
+                if let Err(e) = ready {
+                    break Err(e);
+                }
+            }
             match socket::receive(self.fd(), &mut buf) {
                 Ok(0) => break Ok(Read::End),
-                Ok(bytes) => break Ok(Read::Bytes(bytes)),
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    // Thousands of idle connections wait here, so free an empty buffer for the duration.
-                    let capacity = if buf.is_empty() { std::mem::take(&mut buf).capacity() } else { 0 };
-                    let ready = self.ready(Direction::In).await;
-                    buf.reserve(capacity);
-                    if let Err(e) = ready {
-                        break Err(e);
-                    }
+                Ok(bytes) => {
+                    self.is_drained.set(buf.len() < buf.capacity());
+                    break Ok(Read::Bytes(bytes));
                 }
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.is_drained.set(true),
                 Err(e) => break Err(e),
             }
         };

@@ -27,8 +27,8 @@ const ABANDONED_WAIT: Duration = Duration::from_millis(1);
 /// Smaller buffers are not pooled. They come from the executor's registered memory, which is as fast.
 const POOLED_BYTES_MIN: usize = 32 * 1024;
 
-/// A core's buffer pool.
-pub(super) type BufPool = Pool<DmaBuffer>;
+/// A core's buffer pool, with space for a few of the largest writes.
+pub(super) type BufPool = Pool<DmaBuffer, { 8 << 20 }>;
 
 /// An aligned buffer from the core's pool. It has a single owner except during a write.
 pub struct GlommioBuf {

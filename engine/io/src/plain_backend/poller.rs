@@ -23,6 +23,8 @@ const NO_EVENT: libc::epoll_event = libc::epoll_event { events: 0, u64: 0 };
 struct Side {
     /// An event has arrived since the last wait began.
     is_ready: bool,
+    /// The end of the stream may share its event with the last bytes, so it stays ready.
+    has_ended: bool,
     waker: Option<Waker>,
 }
 
@@ -100,7 +102,7 @@ impl Poller {
     pub(super) fn poll(&self, key: usize, direction: Direction, cx: &mut Context<'_>) -> Poll<()> {
         let mut registrations = self.registrations.borrow_mut();
         let side = registrations[key].side(direction);
-        if std::mem::take(&mut side.is_ready) {
+        if std::mem::take(&mut side.is_ready) || side.has_ended {
             return Poll::Ready(());
         }
         match &mut side.waker {
@@ -152,6 +154,7 @@ impl Poller {
             let Some(one) = registrations.get_mut(key) else { return };
             let side = one.side(direction);
             side.is_ready = true;
+            side.has_ended |= direction == Direction::In && events & libc::EPOLLRDHUP != 0;
             let waker = side.waker.take();
             drop(registrations);
             if let Some(waker) = waker {

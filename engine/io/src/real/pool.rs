@@ -1,23 +1,21 @@
-//! A per-core pool of direct I/O buffers, reused by length so that their memory is cached and already faulted
+//! A per-core pool of buffers, reused by length so that their memory is cached and already faulted
 //! in. The pool is bounded, and never gives one buffer to two owners.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-/// The maximum size of a core's pool: a few of the largest writes.
-const POOL_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// How many of the newest buffers are searched for a matching length.
 const SEARCH_DEPTH_MAX: usize = 64;
 
 /// The pooled buffers and their lengths, oldest first.
-pub(crate) struct Pool<B> {
+pub(crate) struct Pool<B, const BYTES_MAX: usize> {
     buffers: RefCell<VecDeque<(usize, B)>>,
     bytes: Cell<usize>,
 }
 
-impl<B> Pool<B> {
+impl<B, const BYTES_MAX: usize> Pool<B, BYTES_MAX> {
     /// An empty pool.
-    pub(crate) const fn new() -> Pool<B> {
+    pub(crate) const fn new() -> Self {
         Pool { buffers: RefCell::new(VecDeque::new()), bytes: Cell::new(0) }
     }
 
@@ -33,13 +31,13 @@ impl<B> Pool<B> {
 
     /// Returns an unused buffer of `len` bytes to the pool.
     pub(crate) fn put(&self, len: usize, buffer: B) {
-        if len > POOL_BYTES_MAX {
+        if len > BYTES_MAX {
             return;
         }
         let mut buffers = self.buffers.borrow_mut();
         self.bytes.set(self.bytes.get() + len);
         buffers.push_back((len, buffer));
-        while self.bytes.get() > POOL_BYTES_MAX {
+        while self.bytes.get() > BYTES_MAX {
             let (oldest, _) = buffers.pop_front().expect("the byte count matches the pooled buffers");
             self.bytes.set(self.bytes.get() - oldest);
         }
