@@ -80,7 +80,7 @@ use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::OrphanFrames;
 use flumen_log::segment::SegmentCorruption;
 use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
-use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
+use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX, SHARED_BATCH_BYTES_MIN};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
@@ -89,10 +89,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Batches below this size are copied out of the receive buffer, so that a small batch never pins a large
-/// buffer.
-const SHARE_BYTES_MIN: usize = 48 * 1024;
-/// Batches below a quarter of this size are packed into slabs of this size.
+/// Small batches are packed into slabs of this size.
 const SLAB_BYTES: usize = 64 * 1024;
 /// The longest time for which a partition with unresponsive followers may delay appends to other partitions.
 const FOLLOWER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -357,11 +354,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Freezes a received batch. Large ones are kept as they are; small ones are copied into a shared slab.
     fn freeze_batch(&self, batch: BytesMut) -> Bytes {
-        if batch.len() >= SHARE_BYTES_MIN {
+        if batch.len() >= SHARED_BATCH_BYTES_MIN {
             return batch.freeze();
-        }
-        if batch.len() >= SLAB_BYTES / 4 {
-            return Bytes::copy_from_slice(&batch);
         }
         let mut slab = self.slab.borrow_mut();
         if slab.capacity() - slab.len() < batch.len() {

@@ -6,6 +6,7 @@ use crate::conf::Conf;
 use crate::entry::Entry;
 use crate::ids::{Index, Term};
 use crate::state::{HardState, Restored, SnapshotPoint};
+use bytes::Bytes;
 use raft::eraftpb::{self, Snapshot};
 use raft::util::limit_size;
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
@@ -45,6 +46,8 @@ pub(crate) struct LogView {
     entries: VecDeque<Entry>,
     bytes: usize,
     last: Index,
+    /// The last index at each of the last two calls of [`LogView::detach_old`].
+    detach_marks: (Index, Index),
     /// The result of a fetch, until Raft has sent it.
     fetched: Vec<Entry>,
     /// Fetches that the caller has not taken yet, and the first indexes of all outstanding ones.
@@ -65,6 +68,7 @@ impl LogView {
             entries: VecDeque::new(),
             bytes: 0,
             last: last.0,
+            detach_marks: (last.0, last.0),
             fetched: Vec::new(),
             wanted: RefCell::default(),
             requested: RefCell::default(),
@@ -135,6 +139,7 @@ impl LogView {
         let runs = self.terms.partition_point(|run| run.0 < from);
         self.terms.truncate(runs);
         self.last = self.last.min(Index(from.0 - 1));
+        self.detach_marks.0 = self.detach_marks.0.min(self.last);
     }
 
     fn note_term(&mut self, index: Index, term: Term) {
@@ -176,6 +181,17 @@ impl LogView {
         if self.entries.is_empty() && self.entries.capacity() > IDLE_CAPACITY {
             self.entries = VecDeque::new();
         }
+    }
+
+    /// Copies the payloads that have stayed in memory since the last call. A payload may be a small part of a receive
+    /// buffer, which it must not pin while a replica is offline.
+    pub(crate) fn detach_old(&mut self) {
+        let (detached, old) = self.detach_marks;
+        let first = self.entries.partition_point(|entry| entry.index <= detached);
+        for entry in self.entries.range_mut(first..).take_while(|entry| entry.index <= old) {
+            entry.data = Bytes::copy_from_slice(&entry.data);
+        }
+        self.detach_marks = (old.min(self.last), self.last);
     }
 
     /// The entries in memory after an index.

@@ -152,10 +152,15 @@ impl Message {
         batches.map(|entry| &entry.data)
     }
 
-    /// Copies payloads below `small` bytes into their own allocations. A small retained slice would otherwise
+    /// Copies commands, and batches below `small` bytes, into their own allocations. They are kept for long, and would
     /// pin the whole receive buffer.
     pub fn copy_small_payloads(mut self, small: usize) -> Message {
-        for entry in self.0.entries.iter_mut().filter(|entry| entry.data.len() < small) {
+        for entry in self
+            .0
+            .entries
+            .iter_mut()
+            .filter(|entry| entry.data.len() < small || kind_of(entry) != EntryKind::Batch)
+        {
             entry.data = Bytes::copy_from_slice(&entry.data);
         }
         self

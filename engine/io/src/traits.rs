@@ -232,11 +232,17 @@ pub trait IoBackend: Clone + 'static {
 pub struct Lock(#[allow(dead_code)] pub(crate) Box<dyn std::any::Any>);
 
 /// An aligned buffer for file writes, filled by the caller and moved into the write.
-pub trait Buf: 'static {
+pub trait Buf: Sized + 'static {
     /// The bytes.
     fn bytes(&self) -> &[u8];
     /// The bytes, mutably.
     fn bytes_mut(&mut self) -> &mut [u8];
+    /// Shortens the buffer to fewer blocks, which leaves space for the tail of [`Buf::freeze`].
+    fn truncate(&mut self, len: usize);
+    /// The bytes followed by `tail`, to be shared with any core. A backend whose buffers are bound to a core copies them.
+    fn freeze(self, tail: &[u8]) -> Bytes {
+        [self.bytes(), tail].concat().into()
+    }
 }
 
 /// A file opened for direct I/O. Clones share the descriptor, which is closed after the last clone is dropped

@@ -23,6 +23,7 @@ mod semaphore;
 pub mod shard_log;
 mod shortage;
 pub mod superblock;
+mod written_batches;
 
 pub use busy_periods::BusyPeriods;
 pub use device::DeviceLoad;

@@ -208,6 +208,11 @@ impl<B: IoBackend> RaftGroupLog<B> {
     /// Applies the next committed entry: advances the applied index, and pushes a batch into the segments'
     /// cache. Returns the bytes added to the cache.
     pub fn apply(&self, entry: &Entry) -> usize {
+        self.apply_relocated(entry, |_| {})
+    }
+
+    /// Like [`RaftGroupLog::apply`]. `relocate` chooses the memory in which a batch is cached.
+    pub(crate) fn apply_relocated(&self, entry: &Entry, relocate: impl FnOnce(&mut BatchRef)) -> usize {
         let mut state = self.state.borrow_mut();
         assert!(entry.index > state.start.index, "entries are applied once and in order");
         state.start.index = entry.index;
@@ -216,7 +221,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
             return 0;
         }
         let segments = self.segments.as_ref().expect("only partitions have batches");
-        let batch = BatchRef::of(entry);
+        let mut batch = BatchRef::of(entry);
+        relocate(&mut batch);
         let first = Offset(batch.base_offset);
         debug_assert!(first >= state.next_offset, "offsets never decrease");
         state.note_epoch(entry.term, first);

@@ -403,7 +403,9 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Applies a committed entry to the Raft group's log and the cache.
     pub fn apply(&self, log: &Rc<RaftGroupLog<B>>, entry: &Entry) {
-        let bytes = log.apply(entry);
+        let bytes = log.apply_relocated(entry, |batch| {
+            self.journal.written.borrow_mut().relocate(log.raft_group(), batch)
+        });
         if entry.kind == EntryKind::Conf {
             // Recovery leaves all entries after a configuration change to Raft, so offline tools cannot read
             // them until a checkpoint covers the change.

@@ -6,7 +6,7 @@ use crate::greeting::refused;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::batch::BatchView;
 use flumen_model::node::checksum::append_batch;
-use flumen_model::node::limits::PEER_FRAME_BYTES_MAX;
+use flumen_model::node::limits::{PEER_FRAME_BYTES_MAX, SHARED_BATCH_BYTES_MIN};
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_replication::{EntryKind, Message};
 use smallvec::SmallVec;
@@ -17,9 +17,6 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub(crate) const HEADER_BYTES: usize = size_of::<Header>();
 /// The bytes that the checksum does not cover: the length and the checksum itself.
 const UNCOVERED_BYTES: usize = 8;
-/// A payload is copied if its frame is more than this many times larger. Otherwise a small, long-lived
-/// payload would pin the whole buffer.
-const PART_MIN: usize = 16;
 
 /// The size of an ordinary read. The buffer grows for a larger frame once part of it has arrived.
 pub(crate) const RECEIVE_BYTES: usize = 64 * 1024;
@@ -171,8 +168,6 @@ pub(crate) struct ReceivedFrame {
     header: Header,
     /// The bytes after the header.
     body: Bytes,
-    /// Whether it takes most of its receive buffer. The cache counts only payloads, not the buffers that they pin.
-    fills_buffer: bool,
 }
 
 /// Splits the next frame off `received`.
@@ -192,13 +187,12 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
     if received.len() < bytes {
         return Ok(Next::NeedMore(bytes - received.len()));
     }
-    let buffer_bytes = (bytes + received.capacity() - received.len()).max(RECEIVE_BYTES);
     let mut frame = received.split_to(bytes).freeze();
     if header.kind.get() != MESSAGES && crc32c::crc32c(&frame[UNCOVERED_BYTES..]) != header.crc.get() {
         return Err(corrupt());
     }
     frame.advance(HEADER_BYTES);
-    Ok(Next::Complete(ReceivedFrame { header, body: frame, fills_buffer: bytes >= buffer_bytes / 4 * 3 }))
+    Ok(Next::Complete(ReceivedFrame { header, body: frame }))
 }
 
 impl ReceivedFrame {
@@ -229,9 +223,8 @@ impl ReceivedFrame {
         let messages = self.decode(crc).map_err(|error| {
             if crc32c::crc32c_append(crc, &self.body) == self.header.crc.get() { error } else { corrupt() }
         })?;
-        let small = if self.fills_buffer { self.body.len() / PART_MIN } else { usize::MAX };
         for (raft_group, message) in messages {
-            on_message(raft_group, message.copy_small_payloads(small));
+            on_message(raft_group, message.copy_small_payloads(SHARED_BATCH_BYTES_MIN));
         }
         Ok(())
     }

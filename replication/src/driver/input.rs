@@ -11,6 +11,9 @@ use crate::message::Message;
 use raft::eraftpb::MessageType;
 use raft::{CAMPAIGN_TRANSFER, ProgressState, SnapshotStatus};
 
+/// Entries normally leave memory within this time, which is more than a heartbeat interval.
+const DETACH_TICKS: u64 = 16;
+
 impl Driver {
     /// Starts an election now. A sole voter leads once its next Readys are taken; other replicas request
     /// votes. If the replica must wait for its disk, or for entries to be taken, it campaigns as soon as it
@@ -79,6 +82,9 @@ impl Driver {
     /// Advances the clock by one tick. `now_ticks` is used only for election timeouts and the age of
     /// snapshots. Unnecessary while [`Driver::needs_ticks`] is false.
     pub fn tick(&mut self, now_ticks: u64) {
+        if now_ticks / DETACH_TICKS != self.now_ticks / DETACH_TICKS {
+            self.raw.mut_store().detach_old();
+        }
         self.now_ticks = now_ticks;
         if self.is_installing() || self.must_flush_first() {
             self.counters.ticks_held += 1;

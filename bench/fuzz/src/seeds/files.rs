@@ -172,6 +172,7 @@ fn stored(number: u64) -> BatchRef {
         base_offset: number * 4,
         last_offset,
         max_timestamp,
+        padding: 0,
         bytes: bytes.into(),
     }
 }

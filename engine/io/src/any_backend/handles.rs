@@ -16,6 +16,14 @@ impl<O: Buf, G: Buf> Buf for Any<O, G> {
     fn bytes_mut(&mut self) -> &mut [u8] {
         dispatch!(self, buf => buf.bytes_mut())
     }
+
+    fn truncate(&mut self, len: usize) {
+        dispatch!(self, buf => buf.truncate(len))
+    }
+
+    fn freeze(self, tail: &[u8]) -> Bytes {
+        dispatch!(self, buf => buf.freeze(tail))
+    }
 }
 
 impl<O: File, G: File> File for Any<O, G> {

@@ -2,6 +2,7 @@
 
 use super::arena::Extent;
 use crate::traits::Buf;
+use bytes::Bytes;
 use flumen_model::node::limits::BLOCK_BYTES;
 
 /// An aligned buffer.
@@ -38,5 +39,15 @@ impl Buf for CoreBuf {
     #[inline]
     fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.extent.bytes_mut()[..self.len]
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.len = self.len.min(len);
+    }
+
+    fn freeze(mut self, tail: &[u8]) -> Bytes {
+        self.extent.bytes_mut()[self.len..][..tail.len()].copy_from_slice(tail);
+        self.len += tail.len();
+        Bytes::from_owner(self)
     }
 }

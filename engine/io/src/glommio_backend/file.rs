@@ -44,6 +44,11 @@ impl GlommioBuf {
         GlommioBuf { buffer: Some(Rc::new(buffer)), pool: Rc::clone(pool) }
     }
 
+    fn exclusive(&mut self) -> &mut DmaBuffer {
+        let buffer = self.buffer.as_mut().expect("taken only on drop");
+        Rc::get_mut(buffer).expect("a buffer is returned only after the kernel is done with it")
+    }
+
     fn shared(&self) -> &Rc<DmaBuffer> {
         self.buffer.as_ref().expect("taken only on drop")
     }
@@ -65,10 +70,11 @@ impl Buf for GlommioBuf {
     }
 
     fn bytes_mut(&mut self) -> &mut [u8] {
-        let buffer = self.buffer.as_mut().expect("taken only on drop");
-        Rc::get_mut(buffer)
-            .expect("a buffer is returned only after the kernel is done with it")
-            .as_bytes_mut()
+        self.exclusive().as_bytes_mut()
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.exclusive().trim_to_size(len);
     }
 }
 

@@ -34,6 +34,16 @@ impl Buf for MemBuf {
     fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.0
     }
+
+    fn truncate(&mut self, len: usize) {
+        self.0.truncate(len);
+    }
+
+    fn freeze(mut self, tail: &[u8]) -> Bytes {
+        assert!(self.0.len() + tail.len() <= self.0.capacity(), "the caller has left space for the tail");
+        self.0.extend_from_slice(tail);
+        self.0.into()
+    }
 }
 
 struct Open {

@@ -3,11 +3,13 @@
 
 use bytes::Bytes;
 use flumen_model::copy::copy;
-use flumen_model::node::limits::BLOCK_BYTES;
+use flumen_model::node::limits::{BLOCK_BYTES, SHARED_BATCH_BYTES_MIN};
 use flumen_model::{Lsn, RaftGroupId};
+use std::ops::Range;
 
 use super::directory::{self, DirectoryEntry};
 use super::frame::{self, Frame, FrameKind, HEADER_BYTES, Placement};
+use crate::written_batches::EntryKey;
 
 /// Builds journal writes, reusing its scratch memory.
 #[derive(Default)]
@@ -48,6 +50,18 @@ impl WriteBuilder {
         put_header(out, &internal_frame(FrameKind::Directory), end, place, seed);
         out[end..].fill(0);
     }
+}
+
+/// The positions in a write of these frames of the batches that the cache may share.
+pub(crate) fn shared_batches(frames: &[Frame]) -> Vec<(EntryKey, Range<usize>)> {
+    let (mut batches, mut at) = (Vec::new(), HEADER_BYTES);
+    for Frame { kind, raft_group, index, payload, .. } in frames {
+        if *kind == FrameKind::Batch && payload.len() >= SHARED_BATCH_BYTES_MIN {
+            batches.push(((*raft_group, *index), at..at + payload.len()));
+        }
+        at += frame::frame_bytes(payload.len());
+    }
+    batches
 }
 
 fn put_header(out: &mut [u8], frame: &Frame, end: usize, place: Placement, seed: u32) {

@@ -10,6 +10,7 @@ use flumen_model::node::limits::{BLOCK_BYTES, ORDINARY_BATCH_BYTES_MAX, WRITE_GR
 use flumen_model::{Code, Error, Lsn, Result};
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
+use std::ops::Range;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -22,6 +23,7 @@ use super::scan;
 use super::spec::{self, JournalSpec};
 use super::stats::Stats;
 use super::write_builder::{self, WriteBuilder};
+use crate::written_batches::{EntryKey, WrittenBatches};
 
 /// The sequence number of an append. Appends become durable in ticket order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +55,7 @@ pub struct Journal<B: IoBackend> {
     pub(super) state: RefCell<State>,
     /// Notified when a free file is taken, which a mark can cause without any append.
     pub(crate) file_started: Notify,
+    pub(crate) written: RefCell<WrittenBatches>,
 }
 
 pub(super) struct State {
@@ -97,6 +100,8 @@ struct Scratch {
 /// A write that is built and has its position in a file.
 struct PreparedWrite<Buffer> {
     buf: Buffer,
+    /// The batches that the cache may share.
+    batches: Vec<(EntryKey, Range<usize>)>,
     target: WriteTarget,
     /// Bytes before padding.
     measured: usize,
@@ -144,6 +149,7 @@ impl<B: IoBackend> Journal<B> {
             files: RefCell::new(files),
             state: RefCell::new(state),
             file_started: Notify::new(),
+            written: RefCell::default(),
         };
         journal.begin_file().await?;
         Ok(journal)
@@ -310,9 +316,10 @@ impl<B: IoBackend> Journal<B> {
         let mut buf = self.backend.buf_unzeroed(bytes);
         scratch.builder.fill(buf.bytes_mut(), &scratch.frames, target.lsn, target.seed);
         let frames = scratch.frames.len() as u64 - u64::from(mark);
+        let batches = write_builder::shared_batches(&scratch.frames);
         // The payloads are copied into the buffer, so release them before waiting for the write.
         scratch.frames.clear();
-        Some(PreparedWrite { buf, target, measured, frames, taken, durability, mark })
+        Some(PreparedWrite { buf, batches, target, measured, frames, taken, durability, mark })
     }
 
     /// Submits a write and reports it once it is durable. Returns the next write if a full one was built
@@ -323,13 +330,13 @@ impl<B: IoBackend> Journal<B> {
         scratch: &mut Scratch,
         on_durable: &mut impl FnMut(Durable),
     ) -> Result<Option<PreparedWrite<B::Buf>>> {
-        let PreparedWrite { buf, target, measured, frames, taken, durability, mark } = built;
+        let PreparedWrite { buf, batches, target, measured, frames, taken, durability, mark } = built;
         let bytes = buf.bytes().len();
         let mut write = pin!(self.file(target.slot).write_at(buf, target.position, durability));
         let mut next = None;
         let began = self.backend.now();
         self.state.borrow_mut().writing_since = Some(began);
-        let (result, _) = poll_fn(|cx| {
+        let (result, buf) = poll_fn(|cx| {
             let written = write.as_mut().poll(cx);
             if written.is_pending() && next.is_none() {
                 next = self.build_full(scratch, cx);
@@ -345,6 +352,7 @@ impl<B: IoBackend> Journal<B> {
             state.stats.count_time(took);
         }
         result.map_err(|error| scan::failed(&self.spec, target.slot, "write", &error))?;
+        self.written.borrow_mut().add(bytes, &batches, || buf.freeze(&[]));
         self.count(bytes, measured, frames, taken, mark);
         self.report(target, bytes, taken, took, on_durable);
         Ok(next)

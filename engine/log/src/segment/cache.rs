@@ -15,7 +15,7 @@ const OVERHEAD_BYTES: usize = 160;
 impl BatchRef {
     /// The bytes that it counts towards the cache size.
     pub(crate) fn cache_cost(&self) -> usize {
-        self.bytes.len() + OVERHEAD_BYTES
+        self.bytes.len() + self.padding as usize + OVERHEAD_BYTES
     }
 }
 
@@ -184,6 +184,7 @@ mod tests {
                 base_offset: at,
                 last_offset: at,
                 max_timestamp: 0,
+                padding: 0,
                 bytes,
             });
             cache.placed(1);

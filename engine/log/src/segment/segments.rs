@@ -52,6 +52,8 @@ pub struct BatchRef {
     pub last_offset: u64,
     /// The largest timestamp of its records; negative if they have none.
     pub max_timestamp: i64,
+    /// Its share of the other bytes in the buffer that it keeps in memory.
+    pub padding: u32,
     /// The batch, format v2, as it is stored and served.
     pub bytes: Bytes,
 }
@@ -62,7 +64,15 @@ impl BatchRef {
         let (index, term, bytes) = (entry.index.0, entry.term.0, entry.data.clone());
         let batch = BatchView::parse(&bytes).expect("a batch was validated when it was proposed");
         let (base_offset, last_offset) = (batch.base_offset().0, batch.last_offset().0);
-        BatchRef { index, term, base_offset, last_offset, max_timestamp: batch.max_timestamp().0, bytes }
+        BatchRef {
+            index,
+            term,
+            base_offset,
+            last_offset,
+            max_timestamp: batch.max_timestamp().0,
+            padding: 0,
+            bytes,
+        }
     }
 }
 

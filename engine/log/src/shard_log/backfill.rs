@@ -150,6 +150,7 @@ pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> 
                 base_offset: batch.base_offset().0,
                 last_offset: batch.last_offset().0,
                 max_timestamp: batch.max_timestamp().0,
+                padding: 0,
                 bytes: run.slice(at..of_run.position()),
             });
             at = of_run.position();

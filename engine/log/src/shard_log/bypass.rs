@@ -10,7 +10,7 @@ use crate::reference::{BatchLocation, Reference};
 use crate::segment::{BatchRef, BypassWrite, Segments};
 use crate::semaphore::Semaphore;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::node::limits::BYPASS_BYTES_IN_FLIGHT_MAX;
+use flumen_model::node::limits::{BLOCK_BYTES, BYPASS_BYTES_IN_FLIGHT_MAX};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_replication::{EntryKind, Write};
 use std::cell::{Cell, RefCell};
@@ -194,7 +194,16 @@ impl<B: IoBackend> ShardLog<B> {
         bypass.writing_since.borrow_mut().remove(&number);
         drop(permit);
         match written {
-            Ok(()) => {
+            Ok(buffer) => {
+                let at = |position: u64| (position - locations[0].1.position) as usize;
+                let batches = locations
+                    .iter()
+                    .map(|(index, one)| ((log.raft_group(), *index), at(one.position)..at(one.end())));
+                self.journal.written.borrow_mut().add(
+                    bytes as usize + BLOCK_BYTES,
+                    &Vec::from_iter(batches),
+                    || buffer,
+                );
                 bypass.complete(log.raft_group(), number, &locations);
                 self.bump(|stats| {
                     stats.segment_flush_bytes += bytes;

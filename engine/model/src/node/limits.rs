@@ -45,6 +45,9 @@ pub const DISK_RESERVE_DIVISOR: u64 = 32;
 pub const RECORDS_SPACE_BYTES_MIN: u64 = 16 << 20;
 /// By default the caches of all shards take at most 1/n of the memory.
 pub const CACHES_MEMORY_DIVISOR: u64 = 4;
+/// A smaller batch is copied when it arrives. Others stay in their receive buffer until they are written, and the cache
+/// then shares the buffer of that write.
+pub const SHARED_BATCH_BYTES_MIN: usize = 2048;
 /// The file descriptors that a node needs besides those of shards and connections: for listeners, logs,
 /// operator requests, and connections that are being rejected.
 pub const DESCRIPTORS_OF_NODE: u64 = 64;

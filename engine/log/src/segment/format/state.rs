@@ -319,6 +319,7 @@ fn pending(reader: &mut Reader) -> Result<BatchRef> {
         base_offset: batch.base_offset().0,
         last_offset: batch.last_offset().0,
         max_timestamp: batch.max_timestamp().0,
+        padding: 0,
         bytes: bytes.clone(),
     })
 }

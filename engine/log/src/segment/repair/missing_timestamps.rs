@@ -157,6 +157,7 @@ mod tests {
             base_offset: number,
             last_offset: number,
             max_timestamp: UNKNOWN_TIMESTAMP,
+            padding: 0,
             bytes,
         }
     }
@@ -233,6 +234,7 @@ mod tests {
                 base_offset: 0,
                 last_offset: 0,
                 max_timestamp: UNKNOWN_TIMESTAMP,
+                padding: 0,
                 bytes,
             });
             small.flush(&backend, true, ROLL).await.expect("the disk is healthy");

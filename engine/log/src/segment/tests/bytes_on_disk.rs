@@ -22,6 +22,7 @@ fn known() -> ActiveSegment {
         base_offset,
         last_offset,
         max_timestamp,
+        padding: 0,
         bytes: Bytes::from(vec![fill; bytes]),
     };
     let first = one(11, 1000, 1004, 1_700_000_000_000, 0xaa, 3000);
@@ -30,7 +31,7 @@ fn known() -> ActiveSegment {
     active.place(&first);
     active.place(&second);
     let all = [&first.bytes[..], &second.bytes].concat();
-    active.take(SEED, &all[..BLOCK_BYTES]);
+    active.take(SEED, [&first, &second].into_iter());
     active.take_tail(Bytes::copy_from_slice(&all[BLOCK_BYTES..]));
     active
 }

@@ -50,6 +50,7 @@ pub(super) fn batch(
         base_offset,
         last_offset: base_offset + records - 1,
         max_timestamp: timestamp,
+        padding: 0,
         bytes: Bytes::from(bytes),
     }
 }

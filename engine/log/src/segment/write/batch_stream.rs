@@ -2,7 +2,6 @@
 //! front in pieces of any length.
 
 use bytes::{Buf as _, Bytes};
-use flumen_io::{Buf, IoBackend};
 use flumen_model::copy::copy;
 use std::collections::VecDeque;
 
@@ -33,15 +32,13 @@ impl BatchStream {
         }
     }
 
-    /// Consumes the next whole blocks, and copies them into a write buffer.
-    pub(in crate::segment) fn fill<B: IoBackend>(&mut self, backend: &B, bytes: u64) -> B::Buf {
-        let mut buf = backend.buf_unzeroed(bytes as usize);
+    /// Consumes as many bytes as `out` has, and copies them into it.
+    pub(in crate::segment) fn fill(&mut self, out: &mut [u8]) {
         let mut filled = 0;
-        self.consume(bytes, |part| {
-            copy(&mut buf.bytes_mut()[filled..filled + part.len()], part);
+        self.consume(out.len() as u64, |part| {
+            copy(&mut out[filled..filled + part.len()], part);
             filled += part.len();
         });
-        buf
     }
 
     /// Copies the remaining bytes into a new allocation.

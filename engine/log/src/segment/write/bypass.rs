@@ -12,7 +12,7 @@ use crate::segment::segments::{BatchRef, Inner, Segments};
 use crate::segment::write::batch_stream::BatchStream;
 use crate::segment::write::bypass_state::ReferencedBatch;
 use bytes::Bytes;
-use flumen_io::{Access, Durability, File, IoBackend};
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::io::ErrorKind;
@@ -82,14 +82,16 @@ impl<B: IoBackend> Segments<B> {
         Some(BypassWrite { file, blocks, stream, locations })
     }
 
-    /// Performs a bypass write durably.
+    /// Performs a bypass write durably. Returns its buffer, from the start of the first batch to the end of the last.
     ///
     /// # Errors
     /// [`Code::DiskFull`]: the batches must not be referenced, and the segment flusher will write them later.
     /// Any other error is a device failure.
-    pub(crate) async fn write_bypass(&self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<()> {
-        let buf = bypass_write.stream.fill(backend, bypass_write.blocks.end - bypass_write.blocks.start);
-        let (written, _) =
+    pub(crate) async fn write_bypass(&self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<Bytes> {
+        let mut buf = backend.buf_unzeroed(bypass_write.bytes() + BLOCK_BYTES);
+        buf.truncate(bypass_write.bytes());
+        bypass_write.stream.fill(buf.bytes_mut());
+        let (written, buf) =
             bypass_write.file.write_at(buf, bypass_write.blocks.start, Durability::Durable).await;
         let path = || self.path(bypass_write.locations[0].1.segment, FileKind::Log);
         let written = written.map_err(|error| write_failed(&path(), "write to", &error));
@@ -100,7 +102,12 @@ impl<B: IoBackend> Segments<B> {
         }
         inner.bypass.writing -= 1;
         self.bypass_done.notify_all();
-        written
+        written?;
+        let BypassWrite { locations, mut stream, .. } = bypass_write;
+        let (first, last) = (locations[0].1, locations[locations.len() - 1].1);
+        let tail = &mut [0; BLOCK_BYTES][..(last.end() % BLOCK) as usize];
+        stream.fill(tail);
+        Ok(buf.freeze(tail).slice((first.position % BLOCK) as usize..))
     }
 
     /// Waits until no bypass write is in flight. The caller ensures that no new one starts.

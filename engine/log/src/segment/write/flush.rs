@@ -133,7 +133,9 @@ impl<B: IoBackend> Segments<B> {
         let (mut blocks, mut at) = (Vec::new(), position);
         for skipped in written.into_iter().chain(std::iter::once(end..end)) {
             if at < skipped.start {
-                blocks.push((at, stream.fill(backend, skipped.start - at)));
+                let mut buf = backend.buf_unzeroed((skipped.start - at) as usize);
+                stream.fill(buf.bytes_mut());
+                blocks.push((at, buf));
             }
             stream.consume(skipped.end - skipped.start, |_| {});
             at = skipped.end;
