@@ -85,6 +85,16 @@ impl Message {
             .then(|| Message(eraftpb::Message { context, ..self.0.clone() }))
     }
 
+    /// Whether both accept appends of one leader, and this one confirms all that the other does.
+    pub(crate) fn supersedes(&self, Message(earlier): &Message) -> bool {
+        let accepts = |m: &eraftpb::Message| m.msg_type == MessageType::MsgAppendResponse && !m.reject;
+        let later = &self.0;
+        accepts(later)
+            && accepts(earlier)
+            && (later.to, later.term) == (earlier.to, earlier.term)
+            && later.index >= earlier.index
+    }
+
     /// Whether it says that its sender has entries in memory, and nothing about the sender's disk.
     pub(crate) fn is_receipt(&self) -> bool {
         self.kind() == MessageType::MsgAppendResponse && self.0.context == RECEIPT_CONTEXT

@@ -2,14 +2,15 @@
 //! logs and state machines. It is the same for partitions and internal Raft groups, with one replica or
 //! several.
 
-use super::Shard;
 use super::event_summary::summarize;
+use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::leadership::Leadership;
 use crate::partition::PartitionCommand;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
+use flumen_log::journal::frame_bytes;
 use flumen_model::batch::BatchView;
 use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
@@ -35,18 +36,22 @@ impl<B: IoBackend> Shard<B> {
         if bytes > 0 && !(self.admits(2 * bytes) && self.accepts_batches(raft_group, &message)) {
             return;
         }
+        // The messages of one read share a Ready. That is one journal append, whose size is limited.
+        let frames: usize = message.payloads().map(|payload| frame_bytes(payload.len())).sum();
+        if self.unflushed_bytes.get() + frames > UNFLUSHED_BYTES_MAX {
+            self.flush();
+        }
+        self.unflushed_bytes.update(|before| before + frames);
         self.with_replica(raft_group, |replica| {
             if let Some(place) = replica.location_of(message.from()) {
                 self.liveness.record_message(place, self.now_ticks());
             }
             let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
-                driver.set_sends_receipts(bytes > 0 && replica.sends_receipts());
-                driver.step(message);
-                // A Ready is one journal append, whose size is limited.
                 if bytes > 0 {
-                    self.take_readys(replica, driver);
+                    driver.set_sends_receipts(replica.sends_receipts());
                 }
+                driver.step(message);
             } else if let Some(term) = leader_term {
                 // A corrupt replica accepts nothing, but still tracks the leader.
                 self.catch_up.led_elsewhere.borrow_mut().insert(raft_group);
@@ -57,6 +62,9 @@ impl<B: IoBackend> Shard<B> {
             self.refresh_role(replica, false);
             self.mark_dirty(replica);
         });
+        if frames > UNFLUSHED_BYTES_MAX {
+            self.flush();
+        }
     }
 
     /// Whether this replica can accept a message's batches. A message without batches, such as a log start

@@ -1,16 +1,19 @@
 //! The receiving side of a connection between two nodes, used by both ends: it reads frames and tracks
 //! activity. Each end does its own writing.
 
-use crate::frame::{self, HEADER_BYTES, Next, RECEIVE_BYTES, ReceivedFrame};
+use crate::frame::{self, Next, ReceivedFrame};
 use bytes::BytesMut;
+use flumen_connection::{RECEIVE_BYTES_MIN, ReadPlan};
 use flumen_io::{Read, Stream};
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
 use std::net::Shutdown;
 use std::rc::Rc;
 
-/// For a large frame, at most this multiple of the bytes received so far is reserved.
-const GROWTH: usize = 4;
+/// A frame up to this size gets its whole buffer at once.
+const TRUSTED_BYTES: usize = 2 << 20;
+/// The buffer has space for this many reads like the last one, so a link with only heartbeats keeps a small one.
+const READS_PER_BUFFER: usize = 8;
 
 /// A peer connection's stream, with its activity flag and close reason.
 pub(crate) struct Connection<S> {
@@ -46,7 +49,7 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Passes each frame to `on_frame` until the connection closes, and returns the reason. Awaits
-    /// `before_wait` before each read. Reads `read_bytes` at a time, or more for larger frames.
+    /// `before_wait` before each read. Reads up to `read_bytes` at a time, or more for larger frames.
     pub(crate) async fn read(
         &self,
         mut received: BytesMut,
@@ -54,44 +57,39 @@ impl<S: Stream> Connection<S> {
         mut on_frame: impl FnMut(ReceivedFrame) -> Result<()>,
         before_wait: impl AsyncFn(),
     ) -> Error {
-        let mut had_large = false;
+        let (mut frame_bytes, mut last_read) = (0, 0);
         loop {
             let missing = loop {
+                let before = received.len();
                 let taken = match frame::next(&mut received) {
                     Ok(Next::NeedMore(missing)) => break missing,
                     Ok(Next::Complete(frame)) => on_frame(frame),
                     Err(error) => Err(error),
                 };
+                frame_bytes = before - received.len();
                 if let Err(error) = taken {
                     return error;
                 }
             };
             before_wait().await;
-            if received.is_empty() && std::mem::replace(&mut had_large, false) {
-                // The remainder of a large frame's buffer would keep the whole allocation alive.
-                received = BytesMut::new();
-            }
-            had_large |= missing > RECEIVE_BYTES;
-            reserve(&mut received, missing, read_bytes);
+            let usual =
+                (READS_PER_BUFFER * last_read).next_power_of_two().max(RECEIVE_BYTES_MIN).min(read_bytes);
+            let allocation_min = ReadPlan::allocation_after(frame_bytes, usual);
+            ReadPlan { missing, trusted: TRUSTED_BYTES, allocation_min }.reserve(&mut received);
             let (read, back) = self.stream.read(received).await;
             received = back;
             if let Some(reason) = self.ended() {
                 return reason;
             }
             match read {
-                Ok(Read::Bytes(_)) => self.has_received.set(true),
+                Ok(Read::Bytes(bytes)) => {
+                    last_read = bytes;
+                    self.has_received.set(true);
+                }
                 Ok(Read::End) => return closed("the peer closed the connection"),
                 Err(error) => return closed(format!("the connection failed: {error}")),
             }
         }
-    }
-}
-
-/// Reserves space for the missing bytes, but never more than a few times the bytes received.
-fn reserve(received: &mut BytesMut, missing: usize, read_bytes: usize) {
-    let wanted = missing.min(received.len().saturating_mul(GROWTH).max(read_bytes));
-    if received.capacity() - received.len() < wanted.max(HEADER_BYTES) {
-        received.reserve(wanted.max(read_bytes));
     }
 }
 

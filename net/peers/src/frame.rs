@@ -4,6 +4,7 @@
 
 use crate::greeting::refused;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flumen_connection::split_frame;
 use flumen_model::batch::BatchView;
 use flumen_model::node::checksum::append_batch;
 use flumen_model::node::limits::{PEER_FRAME_BYTES_MAX, SHARED_BATCH_BYTES_MIN};
@@ -18,8 +19,8 @@ pub(crate) const HEADER_BYTES: usize = size_of::<Header>();
 /// The bytes that the checksum does not cover: the length and the checksum itself.
 const UNCOVERED_BYTES: usize = 8;
 
-/// The size of an ordinary read. The buffer grows for a larger frame once part of it has arrived.
-pub(crate) const RECEIVE_BYTES: usize = 64 * 1024;
+/// The receive buffer size of a busy link.
+pub(crate) const RECEIVE_BYTES: usize = 256 * 1024;
 
 /// Raft messages.
 const MESSAGES: u16 = 1;
@@ -187,7 +188,7 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
     if received.len() < bytes {
         return Ok(Next::NeedMore(bytes - received.len()));
     }
-    let mut frame = received.split_to(bytes).freeze();
+    let mut frame = split_frame(received, bytes).freeze();
     if header.kind.get() != MESSAGES && crc32c::crc32c(&frame[UNCOVERED_BYTES..]) != header.crc.get() {
         return Err(corrupt());
     }

@@ -97,6 +97,7 @@ impl Driver {
         for message in messages {
             let message = if self.candidacy != Candidacy::Willing { message.abstaining() } else { message };
             let message = self.mark_if_quiesced(message);
+            parts.pop_if(|earlier| message.supersedes(earlier));
             message.split(self.config.message_bytes_max, &mut parts);
         }
         self.send_receipt(&parts);
