@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -272,6 +273,19 @@ pub trait File: Clone + 'static {
         self.read_at(position, len)
     }
 
+    /// Like [`File::read_at`], into some blocks of a buffer. Returns the number of bytes read, and the buffer.
+    fn read_into(
+        &self,
+        mut buf: Self::Buf,
+        blocks: Range<usize>,
+        position: u64,
+    ) -> impl Future<Output = (io::Result<usize>, Self::Buf)> {
+        async move {
+            let read = self.read_at(position, blocks.len()).await;
+            let read = read.inspect(|bytes| buf.bytes_mut()[blocks][..bytes.len()].copy_from_slice(bytes));
+            (read.map(|bytes| bytes.len()), buf)
+        }
+    }
     /// Makes all writes durable that *completed* before this call (fdatasync). Writes in flight are not
     /// covered.
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static;

@@ -18,6 +18,7 @@ mod read_retry;
 pub mod recovery;
 pub mod recovery_paths;
 mod reference;
+mod scheduler;
 pub mod segment;
 mod semaphore;
 pub mod shard_log;

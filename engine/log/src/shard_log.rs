@@ -264,13 +264,14 @@ impl<B: IoBackend> ShardLog<B> {
     /// Limits deletions and reads together with the other shards of the device.
     pub fn share_device(&self, device: &Arc<DeviceLoad>) {
         self.open_files.deletions.share(device.clone());
-        self.budget.backoff.enable(device.clone(), self.spec.limits.read_bytes_per_second_min);
+        self.open_files.scheduler.device.replace(device.clone());
+        self.open_files.scheduler.rate_min.set(self.spec.limits.read_bytes_per_second_min);
     }
 
     /// Changes the rate limits of deletions and reads.
     pub fn set_rate_limits(&self, limits: &Limits) {
         self.space.deletion_rate.set(Some(limits.deletion_bytes_per_second));
-        self.budget.backoff.rate_min.set(limits.read_bytes_per_second_min);
+        self.open_files.scheduler.rate_min.set(limits.read_bytes_per_second_min);
     }
 
     /// The journal, for its metrics.

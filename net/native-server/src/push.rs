@@ -12,6 +12,7 @@ use flumen_engine::{Partition, TailRead, Watch};
 use flumen_io::local::{select2, timeout};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
+use flumen_model::node::limits::READ_BUFFER_BYTES;
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_wire::node::{FEATURE_COMPACTED, FEATURE_SKIP, encode_compacted, encode_skip};
@@ -357,7 +358,7 @@ impl<B: IoBackend> Connection<B> {
         }
         // Account for the reads in flight and for completed reads that wait for the client. Credit is no
         // bound here, because a read returns whole batches.
-        let ahead = 2 * self.shard.limits().read_bytes_in_flight_max;
+        let ahead = READ_BUFFER_BYTES;
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use std::future::Future;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
+use std::ops::Range;
 
 impl<O: Buf, G: Buf> Buf for Any<O, G> {
     fn bytes(&self) -> &[u8] {
@@ -58,6 +59,26 @@ impl<O: File, G: File> File for Any<O, G> {
         len: usize,
     ) -> impl Future<Output = io::Result<Bytes>> + 'static {
         dispatch_future!(self, file => file.read_at_idle_priority(position, len))
+    }
+
+    fn read_into(
+        &self,
+        buf: Self::Buf,
+        blocks: Range<usize>,
+        position: u64,
+    ) -> impl Future<Output = (io::Result<usize>, Self::Buf)> {
+        match (self, buf) {
+            (Any::Own(file), Any::Own(buf)) => {
+                AnyFuture::own(map(file.read_into(buf, blocks, position), |(read, buf)| {
+                    (read, Any::Own(buf))
+                }))
+            }
+            (Any::Glommio(file), Any::Glommio(buf)) => {
+                let read = file.read_into(buf, blocks, position);
+                AnyFuture::glommio(map(read, |(read, buf)| (read, Any::Glommio(buf))))
+            }
+            _ => mixed_backends(),
+        }
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {

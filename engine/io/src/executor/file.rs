@@ -13,6 +13,7 @@ use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::rc::Rc;
@@ -60,7 +61,7 @@ impl CoreFile {
     }
 
     fn transfer(&self, buf: CoreBuf, position: u64) -> Transfer {
-        Transfer { file: Arc::clone(&self.0.file), buf, position, done: 0 }
+        Transfer { file: Arc::clone(&self.0.file), blocks: 0..buf.bytes().len(), buf, position, done: 0 }
     }
 
     async fn write(&self, buf: CoreBuf, position: u64, durability: Durability) -> (io::Result<()>, CoreBuf) {
@@ -95,7 +96,12 @@ impl CoreFile {
 
     async fn read(self, position: u64, len: usize, is_idle: bool) -> io::Result<Bytes> {
         check::read(position, len)?;
-        let mut transfer = self.transfer(self.0.core.buf(len), position);
+        let transfer = self.transfer(self.0.core.buf(len), position);
+        let (read, buf) = self.fill(transfer, is_idle).await;
+        Ok(buf.freeze(&[]).slice(..read?))
+    }
+
+    async fn fill(&self, mut transfer: Transfer, is_idle: bool) -> (io::Result<usize>, CoreBuf) {
         // A read that stops within a block has reached the end of the file.
         while !transfer.is_done() && transfer.done.is_multiple_of(BLOCK_BYTES) {
             let (got, back) = self.0.core.read(transfer, is_idle).await;
@@ -104,10 +110,10 @@ impl CoreFile {
                 Ok(0) => break,
                 Ok(got) => transfer.done += got,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
+                Err(e) => return (Err(e), transfer.buf),
             }
         }
-        Ok(Bytes::from_owner(transfer.buf).slice(..transfer.done))
+        (Ok(transfer.done), transfer.buf)
     }
 }
 
@@ -139,6 +145,18 @@ impl File for CoreFile {
         len: usize,
     ) -> impl Future<Output = io::Result<Bytes>> + 'static {
         self.clone().read(position, len, true)
+    }
+
+    async fn read_into(
+        &self,
+        buf: CoreBuf,
+        blocks: Range<usize>,
+        position: u64,
+    ) -> (io::Result<usize>, CoreBuf) {
+        match check::read(position, blocks.len()) {
+            Ok(()) => self.fill(Transfer { blocks, ..self.transfer(buf, position) }, false).await,
+            Err(e) => (Err(e), buf),
+        }
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {

@@ -8,10 +8,12 @@ pub(super) mod shortage;
 pub(crate) use error::{Checked, ReadFault, write_failed};
 
 use crate::BusyPeriods;
+use crate::scheduler::IoScheduler;
 use crate::segment::files::dir_syncs::DirSyncs;
 use crate::segment::files::lru::Lru;
 use crate::segment::files::shortage::ShortageTracker;
 use crate::segment::format::index_file::IndexBlock;
+use crate::segment::read::reader::ReadBuffer;
 use crate::segment::retention::pace::DeletionPacer;
 use crate::segment::retention::recycle::RecycledFiles;
 use flumen_io::{Access, IoBackend};
@@ -80,6 +82,8 @@ pub(crate) fn rebuilt_index_path(dir: &Path, segment: SegmentId) -> PathBuf {
 /// The files that may stay open even during a descriptor shortage. With fewer, every write would have to
 /// reopen its files.
 const OPEN_FILES_MIN: usize = 16;
+/// A remainder has at most two chunks.
+const REMAINDERS_MAX: usize = 32;
 
 type FileKey = (u64, SegmentId, FileKind);
 type BlockKey = (u64, SegmentId, u32);
@@ -89,6 +93,8 @@ type BlockKey = (u64, SegmentId, u32);
 pub struct OpenFiles<B: IoBackend> {
     files: RefCell<Lru<FileKey, B::File>>,
     blocks: RefCell<Lru<BlockKey, Rc<IndexBlock>>>,
+    /// The bytes that followed the last batch of recent reads, by the offset at which their consumers continue.
+    pub(super) remainders: RefCell<Lru<(u64, SegmentId, u64), ReadBuffer>>,
     next_owner: Cell<u64>,
     open_max: usize,
     pub(super) shortage_tracker: ShortageTracker,
@@ -96,6 +102,7 @@ pub struct OpenFiles<B: IoBackend> {
     pub(super) dir_syncs: DirSyncs,
     /// A directory fsync failed, so it is unknown which directory entries are durable.
     pub(super) dir_sync_failed: Cell<bool>,
+    pub(crate) scheduler: IoScheduler,
     pub(crate) deletions: DeletionPacer,
     /// The segments that trims have deleted or recycled.
     pub(crate) segments_deleted: Cell<u64>,
@@ -109,12 +116,14 @@ impl<B: IoBackend> OpenFiles<B> {
         OpenFiles {
             files: RefCell::new(Lru::new(open_max)),
             blocks: RefCell::new(Lru::new(open_max)),
+            remainders: RefCell::new(Lru::new(REMAINDERS_MAX)),
             next_owner: Cell::new(0),
             open_max,
             shortage_tracker: ShortageTracker::default(),
             recycled: RecycledFiles::default(),
             dir_syncs: DirSyncs::default(),
             dir_sync_failed: Cell::new(false),
+            scheduler: IoScheduler::default(),
             deletions: DeletionPacer::default(),
             segments_deleted: Cell::new(0),
             filesystem_work: Rc::default(),
@@ -178,6 +187,7 @@ impl<B: IoBackend> OpenFiles<B> {
         let closed = self.files.borrow_mut().forget(files);
         drop(closed);
         self.blocks.borrow_mut().forget((owner, segment, 0)..=(owner, segment, u32::MAX));
+        self.remainders.borrow_mut().forget((owner, segment, 0)..=(owner, segment, u64::MAX));
     }
 
     /// Closes one of a segment's files.
@@ -194,5 +204,6 @@ impl<B: IoBackend> OpenFiles<B> {
             .forget((owner, SegmentId::MIN, FileKind::Log)..=(owner, SegmentId::MAX, FileKind::Index));
         drop(closed);
         self.blocks.borrow_mut().forget((owner, SegmentId::MIN, 0)..=(owner, SegmentId::MAX, u32::MAX));
+        self.remainders.borrow_mut().forget((owner, SegmentId::MIN, 0)..=(owner, SegmentId::MAX, u64::MAX));
     }
 }

@@ -3,7 +3,6 @@
 //! within one disk read is never copied.
 
 mod abort_lookup;
-mod backoff;
 pub(super) mod budget;
 mod index_lookup;
 pub(super) mod reader;
@@ -50,8 +49,8 @@ impl<B: IoBackend> Segments<B> {
         Ok(out)
     }
 
-    /// Like [`Segments::read`], but passes the buffers to `sink` as they arrive, so that a long read keeps
-    /// the device busy. `sink` may wait, and returns false to stop. Buffers that it leaves in the vector are
+    /// Like [`Segments::read`], but passes the buffers to `sink` as they arrive, so that a long read needs
+    /// little memory. `sink` may wait, and returns false to stop. Buffers that it leaves in the vector are
     /// dropped.
     pub async fn read_each(
         &self,
@@ -140,11 +139,19 @@ impl<B: IoBackend> Segments<B> {
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Checked<()> {
-        let position = self.position_near(backend, view, range.start.0).await?;
+        let (remainders, key) = (&self.spec.open_files.remainders, (self.owner, view.id(), range.start.0));
+        let remainder = remainders.borrow_mut().forget(key..=key).pop();
+        let position = match &remainder {
+            Some(remainder) => remainder.position,
+            None => self.position_near(backend, view, range.start.0).await?,
+        };
         let mut reader = SegmentReader::new(self, backend, budget, view, position, bytes_max);
+        if let Some(remainder) = remainder {
+            reader.resume(remainder, bytes_max);
+        }
         let mut splitter = BatchSplitter::new(position);
-        let taken = Cell::new(0);
-        let mut classify = |batch: &BatchView<'_>, _| {
+        let (taken, mut next) = (Cell::new(0), (range.start, position));
+        let mut classify = |batch: &BatchView<'_>, position: u64| {
             let bytes = batch.total_bytes();
             if batch.last_offset() < range.start {
                 return Verdict::Skip;
@@ -153,12 +160,11 @@ impl<B: IoBackend> Segments<B> {
                 return Verdict::Stop;
             }
             taken.set(taken.get() + bytes);
+            next = (batch.next_offset(), position + bytes as u64);
             Verdict::Take
         };
-        // The response is full once the bytes taken plus the incomplete next batch reach the limit.
-        let is_full =
-            |splitter: &BatchSplitter| taken.get() > 0 && taken.get() + splitter.carried() >= bytes_max;
-        while !splitter.stopped() && !is_full(&splitter) {
+        let is_full = |next_bytes: usize| taken.get() > 0 && taken.get() + next_bytes > bytes_max;
+        while !splitter.stopped() && !is_full(splitter.carried() + reader.next_batch_bytes()) {
             let piece = match reader.next().await {
                 Ok(Some(piece)) => piece,
                 Ok(None) => break,
@@ -179,6 +185,9 @@ impl<B: IoBackend> Segments<B> {
                 Err(_) => return Ok(()),
                 Ok(()) => {}
             }
+        }
+        if let Some(remainder) = reader.remainder(next.1).filter(|_| self.is_listed(view.id())) {
+            remainders.borrow_mut().put((self.owner, view.id(), next.0.0), remainder);
         }
         match splitter.cut_off_at() {
             Some(position) if taken.get() == 0 => {

@@ -129,15 +129,21 @@ impl<B: IoBackend> ShardLog<B> {
     /// Runs the journal writer until [`ShardLog::close`]. An error means that a write failed: the log is
     /// poisoned, nothing more is acknowledged, and the process must exit.
     pub async fn run_writer(&self, events: Rc<dyn LogEvents>) -> Result<()> {
-        let mut readys = Vec::new();
+        let (mut readys, mut record_bytes) = (Vec::new(), 0);
         self.journal
             .run_writer(|durable: Durable| {
                 self.on_durable(&durable, &*events, &mut readys);
                 events.durable(&readys);
                 readys.clear();
-                self.budget
-                    .backoff
-                    .on_write(durable.lsn_end.0 - durable.lsn_start.0, durable.took, || self.backend.now());
+                // Only records count, or background work would give way to its own checkpoints.
+                let before = std::mem::replace(&mut record_bytes, self.stats.get().record_bytes);
+                if record_bytes > before {
+                    self.open_files.scheduler.on_append(
+                        record_bytes - before,
+                        durable.took,
+                        self.backend.now(),
+                    );
+                }
                 self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
                 self.capacity_freed.notify_all();
             })

@@ -45,6 +45,8 @@ pub const DISK_RESERVE_DIVISOR: u64 = 32;
 pub const RECORDS_SPACE_BYTES_MIN: u64 = 16 << 20;
 /// By default the caches of all shards take at most 1/n of the memory.
 pub const CACHES_MEMORY_DIVISOR: u64 = 4;
+/// A reader of a segment fills a buffer of about this size at a time, or that of a larger batch.
+pub const READ_BUFFER_BYTES: usize = 1 << 20;
 /// A smaller batch is copied when it arrives. Others stay in their receive buffer until they are written, and the cache
 /// then shares the buffer of that write.
 pub const SHARED_BATCH_BYTES_MIN: usize = 2048;
@@ -95,10 +97,10 @@ pub struct Limits {
     /// The most bytes per shard that are proposed and not yet durable. Above it, the node stops reading from
     /// connections.
     pub in_flight_bytes_per_shard_max: usize,
-    /// The most bytes of disk reads in flight for all lagging consumers together. It bounds their effect on
-    /// produce latency.
+    /// The most bytes of disk reads in flight for all lagging consumers together. The device's scheduler
+    /// allows less while producers write.
     pub read_bytes_in_flight_max: usize,
-    /// The size in bytes of one disk read for a lagging consumer.
+    /// The largest size in bytes of one disk read for a lagging consumer.
     pub read_request_bytes: usize,
     /// The most bytes that a shard reads ahead for Kafka consumers. Each partition that is being read from
     /// disk takes 1 MiB.
@@ -167,7 +169,7 @@ pub struct Limits {
     pub compaction_bytes_per_second: u64,
     /// The rate at which a node frees disk space while it takes appends, in addition to twice their rate. 0 is unlimited.
     pub deletion_bytes_per_second: u64,
-    /// The rate to which a shard's disk reads back off while they slow the journal down. 0 disables the backoff.
+    /// The rate that background I/O keeps on a slow device while producers write. 0 gives their acks no priority.
     pub read_bytes_per_second_min: u64,
     /// An ack that takes this long is recorded as a stall. 0 disables the stall recorder.
     pub stall_threshold_ms: u64,
@@ -212,8 +214,8 @@ impl Limits {
             partitions_per_shard_max: 10_000,
             uncommitted_bytes_per_group_max: 16 << 20,
             in_flight_bytes_per_shard_max: 64 << 20,
-            read_bytes_in_flight_max: 512 * 1024,
-            read_request_bytes: 128 * 1024,
+            read_bytes_in_flight_max: 4 << 20,
+            read_request_bytes: 2 << 20,
             read_ahead_bytes_max: 32 << 20,
             producers_per_partition_max: 4096,
             producers_per_shard_max: 100_000,

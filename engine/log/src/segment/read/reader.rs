@@ -1,29 +1,39 @@
-//! A sequential reader of one segment. It returns verified buffers from disk, with read-ahead within the read
-//! budget, and then the tail from memory. It never returns bytes of a chunk that fails its checksum.
+//! A sequential reader of one segment. It reads whole chunks into one buffer, so that no batch spans two, and then returns
+//! the tail from memory. It never returns bytes of a chunk that fails its checksum.
 
 use crate::segment::files::{Checked, FileKind, ReadFault};
 use crate::segment::format::seed::SegmentSeed;
 use crate::segment::read::budget::ReadBudget;
+use crate::segment::read::splitter::declared_bytes;
 use crate::segment::read::view::SegmentView;
 use crate::segment::segments::Segments;
 use bytes::Bytes;
 use crc32c::crc32c_append;
-use flumen_io::{File, IoBackend};
-use flumen_model::node::limits::CHUNK_BYTES;
-use std::collections::VecDeque;
-use std::future::Future;
+use flumen_io::{Buf, File, IoBackend};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES, READ_BUFFER_BYTES};
+use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
-use std::pin::Pin;
-use std::rc::Rc;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
+/// After a failed read, the reader tries requests of this size, to return the records before a bad sector.
+const RETRY_BYTES: usize = 2 * CHUNK_BYTES;
 
-/// The intact prefix of a read, and the fault after it, if any.
-type Verified = (Bytes, Option<ReadFault>);
+/// Verified bytes of a segment.
+#[derive(Clone, Default)]
+pub(crate) struct ReadBuffer {
+    pub(super) position: u64,
+    bytes: Bytes,
+}
 
-struct Request {
-    start: u64,
-    done: Pin<Box<dyn Future<Output = Verified>>>,
+impl ReadBuffer {
+    fn end(&self) -> u64 {
+        self.position + self.bytes.len() as u64
+    }
+
+    fn from(&self, position: u64) -> &[u8] {
+        position.checked_sub(self.position).and_then(|at| self.bytes.get(at as usize..)).unwrap_or_default()
+    }
 }
 
 /// A sequential reader of one segment.
@@ -34,19 +44,16 @@ pub(crate) struct SegmentReader<'a, B: IoBackend> {
     view: &'a SegmentView,
     /// The position of the next byte to return.
     position: u64,
-    /// The position of the next chunk to request.
-    next: u64,
-    /// The end of the read-ahead.
-    ahead_to: u64,
-    /// How far to extend the read-ahead when the reader reaches its end.
-    more: u64,
-    requests: VecDeque<Request>,
+    /// The position up to which the caller expects to read.
+    expected_end: u64,
+    buffer: ReadBuffer,
+    /// The fault at the end of the buffer.
     failed: Option<ReadFault>,
 }
 
 impl<'a, B: IoBackend> SegmentReader<'a, B> {
-    /// Creates a reader at `position` that expects to read about `bytes`. A long read gets one more chunk of
-    /// read-ahead, for the bytes that precede the first requested batch.
+    /// Creates a reader at the batch at `position` that expects to read about `bytes`. A long read gets one more chunk,
+    /// for the bytes that precede the first requested batch.
     pub(crate) fn new(
         segments: &'a Segments<B>,
         backend: &'a B,
@@ -56,141 +63,144 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         bytes: usize,
     ) -> SegmentReader<'a, B> {
         let skipped = if bytes as u64 > CHUNK { CHUNK } else { 0 };
-        let ahead_to = position.saturating_add(bytes as u64 + skipped);
-        let next = position - position % CHUNK;
-        SegmentReader {
-            segments,
-            backend,
-            budget,
-            view,
-            position,
-            next,
-            ahead_to,
-            more: CHUNK,
-            requests: VecDeque::new(),
-            failed: None,
-        }
+        let expected_end = (position + skipped).saturating_add(bytes as u64);
+        let buffer = ReadBuffer { position: position - position % CHUNK, bytes: Bytes::new() };
+        SegmentReader { segments, backend, budget, view, position, expected_end, buffer, failed: None }
     }
 
-    /// Returns the next buffer, or `None` at the end. The reader must not be used after an error.
+    /// Starts with the [`SegmentReader::remainder`] of an earlier reader at this position.
+    pub(super) fn resume(&mut self, remainder: ReadBuffer, bytes: usize) {
+        self.expected_end = self.position.saturating_add(bytes as u64);
+        self.buffer = remainder;
+    }
+
+    /// A copy of what was read from a position on, if that saves the next reader a chunk.
+    pub(super) fn remainder(&self, position: u64) -> Option<ReadBuffer> {
+        let rest = self.buffer.from(position);
+        let is_useful =
+            (1..=2 * CHUNK_BYTES).contains(&rest.len()) && self.buffer.end().is_multiple_of(CHUNK);
+        is_useful.then(|| ReadBuffer { position, bytes: Bytes::copy_from_slice(rest) })
+    }
+
+    /// A lower bound on the size of the next batch.
+    pub(super) fn next_batch_bytes(&self) -> usize {
+        declared_bytes(self.buffer.from(self.position)).unwrap_or(1)
+    }
+
+    /// Returns the next bytes, or `None` at the end. They are whole batches, unless one is malformed or continues in the
+    /// tail. The reader must not be used after an error.
     pub(crate) async fn next(&mut self) -> Checked<Option<Bytes>> {
-        if let Some(error) = self.failed.take() {
-            return Err(error);
-        }
         let disk_bytes = self.view.disk_bytes();
-        if self.position >= disk_bytes {
-            let skip = (self.position - disk_bytes).min(self.view.bytes() - disk_bytes) as usize;
-            let tail = self.view.tail().split_off(skip);
-            self.position += tail.len() as u64;
-            return Ok((!tail.is_empty()).then_some(tail));
+        while self.position < disk_bytes {
+            let rest = self.buffer.from(self.position);
+            let len = if self.buffer.end() >= disk_bytes { rest.len() } else { whole_batches(rest) };
+            if len > 0 {
+                self.position += len as u64;
+                return Ok(Some(self.buffer.bytes.slice_ref(&rest[..len])));
+            }
+            match self.failed.take() {
+                Some(fault) => return Err(fault),
+                None => self.refill().await?,
+            }
         }
-        self.request_ahead().await?;
-        let request = self.requests.pop_front().expect("the remaining data on disk was requested");
-        let (bytes, failed) = request.done.await;
-        let end = (request.start + bytes.len() as u64).min(disk_bytes);
-        if end <= self.position {
-            return Err(failed.expect("a read without intact bytes has a fault"));
-        }
-        self.failed = failed;
-        let piece = bytes.slice((self.position - request.start) as usize..(end - request.start) as usize);
-        self.position = end;
-        Ok(Some(piece))
+        let skip = (self.position - disk_bytes).min(self.view.bytes() - disk_bytes) as usize;
+        let tail = self.view.tail().split_off(skip);
+        self.position += tail.len() as u64;
+        Ok((!tail.is_empty()).then_some(tail))
     }
 
-    async fn request_ahead(&mut self) -> Checked<()> {
-        let request_bytes = (self.budget.request_bytes() as u64 / CHUNK * CHUNK).max(CHUNK);
-        if self.requests.is_empty() && self.next >= self.ahead_to {
-            self.ahead_to = self.next + self.more;
-            self.more = request_bytes;
+    /// The end of the next buffer. It completes the next batch, and leaves out a large one that it would only start.
+    async fn plan_end(&self) -> Checked<u64> {
+        let mut end = self.expected_end.min(self.position + READ_BUFFER_BYTES as u64 + CHUNK);
+        if (self.buffer.end() + CHUNK..self.view.disk_bytes()).contains(&end) {
+            let entry = self.segments.entry(self.backend, self.view, (end / CHUNK) as u32).await?;
+            if entry.batches() == 0 {
+                end = end.min(entry.position());
+            }
         }
-        let end = self.ahead_to.min(self.view.disk_blocks());
-        while self.next < end && self.requests.len() < self.budget.requests_ahead() {
-            // Read whole chunks, since that is the unit of checksums. The last chunk may be shorter.
-            let wanted = (end - self.next).next_multiple_of(CHUNK).min(request_bytes);
-            let len = wanted.min(self.view.disk_blocks() - self.next);
-            let request = self.request(self.next, len as usize).await?;
-            self.requests.push_back(request);
-            self.next += len;
+        let needed = (self.position + self.next_batch_bytes() as u64).max(self.buffer.end() + 1);
+        Ok(end.max(needed).next_multiple_of(CHUNK).min(self.view.disk_blocks()))
+    }
+
+    /// Replaces the buffer with its incomplete batch and the chunks that follow, up to the first fault.
+    async fn refill(&mut self) -> Checked<()> {
+        let (start, end) = (self.buffer.end(), self.plan_end().await?);
+        let file = self.segments.log_file(self.backend, self.view).await?;
+        let kept = self.buffer.from(self.position).len();
+        let first = kept.next_multiple_of(BLOCK_BYTES);
+        let len = first + (end - start) as usize;
+        let mut buf = self.backend.buf_unzeroed(len);
+        buf.bytes_mut()[first - kept..first].copy_from_slice(self.buffer.from(self.position));
+        self.buffer = ReadBuffer::default();
+        let (mut at, mut request_bytes) =
+            (first, (self.budget.request_bytes / CHUNK_BYTES).max(1) * CHUNK_BYTES);
+        while at < len && self.failed.is_none() {
+            let (position, mut blocks) = (start + (at - first) as u64, at..len.min(at + request_bytes));
+            let read;
+            (read, buf) = self.read(&file, buf, &mut blocks, position).await;
+            match read {
+                Ok(read) => at += self.verify(&buf.bytes()[blocks], read, position).await,
+                Err(_) if blocks.len() > RETRY_BYTES => request_bytes = RETRY_BYTES,
+                Err(error) => self.failed = Some(ReadFault::read(&self.path(), position, &error)),
+            }
         }
+        let intact = first - kept..at.min(first + (self.view.disk_bytes() - start) as usize);
+        self.buffer = ReadBuffer { position: start - kept as u64, bytes: buf.freeze(&[]).slice(intact) };
         Ok(())
     }
 
-    async fn request(&self, start: u64, len: usize) -> Checked<Request> {
-        let first = (start / CHUNK) as u32;
-        let mut expected = Vec::with_capacity(len.div_ceil(CHUNK_BYTES));
-        for chunk in first..first + len.div_ceil(CHUNK_BYTES) as u32 {
-            expected.push(self.segments.entry(self.backend, self.view, chunk).await?.chunk_crc());
+    /// Shortens `blocks` to what the device's scheduler allows, and reads them.
+    async fn read(
+        &self,
+        file: &B::File,
+        mut buf: B::Buf,
+        blocks: &mut Range<usize>,
+        position: u64,
+    ) -> (io::Result<usize>, B::Buf) {
+        let _permit = self.budget.take(blocks.len()).await;
+        if self.budget.is_idle {
+            let read = file.read_at_idle_priority(position, blocks.len()).await;
+            let read =
+                read.inspect(|bytes| buf.bytes_mut()[blocks.start..][..bytes.len()].copy_from_slice(bytes));
+            return (read.map(|bytes| bytes.len()), buf);
         }
-        let segment = self.view.id();
-        let read = VerifiedRead {
-            backend: self.backend.clone(),
-            file: self.segments.log_file(self.backend, self.view).await?,
-            budget: self.budget.clone(),
-            seed: SegmentSeed::of(self.segments.spec.seed, segment),
-            path: Rc::new(self.segments.path_of(segment, FileKind::Log)),
-            start,
-            len,
-            expected,
-        };
-        Ok(Request { start, done: Box::pin(self.backend.spawn(read.run())) })
+        let turn = self.segments.spec.open_files.scheduler.turn(self.backend, blocks.len()).await;
+        blocks.end = blocks.start + turn.bytes;
+        file.read_into(buf, blocks.clone(), position).await
     }
-}
 
-/// One disk read, with the expected checksums of its chunks.
-struct VerifiedRead<B: IoBackend> {
-    backend: B,
-    file: B::File,
-    budget: ReadBudget,
-    seed: SegmentSeed,
-    path: Rc<PathBuf>,
-    start: u64,
-    len: usize,
-    expected: Vec<u32>,
-}
-
-impl<B: IoBackend> VerifiedRead<B> {
-    async fn run(self) -> Verified {
-        let permit = self.budget.take(self.len).await;
-        let wait = self.budget.backoff.reserve(self.backend.now(), self.len);
-        if !wait.is_zero() {
-            self.backend.sleep(wait).await;
-        }
-        let turn = self.budget.device_turn(&self.backend, self.len).await;
-        let read = match self.budget.is_idle {
-            true => self.file.read_at_idle_priority(self.start, self.len).await,
-            false => self.file.read_at(self.start, self.len).await,
-        };
-        drop((turn, permit));
-        // Let the reads that were waiting for the permit reach the device before verifying this one.
+    /// Returns the size of the intact chunks at the start of `chunks`, of which `read` bytes came from the file.
+    async fn verify(&mut self, chunks: &[u8], read: usize, position: u64) -> usize {
+        // Let the reads that have waited for this one reach the device first.
         self.backend.yield_now().await;
-        match read {
-            Ok(bytes) => self.verify(bytes),
-            Err(error) => (Bytes::new(), Some(ReadFault::read(&self.path, self.start, &error))),
+        let (seed, mut intact) = (SegmentSeed::of(self.segments.spec.seed, self.view.id()), 0);
+        for (number, chunk) in ((position / CHUNK) as u32..).zip(chunks.chunks(CHUNK_BYTES)) {
+            let fault = |at: usize, what| Some(ReadFault::new(&self.path(), position + at as u64, what));
+            self.failed = match self.segments.entry(self.backend, self.view, number).await {
+                Ok(_) if read < intact + chunk.len() => fault(read, "the file is truncated"),
+                Ok(entry) if crc32c_append(seed.chunk(number), chunk) != entry.chunk_crc() => {
+                    fault(intact, "the chunk does not match its checksum")
+                }
+                entry => entry.err(),
+            };
+            if self.failed.is_some() {
+                break;
+            }
+            intact += chunk.len();
         }
+        intact
     }
 
-    /// Truncates the bytes at the first corrupt chunk.
-    fn verify(&self, mut bytes: Bytes) -> Verified {
-        for (i, &expected) in self.expected.iter().enumerate() {
-            let at = i * CHUNK_BYTES;
-            let end = self.len.min(at + CHUNK_BYTES);
-            let Some(chunk) = bytes.get(at..end) else {
-                let failed =
-                    ReadFault::new(&self.path, self.start + bytes.len() as u64, "the file is truncated");
-                bytes.truncate(at);
-                return (bytes, Some(failed));
-            };
-            let number = ((self.start + at as u64) / CHUNK) as u32;
-            if crc32c_append(self.seed.chunk(number), chunk) != expected {
-                let failed = ReadFault::new(
-                    &self.path,
-                    self.start + at as u64,
-                    "the chunk does not match its checksum",
-                );
-                bytes.truncate(at);
-                return (bytes, Some(failed));
-            }
-        }
-        (bytes, None)
+    fn path(&self) -> PathBuf {
+        self.segments.path_of(self.view.id(), FileKind::Log)
     }
+}
+
+/// The size of the complete batches at the start of `bytes`.
+fn whole_batches(bytes: &[u8]) -> usize {
+    let mut rest = bytes;
+    while let Some(later) = declared_bytes(rest).and_then(|len| rest.get(len..)) {
+        rest = later;
+    }
+    bytes.len() - rest.len()
 }

@@ -451,3 +451,27 @@ fn readers_never_have_more_in_flight_than_the_budget() {
         assert!(took[0] > took[1] * 3, "one at a time takes longer: {took:?}");
     });
 }
+
+#[test]
+fn a_sequential_consumer_reads_each_byte_once_and_into_one_buffer() {
+    for (value_bytes, count) in [(15_000, 600), (600_000, 20), (1_000_000, 12), (2_500_000, 4)] {
+        let world = MemWorld::new();
+        let stored = run(&world, 1, move |backend| async move {
+            let (segments, budget) = (empty(), ReadBudget::new(4 << 20, 2 << 20));
+            let all: Vec<_> = (0..count).map(|i| batch(i + 1, i, 1, value_bytes, 0)).collect();
+            all.iter().for_each(|batch| segments.push(batch.clone()));
+            segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
+            segments.evict(usize::MAX);
+            let mut from = Offset(0);
+            while from.0 < count {
+                let runs =
+                    segments.read(&backend, &budget, from, Offset(count), 1 << 20).await.expect("intact");
+                check_read(&all, from.0, count, 1 << 20, &runs);
+                assert!(runs.len() <= 3, "the previous read's remainder, the buffer, and the tail");
+                from = flumen_model::batch::Batches::new(runs.last().unwrap()).last().unwrap().next_offset();
+            }
+            segments.stored_bytes()
+        });
+        assert!(world.bytes_read() < stored * 103 / 100, "{} of {stored} bytes", world.bytes_read());
+    }
+}

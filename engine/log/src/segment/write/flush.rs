@@ -16,7 +16,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The target size of a step: large enough for the device, and small enough that copying and checksumming it
+/// The largest size of a step: large enough for the device, and small enough that copying and checksumming it
 /// does not block the core for long.
 const STEP_BYTES: usize = WRITE_GROUP_BYTES_MAX / 2;
 /// The bounds on the space that is preallocated at a time. It doubles with the file's size, so that a large
@@ -115,9 +115,11 @@ impl<B: IoBackend> Segments<B> {
     ) -> Option<Box<Step<B::Buf>>> {
         let inner = self.inner();
         let mut stream: BatchStream = [next.tail.clone()].into_iter().collect();
+        // Somewhat more than the limit, so that the flush of that many bytes is one write.
+        let bytes_max = self.spec.open_files.scheduler.limit(backend.now()).min(STEP_BYTES) + CHUNK_BYTES;
         let (mut batches, mut bytes, mut written) = (0, 0, Vec::new());
         for batch in inner.cache.pending().skip(skip) {
-            let fits = bytes == 0 || bytes + batch.bytes.len() <= STEP_BYTES;
+            let fits = bytes == 0 || bytes + batch.bytes.len() <= bytes_max;
             if !fits || !inner.takes(&next, batch, roll) {
                 break;
             }
@@ -474,6 +476,7 @@ impl<B: IoBackend> Segments<B> {
         base_offset: u64,
         kind: FileKind,
     ) -> Result<()> {
+        let _turn = self.spec.open_files.scheduler.turn_now(buf.bytes().len());
         let (result, _) = file.write_at(buf, at, Durability::Volatile).await;
         let dirty = &mut self.inner_mut().dirty;
         if !dirty.contains(&(base_offset, kind)) {
