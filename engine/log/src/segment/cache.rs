@@ -12,6 +12,9 @@ use std::collections::vec_deque::Iter;
 /// The memory of a cached batch besides its bytes: its places in two queues, and the allocator's headers.
 const OVERHEAD_BYTES: usize = 160;
 
+/// Growing a longer queue would stall the core.
+const BATCHES_MAX: usize = 1 << 19;
+
 impl BatchRef {
     /// The bytes that it counts towards the cache size.
     pub(crate) fn cache_cost(&self) -> usize {
@@ -24,7 +27,7 @@ impl BatchRef {
 pub(crate) struct Cache {
     batches: VecDeque<BatchRef>,
     bytes: usize,
-    /// The part of `bytes` whose batches a trim has dropped. The shard counts it until its eviction.
+    /// The part of `bytes` whose batches a trim or [`BATCHES_MAX`] has dropped. The shard counts it until its eviction.
     cleared_bytes: usize,
     /// The number of batches at the end that are not placed in a segment yet.
     pending: usize,
@@ -53,6 +56,9 @@ impl Cache {
 
     /// Appends the next committed batch.
     pub(crate) fn push(&mut self, batch: BatchRef) {
+        if self.batches.len() >= BATCHES_MAX {
+            self.cleared_bytes += self.drop_oldest(1);
+        }
         self.bytes += batch.cache_cost();
         self.pending_bytes += batch.bytes.len() as u64;
         self.pending += 1;
@@ -88,15 +94,21 @@ impl Cache {
 
     /// Evicts the oldest placed batches until `bytes` are freed. Returns the bytes freed.
     pub(crate) fn evict(&mut self, bytes: usize) -> usize {
-        let mut freed = self.cleared_bytes.min(bytes);
-        self.cleared_bytes -= freed;
+        let cleared = self.cleared_bytes.min(bytes);
+        let freed = cleared + self.drop_oldest(bytes - cleared);
+        self.cleared_bytes -= cleared;
+        self.bytes -= freed;
+        freed
+    }
+
+    fn drop_oldest(&mut self, bytes: usize) -> usize {
+        let mut freed = 0;
         while freed < bytes && self.batches.len() > self.pending {
             let batch = self.batches.pop_front().expect("the loop condition leaves a placed batch");
             freed += batch.cache_cost();
             self.start = self.start.max(batch.last_offset + 1);
             self.last_evicted = batch.index;
         }
-        self.bytes -= freed;
         self.aborts.take_if(|aborts| {
             while aborts.markers.pop_front_if(|one| one.marker_offset.0 < self.start).is_some() {}
             aborts.markers.is_empty()

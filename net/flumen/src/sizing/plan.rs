@@ -1,5 +1,5 @@
 //! The sizing rules: from the configuration and the machine's resources to the effective configuration. No
-//! I/O. Explicit settings are kept; a default can be lowered but is never raised.
+//! I/O. Explicit settings are kept. Only the cache grows beyond its default.
 
 use super::disk;
 use super::resources::{Directory, Resources};
@@ -12,6 +12,8 @@ use flumen_model::node::limits::{
 };
 
 const MIB: u64 = 1 << 20;
+/// Caches above their default size get this part of the memory, so that three full nodes fit on one machine.
+const LARGE_CACHES_DIVISOR: u64 = 5;
 /// Links to other nodes get at most this part of the file descriptors.
 const LINKS_DIVISOR: u64 = 4;
 
@@ -121,9 +123,9 @@ fn adjacent_cpus(resources: &Resources, count: usize) -> Vec<usize> {
 
 fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {
     if let Some(memory) = resources.memory_bytes.filter(|_| !config.is_set("cache_bytes")) {
-        let part = memory / CACHES_MEMORY_DIVISOR / shards;
+        let part = |divisor: u64| ((memory / divisor / shards / MIB).max(1) * MIB) as usize;
         let cache = &mut config.limits.cache_bytes;
-        *cache = (*cache).min((part - part % MIB).max(MIB) as usize);
+        *cache = (*cache).clamp(part(LARGE_CACHES_DIVISOR), part(CACHES_MEMORY_DIVISOR));
     }
 }
 

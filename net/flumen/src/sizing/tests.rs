@@ -188,6 +188,15 @@ fn an_explicit_setting_is_kept_even_if_it_equals_the_default() {
 }
 
 #[test]
+fn the_caches_grow_with_the_memory_and_leave_space_for_three_nodes() {
+    for (memory_mib, cache_mib) in [(1024, 128), (2300, 256), (25_600, 2560)] {
+        let resources = Resources { memory_bytes: Some(memory_mib * MIB), ..machine(2) };
+        let fitted = Plan::of(&Config::default(), &resources).unwrap().config;
+        assert_eq!(fitted.limits.cache_bytes, cache_mib << 20);
+    }
+}
+
+#[test]
 fn a_restart_on_a_full_disk_keeps_the_thresholds() {
     let with_free = |free| Resources {
         space: Some(Space { free: free * MIB, total: 8 * GIB }),
