@@ -8,6 +8,7 @@ const WINDOW_MS: u64 = 60_000;
 /// A decaying byte counter.
 #[derive(Default)]
 pub(crate) struct WriteRate {
+    total: Cell<u64>,
     bytes: Cell<u64>,
     /// The length of the window that `bytes` covers.
     ms: Cell<u64>,
@@ -18,6 +19,12 @@ pub(crate) struct WriteRate {
 impl WriteRate {
     pub(super) fn add(&self, bytes: usize) {
         self.bytes.set(self.bytes.get().wrapping_add(bytes as u64));
+        self.total.set(self.total.get().wrapping_add(bytes as u64));
+    }
+
+    /// All bytes so far, without decay.
+    pub(crate) fn total(&self) -> u64 {
+        self.total.get()
     }
 
     /// Decays old bytes. Call it every few seconds.

@@ -45,7 +45,7 @@ pub(super) struct Compaction<B: IoBackend> {
     /// One entry per [`CleanerPause`].
     paused: RefCell<Vec<RaftGroupId>>,
     metrics: RefCell<CompactionMetrics>,
-    /// The bytes per second by which the compacted partitions grow.
+    /// The bytes per second that are appended to the compacted partitions.
     growth: Cell<u64>,
     /// The writes of records at the last report of the load, and whether the shard was busy.
     load: Cell<(u64, bool)>,
@@ -89,6 +89,8 @@ struct ReplicaState {
     order_hold: Option<CompactionHoldReason>,
     /// The stored bytes at the last check.
     bytes: Option<u64>,
+    /// The bytes appended until the last check.
+    appended: Option<u64>,
     pending_since: Option<Mono>,
     /// The earliest start of the next round.
     not_before: Mono,

@@ -65,7 +65,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Returns the bytes by which the replica has grown since the last call.
+    /// Returns the bytes that were appended to the replica since the last call.
     fn add_to_gauges(
         &self,
         replica: &CompactedReplica<B>,
@@ -82,7 +82,9 @@ impl<B: IoBackend> Shard<B> {
         if let Some(hold) = status.hold {
             *gauges.held.entry(hold.reason).or_default() += 1;
         }
-        state.bytes.replace(status.bytes).map_or(0, |before| status.bytes.saturating_sub(before))
+        state.bytes = Some(status.bytes);
+        let appended = replica.partition.load.total();
+        state.appended.replace(appended).map_or(0, |before| appended.wrapping_sub(before))
     }
 
     /// Reads the timestamp from which `max.compaction.lag.ms` counts, once per order.

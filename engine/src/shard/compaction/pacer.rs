@@ -8,8 +8,9 @@ use flumen_model::node::cleaner::{Job, WorkBudget};
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::time::Duration;
 
-/// At the default dirty ratio, a pass reads and writes this many bytes for each byte that was appended.
-const BYTES_PER_APPENDED_BYTE: u64 = 4;
+/// At the default dirty ratio, a pass reads and writes four bytes for each appended one. Its pauses add to the time of
+/// its work, and passes do not run back to back, so it needs a multiple of that.
+const BYTES_PER_APPENDED_BYTE: u64 = 16;
 /// The longest sleep between two time slices.
 const SLICE_PAUSE: Duration = Duration::from_micros(500);
 /// The longest sleep between two checks for an interruption.
@@ -59,7 +60,16 @@ impl<'a, B: IoBackend> Pacer<'a, B> {
 
     /// The pause between the chunks of a large write. It is short, because nothing interrupts a write.
     pub(super) fn chunk_pause(&self) -> Duration {
-        self.time_for(CHUNK_BYTES as u64).min(WAIT_INTERVAL)
+        if self.needs_small_io() {
+            self.time_for(CHUNK_BYTES as u64).min(WAIT_INTERVAL)
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Whether the rate is low enough for one chunk at a time. Otherwise only the device's scheduler limits the size.
+    pub(super) fn needs_small_io(&self) -> bool {
+        self.time_for(CHUNK_BYTES as u64) >= SLICE_PAUSE
     }
 
     /// The time that the rate limit allots to some bytes. The rate rises with the growth of compacted partitions, or

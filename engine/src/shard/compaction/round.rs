@@ -24,7 +24,7 @@ use std::rc::Rc;
 /// The size of a read request and of a write, of which one each is in flight. An append waits behind them in
 /// the device, so their size matters more for its latency than their rate.
 const IO_BYTES: usize = 64 * 1024;
-/// The same while the cleaner is not throttled. Reads are then split into two requests.
+/// The same at a high rate.
 const UNTHROTTLED_IO_BYTES: usize = 512 * 1024;
 /// Replaced files are deleted once they total this much. Each deletion costs two checkpoints.
 const DELETE_BYTES_MIN: u64 = 16 << 20;
@@ -61,7 +61,7 @@ pub(super) async fn run<B: IoBackend>(
         filter: BatchFilter::new(),
         reads: [
             ReadBudget::new(IO_BYTES, IO_BYTES),
-            ReadBudget::new(UNTHROTTLED_IO_BYTES, UNTHROTTLED_IO_BYTES / 2),
+            ReadBudget::new(UNTHROTTLED_IO_BYTES, UNTHROTTLED_IO_BYTES),
         ],
         unmapped: None,
         undeleted_bytes: 0,
@@ -334,9 +334,7 @@ impl<B: IoBackend> Round<'_, B> {
                         buffer.extend_from_slice(batch.bytes());
                     }
                 }
-                if buffer.len()
-                    >= if self.shard.is_cleaner_throttled() { IO_BYTES } else { UNTHROTTLED_IO_BYTES }
-                {
+                if buffer.len() >= if self.pacer.needs_small_io() { IO_BYTES } else { UNTHROTTLED_IO_BYTES } {
                     self.write(buffer, replacement).await?;
                 }
             }
@@ -354,7 +352,7 @@ impl<B: IoBackend> Round<'_, B> {
     }
 
     fn reader(&self, range: Range<Offset>) -> BatchReader<B> {
-        let budget = &self.reads[usize::from(!self.shard.is_cleaner_throttled())];
+        let budget = &self.reads[usize::from(!self.pacer.needs_small_io())];
         BatchReader::new(&self.shard.backend, budget, &self.replica.partition, range)
     }
 
