@@ -439,7 +439,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         drop(order);
         let unflushed = log.segments().map_or(0, Segments::unflushed_bytes);
-        if unflushed >= self.spec.limits.segment_flush_bytes as u64 {
+        if !log.flush_queued.get() && self.is_worth_flushing(unflushed as usize) {
             self.queue_flush(log);
         }
         if total > self.spec.limits.cache_bytes {

@@ -1,6 +1,7 @@
 //! Recovery tests with corrupt Raft groups, and the shared test helpers. No acknowledged data is discarded,
 //! and a corrupt Raft group does not block the journal.
 
+mod bursts;
 mod bypass;
 mod freeing;
 mod histories;

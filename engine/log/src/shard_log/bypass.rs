@@ -39,6 +39,8 @@ struct HeldAppend {
 pub(super) struct Bypass {
     /// The data directory has the journal-bypass feature.
     pub(super) is_enabled: Cell<bool>,
+    /// The shard's record bytes after the last write that was large enough.
+    pub(super) wanted_at: Cell<u64>,
     held: RefCell<BTreeMap<RaftGroupId, VecDeque<HeldAppend>>>,
     pub(super) held_bytes: Cell<usize>,
     next_number: Cell<u64>,
@@ -54,6 +56,7 @@ impl Bypass {
     pub(super) fn new(referenced: BTreeSet<RaftGroupId>) -> Bypass {
         Bypass {
             is_enabled: Cell::new(false),
+            wanted_at: Cell::new(0),
             held: RefCell::default(),
             held_bytes: Cell::new(0),
             next_number: Cell::new(0),
@@ -144,6 +147,7 @@ impl<B: IoBackend> ShardLog<B> {
         if !is_large || self.closing.get() || self.is_full() {
             return None;
         }
+        self.bypass.wanted_at.set(self.stats.get().record_bytes);
         if self.referenced_bytes() >= self.journal_bytes() {
             self.checkpoint_referenced();
             return None;

@@ -5,14 +5,37 @@
 use super::{LogEvents, ShardLog};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
+use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Result};
 use std::rc::Rc;
+use std::time::Duration;
+
+/// The size of a flush beside large journal writes. Producers write in bulk if the scheduler allows this much.
+const BULK_BYTES: usize = WRITE_GROUP_BYTES_MAX / 2;
+/// How often a postponed flush checks whether the burst is over.
+const POSTPONE_INTERVAL: Duration = Duration::from_millis(5);
+/// A burst is over if it has needed no flush for this long.
+const BURST_GAP: Duration = Duration::from_millis(500);
 
 impl<B: IoBackend> ShardLog<B> {
     /// Runs the segment flusher until [`ShardLog::close`]. An error is a failed write other than a full disk,
     /// and the process must exit.
     pub async fn run_segment_flusher(&self, events: Rc<dyn LogEvents>) -> Result<()> {
+        // The record bytes before the current burst, and the time at which it was last seen.
+        let mut burst = (0, None);
         while !self.closing.get() {
+            if !self.flush_queue.borrow().is_empty() && self.is_bulk() {
+                let (appended, now) = (self.stats.get().record_bytes, self.backend.now());
+                burst = (
+                    if burst.1.is_none_or(|seen| now.since(seen) > BURST_GAP) { appended } else { burst.0 },
+                    Some(now),
+                );
+                if self.may_postpone(appended - burst.0) {
+                    self.evict_excess(&*events).await?;
+                    self.backend.sleep(POSTPONE_INTERVAL).await;
+                    continue;
+                }
+            }
             let next = self.flush_queue.borrow_mut().pop_front();
             match next {
                 Some(log) => {
@@ -21,14 +44,36 @@ impl<B: IoBackend> ShardLog<B> {
                     log.flush_queued.set(false);
                     self.flush_to_segments(&log, &*events, false).await?;
                     // Evict here too, since under load the queue is never empty.
-                    let mut left = self.cache_order.borrow().len();
-                    while left > 0 && self.is_cache_over() && self.evict(&*events).await? {
-                        left -= 1;
-                    }
+                    self.evict_excess(&*events).await?;
                 }
                 None if self.is_cache_over() && self.evict(&*events).await? => {}
                 None => self.flush_wake.notified().await,
             }
+        }
+        Ok(())
+    }
+
+    /// Whether a partition has enough for a flush. A small flush delays small journal writes least, and a large one
+    /// costs the device less.
+    pub(super) fn is_worth_flushing(&self, unflushed: usize) -> bool {
+        unflushed >= self.spec.limits.segment_flush_bytes && (unflushed >= BULK_BYTES || !self.is_bulk())
+    }
+
+    fn is_bulk(&self) -> bool {
+        self.open_files.scheduler.limit_beside_acks(self.backend.now()) >= Some(BULK_BYTES)
+    }
+
+    /// Whether a burst of this size may still have the device to itself. It must fit in the cache, and in the journal
+    /// before checkpoints need the flushes. The journal bypass needs them at once, to extend its segments.
+    fn may_postpone(&self, burst_bytes: u64) -> bool {
+        burst_bytes < (self.spec.limits.cache_bytes as u64 / 2).min(self.journal_bytes() * 3 / 8)
+            && self.stats.get().record_bytes - burst_bytes > self.bypass.wanted_at.get()
+    }
+
+    async fn evict_excess(&self, events: &dyn LogEvents) -> Result<()> {
+        let mut left = self.cache_order.borrow().len();
+        while left > 0 && self.is_cache_over() && self.evict(events).await? {
+            left -= 1;
         }
         Ok(())
     }

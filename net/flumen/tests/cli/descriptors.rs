@@ -95,13 +95,13 @@ fn idle_connections_that_use_all_descriptors_lose_no_record_and_do_not_stop_the_
             })
             .collect();
         // More than the cache holds, so it must be flushed to files that the node cannot open.
-        for _ in 0..20 {
+        for _ in 0..40 {
             one_each(&mut old, "orders", PARTITIONS);
         }
         drop(idle);
         allow_all(&node);
         let all = consume_all(&node);
-        assert_eq!(all.lines().count(), 21 * PARTITIONS as usize, "{backend}");
+        assert_eq!(all.lines().count(), 41 * PARTITIONS as usize, "{backend}");
         end(node, 1);
         assert_checks(&data, backend);
     }

@@ -58,7 +58,7 @@ enum OpenOutcome<F> {
 
 impl<B: IoBackend> Segments<B> {
     /// Writes the pending batches as whole blocks. Without `force`, it does nothing until at least a chunk is
-    /// pending. It waits for the write lock and for file descriptors. Batches that are pushed meanwhile are
+    /// pending. It waits for the write lock and for file descriptors. With `force`, batches that are pushed meanwhile are
     /// flushed too, up to a bound.
     ///
     /// An error loses no data. `DiskFull` can be retried; any other error is a device failure.
@@ -74,7 +74,8 @@ impl<B: IoBackend> Segments<B> {
         }
         self.inner_mut().roll = Some(roll);
         self.spec.open_files.recycled.written_at.set(backend.now());
-        let mut left = self.inner().cache.pending_bytes() + WRITE_GROUP_BYTES_MAX as u64;
+        let mut left =
+            self.inner().cache.pending_bytes() + if force { WRITE_GROUP_BYTES_MAX as u64 } else { 0 };
         let mut ahead = None;
         while left > 0 {
             match ahead.take().or_else(|| self.plan(backend, roll)) {
@@ -82,7 +83,7 @@ impl<B: IoBackend> Segments<B> {
                 Some(Plan::Seal(active)) => self.seal(backend, active, &mut done).await?,
                 Some(Plan::Append(step)) => {
                     left = left.saturating_sub(step.bytes);
-                    ahead = self.append(backend, *step, roll, &mut done).await?;
+                    ahead = self.append(backend, *step, roll, left, &mut done).await?;
                 }
             }
         }
@@ -147,13 +148,14 @@ impl<B: IoBackend> Segments<B> {
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
     }
 
-    /// Writes a step. If enough batches are pending for another full step, it builds that one during the
+    /// Writes a step. If the flush has bytes `left`, and another full step is pending, it builds that one during the
     /// write and returns it.
     async fn append(
         &self,
         backend: &B,
         step: Step<B::Buf>,
         roll: RollLimits,
+        left: u64,
         done: &mut FlushStats,
     ) -> Result<Option<Plan<B::Buf>>> {
         let Step { mut next, batches, bytes, position, blocks } = step;
@@ -195,7 +197,7 @@ impl<B: IoBackend> Segments<B> {
         let ahead = async {
             // Let the write reach the device first.
             backend.yield_now().await;
-            let is_enough = self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
+            let is_enough = left > 0 && self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
             if is_enough { self.step(backend, next.clone(), batches, roll) } else { None }
         };
         let (written, ahead): (Result<()>, _) = join2(write, ahead).await;
