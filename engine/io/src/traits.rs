@@ -126,6 +126,11 @@ pub trait IoBackend: Clone + 'static {
 
     /// The monotonic clock.
     fn now(&self) -> Mono;
+    /// The last reading of that clock on this core, which is no older than the current poll of the task. It costs nothing,
+    /// and suits metrics and timeouts, but not leases or time slices.
+    fn recent(&self) -> Mono {
+        self.now()
+    }
 
     /// Wall-clock milliseconds since the Unix epoch; may jump.
     fn wall_ms(&self) -> i64;

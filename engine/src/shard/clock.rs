@@ -190,8 +190,9 @@ impl<B: IoBackend> Shard<B> {
     /// Checks whether the process was paused. Call it when a client request arrives, which may be before the
     /// next tick: a leader must not serve it on a lease that expired during the pause.
     pub fn detect_pause(&self) {
+        let Some(awake_at) = self.clock.awake_at.get() else { return };
         let now_ticks = self.now_ticks();
-        let missed = self.clock.awake_at.get().map_or(0, |at| now_ticks - at);
+        let missed = now_ticks - awake_at;
         if missed <= IDLE_TICKS + 1 {
             return;
         }

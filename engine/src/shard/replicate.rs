@@ -239,7 +239,7 @@ impl<B: IoBackend> Shard<B> {
             if let Some(number) = number {
                 driver.persisted(number);
                 if driver.is_leader() && !is_sole_replica(log) {
-                    replica.persisted(driver.persisted_index(), self.backend.now());
+                    replica.persisted(driver.persisted_index(), self.backend.recent());
                 }
             }
             self.take_readys(replica, driver);

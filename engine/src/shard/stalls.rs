@@ -20,7 +20,7 @@ const TICKS_PER_THRESHOLD: u32 = 4;
 pub(super) fn recorder<B: IoBackend>(backend: B, log: &ShardLog<B>, limits: &Limits) -> Rc<StallRecorder> {
     let threshold = Duration::from_millis(limits.stall_threshold_ms);
     Rc::new(StallRecorder::new(
-        Box::new(move || backend.now()),
+        Box::new(move || backend.recent()),
         threshold,
         log.journal_full().clone(),
         log.filesystem_work().clone(),

@@ -51,7 +51,7 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
                 *received = buf;
                 match read {
                     Ok(Read::Bytes(bytes)) if !transport.is_closed() => {
-                        transport.mark_active(connection.backend().now());
+                        transport.mark_active(connection.backend().recent());
                         connection.on_received(&mut state, received, bytes);
                         if is_trickling(bytes, missing) && transport.stream.is_tls() {
                             connection.backend().sleep(PAUSE).await;

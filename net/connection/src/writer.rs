@@ -16,7 +16,7 @@ pub(crate) async fn run<P: Protocol>(connection: &P) {
             _ if transport.is_aborted.get() => break,
             Some(slices) => {
                 let bytes = slices.iter().map(Bytes::len).sum();
-                transport.writing_since.set(Some(connection.backend().now()));
+                transport.writing_since.set(Some(connection.backend().recent()));
                 connection.on_write_started(bytes);
                 let (result, emptied) = transport.stream.write(slices).await;
                 transport.writing_since.set(None);

@@ -94,7 +94,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
             self.pause_if_throttled().await;
         }
         self.is_handling.set(false);
-        self.transport.mark_active(self.backend().now());
+        self.transport.mark_active(self.backend().recent());
         result
     }
 

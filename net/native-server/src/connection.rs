@@ -217,7 +217,7 @@ impl<B: IoBackend> AckSink for Connection<B> {
             Ok(appended) => {
                 let PendingRequest { correlation, received_at, .. } =
                     *self.transport.responses().pending(slot);
-                self.shard.metrics().native.appended(self.shard.backend().now().since(received_at));
+                self.shard.metrics().native.appended(self.shard.backend().recent().since(received_at));
                 self.complete(slot, Response::Appended { correlation, appended });
             }
             Err(error) => self.respond_error(slot, &error),

@@ -86,7 +86,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
         if self.backend().now().since(state.slice_started) > TIME_SLICE {
             self.shard.flush();
             self.backend().yield_now().await;
-            state.slice_started = self.backend().now();
+            state.slice_started = self.backend().recent();
         }
         Ok(())
     }
@@ -102,7 +102,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn on_received(&self, state: &mut ReadState, _: &BytesMut, bytes: usize) {
         self.shard.metrics().native.received(bytes);
         self.shard.detect_pause();
-        state.slice_started = self.backend().now();
+        state.slice_started = self.backend().recent();
     }
 
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {

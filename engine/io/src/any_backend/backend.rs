@@ -29,6 +29,10 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         dispatch!(self, backend => backend.now())
     }
 
+    fn recent(&self) -> Mono {
+        dispatch!(self, backend => backend.recent())
+    }
+
     fn wall_ms(&self) -> i64 {
         dispatch!(self, backend => backend.wall_ms())
     }

@@ -70,6 +70,11 @@ impl IoBackend for CoreBackend {
         clock::mono()
     }
 
+    #[inline]
+    fn recent(&self) -> Mono {
+        clock::recent()
+    }
+
     fn wall_ms(&self) -> i64 {
         clock::wall_ms()
     }

@@ -18,7 +18,7 @@ use super::spin::Spin;
 use super::timers::{self, Timers};
 use super::wake::{self, WakeQueue};
 use crate::check::OnDrop;
-use crate::real::clock::mono;
+use crate::real::clock::{mono, recent};
 use crate::real::cores::SPIN_ALWAYS;
 use crate::real::pool::Pool;
 use crate::traits::Mono;
@@ -140,12 +140,9 @@ impl Core {
             main.await;
             flag.set(true);
         }));
-        loop {
-            self.run_ready();
-            if ended.get() {
-                break;
-            }
+        while !ended.get() {
             self.poll_events();
+            self.run_ready();
         }
         self.drop_tasks();
         self.reactor.drain();
@@ -154,11 +151,11 @@ impl Core {
     }
 
     fn run_ready(&self) {
-        let began = mono();
+        let deadline = recent().plus(ITERATION_BUDGET);
         for _ in 0..TASKS_PER_ITERATION {
             let Some(task) = wake::pop_ready() else { break };
             task.run();
-            if mono().since(began) > ITERATION_BUDGET {
+            if mono() > deadline {
                 break;
             }
         }
@@ -171,9 +168,7 @@ impl Core {
         } else {
             self.reactor.submit();
         }
-        if self.timers.next().is_some() {
-            self.timers.fire(mono());
-        }
+        self.timers.fire(mono());
         self.wake_queue.drain_woken();
         let yielded = self.yielded.borrow_mut().pop_front();
         if let Some(waker) = yielded {
@@ -197,12 +192,12 @@ impl Core {
                 return;
             }
         }
-        let since = mono();
+        let since = recent();
         self.wake_queue.park(|| {
             let limit = self.timers.next().map(|due| due.since(since));
             self.reactor.wait(limit);
         });
-        if may_spin && !spins {
+        if may_spin && !spins && self.is_dedicated() {
             self.spin.record_sleep(mono().since(since));
         }
     }

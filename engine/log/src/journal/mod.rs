@@ -10,6 +10,7 @@ mod classifier;
 mod directory;
 mod file;
 mod frame;
+mod idle_timer;
 mod image;
 mod parse;
 mod plan;

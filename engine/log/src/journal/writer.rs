@@ -16,6 +16,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::frame::{self, Frame, FrameKind};
+use super::idle_timer::IdleTimer;
 use super::queue::{Dequeued, LARGE_WRITE_BYTES, Queue};
 use super::report::{FileSpan, ScanReport};
 use super::ring::{Ring, WriteTarget};
@@ -226,14 +227,14 @@ impl<B: IoBackend> Journal<B> {
     pub async fn run_writer(&self, mut on_durable: impl FnMut(Durable)) -> Result<()> {
         let _running = Running::new(&self.state);
         let mut scratch = Scratch::default();
-        let mut ready = None;
+        let (mut ready, mut idle) = (None, IdleTimer::default());
         loop {
             if let Some(error) = &self.state.borrow().failed {
                 return Err(error.clone());
             }
             let written = match ready.take() {
                 Some(built) => self.write(built, &mut scratch, &mut on_durable).await,
-                None => match self.next_work().await {
+                None => match self.next_work(&mut idle).await {
                     WriterAction::Write => {
                         if self.state.borrow().queue.fills(LARGE_WRITE_BYTES) {
                             // Building a large write takes time, so tasks that were just woken to send acks
@@ -265,14 +266,9 @@ impl<B: IoBackend> Journal<B> {
     }
 
     /// Waits for the writer's next action.
-    async fn next_work(&self) -> WriterAction {
+    async fn next_work(&self, idle: &mut IdleTimer) -> WriterAction {
         let wants_mark = self.state.borrow().wants_mark();
-        let mut idle = pin!(async {
-            match wants_mark {
-                true => self.backend.sleep(self.spec.mark_idle).await,
-                false => std::future::pending().await,
-            }
-        });
+        let due = self.backend.recent().plus(self.spec.mark_idle);
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if let Some(work) = state.failed.as_ref().map(|_| WriterAction::Wait).or(state.work(wants_mark)) {
@@ -280,7 +276,11 @@ impl<B: IoBackend> Journal<B> {
             }
             state.waker = Some(cx.waker().clone());
             drop(state);
-            idle.as_mut().poll(cx).map(|()| WriterAction::Mark)
+            if wants_mark {
+                idle.poll(&self.backend, due, cx).map(|()| WriterAction::Mark)
+            } else {
+                Poll::Pending
+            }
         })
         .await
     }
@@ -344,7 +344,7 @@ impl<B: IoBackend> Journal<B> {
             written
         })
         .await;
-        let took = self.backend.now().since(began);
+        let took = self.backend.recent().since(began);
         {
             let state = &mut *self.state.borrow_mut();
             state.writing = false;

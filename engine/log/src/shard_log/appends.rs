@@ -141,7 +141,7 @@ impl<B: IoBackend> ShardLog<B> {
                     self.open_files.scheduler.on_append(
                         record_bytes - before,
                         durable.took,
-                        self.backend.now(),
+                        self.backend.recent(),
                     );
                 }
                 self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));

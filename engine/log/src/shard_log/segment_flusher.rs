@@ -60,7 +60,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     fn is_bulk(&self) -> bool {
-        self.open_files.scheduler.limit_beside_acks(self.backend.now()) >= Some(BULK_BYTES)
+        self.open_files.scheduler.limit_beside_acks(self.backend.recent()) >= Some(BULK_BYTES)
     }
 
     /// Whether a burst of this size may still have the device to itself. It must fit in the cache, and in the journal
