@@ -103,6 +103,10 @@ pub struct Driver {
     given: u64,
     /// Pending writes that the caller has not taken yet.
     backlog: Write,
+    /// A backlog with only a commit index must not wait for the next entries.
+    is_commit_due: bool,
+    /// An emptied vector for the entries of the next write.
+    spare: Vec<Entry>,
     /// The term and vote of the newest Ready.
     ballot: (Term, ReplicaId),
     now_ticks: u64,
@@ -153,6 +157,8 @@ impl Driver {
             number: 0,
             given: 0,
             backlog: Write::default(),
+            is_commit_due: false,
+            spare: Vec::new(),
             ballot,
             now_ticks: 0,
             broadcast: false,

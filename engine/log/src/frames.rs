@@ -8,13 +8,9 @@ use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, ReplicaId, SnapshotPoint, Term, Write};
 
 /// The frames of one `Ready`, excluding its snapshot point.
-pub(crate) fn of_write(raft_group: RaftGroupId, write: &Write) -> Vec<Frame> {
-    let mut frames = Vec::with_capacity(write.entries.len() + 1);
-    frames.extend(write.entries.iter().map(|entry| of_entry(raft_group, entry)));
-    if let Some(hard_state) = &write.hard_state {
-        frames.push(of_hard_state(raft_group, hard_state));
-    }
-    frames
+pub(crate) fn of_write(raft_group: RaftGroupId, write: &Write) -> impl Iterator<Item = Frame> {
+    let hard_state = write.hard_state.iter().map(move |hard_state| of_hard_state(raft_group, hard_state));
+    write.entries.iter().map(move |entry| of_entry(raft_group, entry)).chain(hard_state)
 }
 
 fn bare(kind: FrameKind, raft_group: RaftGroupId, index: u64, term: Term) -> Frame {

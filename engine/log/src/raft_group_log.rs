@@ -217,6 +217,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         assert!(entry.index > state.start.index, "entries are applied once and in order");
         state.start.index = entry.index;
         state.start.term = entry.term;
+        state.hard_state.commit = state.hard_state.commit.max(entry.index);
         if entry.kind != EntryKind::Batch {
             return 0;
         }

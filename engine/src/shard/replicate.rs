@@ -13,7 +13,7 @@ use flumen_log::RaftGroupLog;
 use flumen_log::journal::frame_bytes;
 use flumen_model::batch::BatchView;
 use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
+use flumen_replication::{Driver, Entry, EntryKind, Message, Ready, ReplicaId, Term};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
@@ -172,7 +172,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    pub(super) fn dispatch_ready(&self, replica: &dyn RaftReplica<B>, ready: Ready) {
+    /// Returns the written entries.
+    pub(super) fn dispatch_ready(&self, replica: &dyn RaftReplica<B>, ready: Ready) -> Vec<Entry> {
         if !ready.write.is_empty() {
             replica.appending(&ready.write.entries);
             self.log.write(replica.log(), ready.number, &ready.write);
@@ -180,6 +181,7 @@ impl<B: IoBackend> Shard<B> {
         if !ready.send.is_empty() {
             self.send(replica, ready.send);
         }
+        ready.write.entries
     }
 
     pub(super) fn take_readys(&self, replica: &dyn RaftReplica<B>, driver: &mut Driver) {
@@ -187,8 +189,8 @@ impl<B: IoBackend> Shard<B> {
             self.wake(replica);
         }
         loop {
-            while let Some(ready) = driver.take_ready() {
-                self.dispatch_ready(replica, ready);
+            if let Some(ready) = driver.take_ready() {
+                driver.reuse(self.dispatch_ready(replica, ready));
             }
             // Serve followers that lag behind the entries in Raft's memory.
             let fetches = driver.take_fetches();
@@ -256,7 +258,9 @@ impl<B: IoBackend> Shard<B> {
             commands.push((entry.index, command));
         }
         if let (Some(driver), Some(last)) = (driver.as_mut(), entries.last()) {
-            log.set_conf(driver.conf().clone());
+            if log.state().start.conf != *driver.conf() {
+                log.set_conf(driver.conf().clone());
+            }
             driver.applied(last.index);
             if !is_sole_replica(log) {
                 if entries.iter().any(|entry| entry.kind == EntryKind::Conf) {

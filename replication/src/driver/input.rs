@@ -86,6 +86,7 @@ impl Driver {
             self.raw.mut_store().detach_old();
         }
         self.now_ticks = now_ticks;
+        self.is_commit_due |= !self.backlog.is_empty();
         if self.is_installing() || self.must_flush_first() {
             self.counters.ticks_held += 1;
             return;

@@ -19,19 +19,32 @@ impl Driver {
     /// batching them produces fewer journal groups.
     pub fn take_ready(&mut self) -> Option<Ready> {
         self.pump();
-        if self.backlog.is_empty() && !self.in_flight.has_released() {
+        // A leader stores the commit of batches with its next entries, or at its next tick. One without other members needs
+        // no tick, since recovery commits all its durable entries.
+        let writes =
+            !self.backlog.is_empty() && (self.backlog.must_sync || self.is_commit_due || !self.is_leader());
+        if !writes && !self.in_flight.has_released() {
             return None;
         }
         self.given = self.number;
-        let write = std::mem::take(&mut self.backlog);
+        self.is_commit_due = false;
+        let write = if writes { std::mem::take(&mut self.backlog) } else { Write::default() };
         Some(Ready { number: self.number, write, send: self.in_flight.take_released() })
+    }
+
+    /// Takes back the vector of a write's entries, for the next write.
+    pub fn reuse(&mut self, mut entries: Vec<Entry>) {
+        if (1..=IDLE_CAPACITY).contains(&entries.capacity()) {
+            entries.clear();
+            self.spare = entries;
+        }
     }
 
     /// Moves Raft's pending output into the caller's queues.
     fn pump(&mut self) {
         loop {
             self.try_campaign();
-            if std::mem::take(&mut self.broadcast) && self.is_leader() {
+            if std::mem::take(&mut self.broadcast) && self.is_leader() && !self.is_alone() {
                 self.raw.raft.bcast_append();
             }
             if !self.raw.has_ready() {
@@ -49,7 +62,7 @@ impl Driver {
         let write = Write {
             point: point_of(ready.snapshot()),
             hard_state: ready.hs().map(HardState::from_raft),
-            entries: ready.take_entries().into_iter().map(Entry::from_raft).collect(),
+            entries: self.convert(ready.take_entries()),
             must_sync: ready.must_sync(),
         };
         let now = ready.take_messages();
@@ -67,6 +80,13 @@ impl Driver {
         self.post(messages, at_once);
         self.backlog.merge(write);
         self.apply(committed);
+    }
+
+    fn convert(&mut self, appended: Vec<eraftpb::Entry>) -> Vec<Entry> {
+        let mut entries = if appended.is_empty() { Vec::new() } else { std::mem::take(&mut self.spare) };
+        entries.reserve_exact(appended.len());
+        entries.extend(appended.into_iter().map(Entry::from_raft));
+        entries
     }
 
     fn begin_write(&mut self, write: &Write) {
@@ -113,6 +133,7 @@ impl Driver {
             if entry.kind == EntryKind::Conf {
                 self.apply_conf(&entry);
             }
+            self.is_commit_due |= entry.kind != EntryKind::Batch;
             self.committed.push(entry);
         }
         self.raw.advance_apply_to(last);

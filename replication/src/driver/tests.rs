@@ -189,3 +189,49 @@ fn an_entry_that_was_not_handed_out_cannot_be_applied() {
     driver.propose(EntryKind::Batch, Bytes::from_static(b"a")).expect("it leads");
     driver.applied(Index(3));
 }
+
+#[test]
+fn the_commit_of_a_batch_is_written_with_the_next_entry_or_tick_and_that_of_a_command_at_once() {
+    let mut driver = leader();
+    let commit_in = |ready: &crate::Ready| ready.write.hard_state.map(|state| state.commit.0);
+    let commit = |driver: &mut Driver, kind| {
+        driver.propose(kind, Bytes::from_static(b"x")).unwrap();
+        let ready = driver.take_ready().unwrap();
+        driver.persisted(ready.number);
+        assert_eq!(take(driver).len(), 1);
+        (commit_in(&ready), driver.take_ready().as_ref().and_then(commit_in))
+    };
+    assert_eq!(commit(&mut driver, EntryKind::Batch), (Some(2), None));
+    assert_eq!(commit(&mut driver, EntryKind::Command), (Some(3), Some(4)));
+    assert_eq!(commit(&mut driver, EntryKind::Batch), (None, None));
+    driver.tick(1);
+    assert_eq!(commit_in(&driver.take_ready().unwrap()), Some(5));
+}
+
+#[test]
+fn an_entry_that_stays_uncommitted_releases_its_receive_buffer() {
+    let (mut driver, buffer) = (leader(), Bytes::from(vec![7; 100_000]));
+    driver.propose(EntryKind::Batch, buffer.slice(..3_000)).unwrap();
+    drop(driver.take_ready());
+    assert!(!buffer.is_unique());
+    (1..40).for_each(|now| driver.tick(now));
+    assert!(buffer.is_unique() && driver.open_entries()[0].data == buffer[..3_000]);
+}
+
+#[test]
+fn a_follower_sends_one_response_for_the_appends_of_one_ready() {
+    let conf = Conf::of_voters([ReplicaId(1), ReplicaId(2)]);
+    let restored = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
+    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), restored);
+    for index in 1..4 {
+        let mut append =
+            raft::eraftpb::Message { from: 2, to: 1, term: 1, index, log_term: 1, ..Default::default() };
+        append.set_msg_type(raft::eraftpb::MessageType::MsgAppend);
+        append.entries.push(raft::eraftpb::Entry { index: index + 1, term: 1, ..Default::default() });
+        driver.step(crate::Message(append));
+    }
+    let ready = driver.take_ready().unwrap();
+    assert!(ready.send.is_empty());
+    driver.persisted(ready.number);
+    assert_eq!(Vec::from_iter(driver.take_ready().unwrap().send.iter().map(|message| message.0.index)), [4]);
+}

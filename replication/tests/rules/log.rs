@@ -315,6 +315,8 @@ fn rule_07_a_commit_index_alone_is_queued_without_a_flush_of_its_own() {
     let first = driver.take_ready().expect("an entry");
     assert!(first.write.must_sync && first.write.hard_state.is_none());
     driver.persisted(first.number);
+    assert!(driver.take_ready().is_none(), "a leader first waits for entries to store it with");
+    driver.tick(1);
     let second = driver.take_ready().expect("the commit index");
     assert!(!second.write.must_sync && second.write.entries.is_empty());
     assert_eq!(second.write.hard_state.map(|state| state.commit), Some(index));

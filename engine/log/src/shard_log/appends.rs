@@ -50,8 +50,8 @@ impl AppendPurpose {
 }
 
 /// The frames of one atomic append, all for one Raft group.
-pub(super) struct Append {
-    pub(super) frames: Vec<Frame>,
+pub(super) struct Append<Frames = Vec<Frame>> {
+    pub(super) frames: Frames,
     /// It does not trigger a journal write.
     pub(super) is_lazy: bool,
     pub(super) purpose: AppendPurpose,
@@ -90,11 +90,13 @@ impl<B: IoBackend> ShardLog<B> {
             });
         }
         let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write) };
-        let append =
-            Append { is_lazy: !write.must_sync, ..Append::new(frames::of_write(raft_group, write), ready) };
+        let (frames, is_lazy) = (frames::of_write(raft_group, write), !write.must_sync);
         match self.plan_bypass(log, write) {
-            Some(run) => self.begin_bypass(run, append),
-            None => self.append(append),
+            Some(run) => self.begin_bypass(run, Append::new(frames.collect(), ready)),
+            None if self.bypass.holds(raft_group) => {
+                self.append(Append { is_lazy, ..Append::new(frames.collect(), ready) })
+            }
+            None => self.queue(Append { frames, is_lazy, purpose: ready, also: None }),
         }
     }
 
@@ -108,11 +110,16 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Passes an append to the journal.
-    pub(super) fn queue(&self, Append { frames, is_lazy, purpose, also }: Append) {
+    pub(super) fn queue(
+        &self,
+        Append { frames, is_lazy, purpose, also }: Append<impl IntoIterator<Item = Frame>>,
+    ) {
         let ticket = if is_lazy { self.journal.append_lazy(frames) } else { self.journal.append(frames) };
-        self.in_flight
-            .borrow_mut()
-            .extend(std::iter::once(purpose).chain(also).map(|purpose| (ticket, purpose)));
+        let mut in_flight = self.in_flight.borrow_mut();
+        in_flight.push_back((ticket, purpose));
+        if let Some(also) = also {
+            in_flight.push_back((ticket, also));
+        }
     }
 
     /// Waits until all currently queued appends are durable, or the log closes.

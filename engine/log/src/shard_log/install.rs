@@ -78,7 +78,12 @@ impl<B: IoBackend> ShardLog<B> {
             RaftGroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
         state.note_hole(end, next_offset);
         let ready = AppendPurpose::Ready { raft_group: log.raft_group(), number, indexes: indexes(write) };
-        self.append_reset(log.raft_group(), &state, frames::of_write(log.raft_group(), write), Some(ready));
+        self.append_reset(
+            log.raft_group(),
+            &state,
+            frames::of_write(log.raft_group(), write).collect(),
+            Some(ready),
+        );
         log.reset_to(state);
         Ok(())
     }

@@ -61,7 +61,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.append_reset(
             log.raft_group(),
             &state,
-            frames::of_write(log.raft_group(), &write),
+            frames::of_write(log.raft_group(), &write).collect(),
             Some(rewritten),
         );
         partition_event!(

@@ -168,7 +168,10 @@ fn a_point_frame_of_an_earlier_build_discards_the_uncommitted_entries_before_it(
             payload: one_of_three().conf.encode().into(),
             ..frames::of_reset(RAFT_GROUP, 0)
         };
-        recovered.log.journal().append([vec![point], frames::of_write(RAFT_GROUP, &ready)].concat());
+        recovered
+            .log
+            .journal()
+            .append([vec![point], frames::of_write(RAFT_GROUP, &ready).collect()].concat());
         recovered.log.close();
         writer.await.expect("the disk is healthy");
     });
