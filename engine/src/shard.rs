@@ -285,6 +285,17 @@ impl<B: IoBackend> Shard<B> {
         self.log.wait_for_capacity().await;
     }
 
+    /// Whether a batch does not need [`Shard::wait_to_produce`].
+    pub fn can_produce(&self, raft_group: RaftGroupId, bytes: usize) -> bool {
+        bytes <= ORDINARY_BATCH_BYTES_MAX.min(self.batch_bytes_max)
+            && self.admits(bytes)
+            && self
+                .partitions
+                .borrow()
+                .get(&raft_group)
+                .is_none_or(|one| one.has_capacity(bytes, &self.limits))
+    }
+
     /// Waits until the journal and the partition have capacity for a batch, and enables large batches in the
     /// directory if it needs them. Flushes earlier proposals while it waits. Returns at once for a batch that
     /// could never fit, so that it gets its error.

@@ -177,12 +177,12 @@ impl<B: IoBackend> Connection<B> {
 
     /// Completes a request.
     pub(crate) fn respond(&self, slot: u64, pieces: Vec<Bytes>) {
-        self.complete(slot, Response { pieces, durable_at: None });
+        self.complete(slot, Response { pieces: pieces.into(), durable_at: None });
     }
 
     /// Completes a successful Produce request.
-    pub(crate) fn respond_to_produce(&self, slot: u64, pieces: Vec<Bytes>, durable_at: Mono) {
-        self.complete(slot, Response { pieces, durable_at: Some(durable_at) });
+    pub(crate) fn respond_to_produce(&self, slot: u64, response: Bytes, durable_at: Mono) {
+        self.complete(slot, Response { pieces: [response].into(), durable_at: Some(durable_at) });
     }
 
     fn complete(&self, slot: u64, response: Response) {

@@ -6,13 +6,14 @@ use flumen_connection::{Frame, Framing, SendBuffer};
 use flumen_io::Mono;
 use flumen_kafka::request;
 use flumen_model::Result;
+use smallvec::SmallVec;
 
 /// Larger pieces are not copied.
 const COPIED_BYTES_MAX: usize = 1024;
 
 /// An encoded response, without its length prefix.
 pub(crate) struct Response {
-    pub(crate) pieces: Vec<Bytes>,
+    pub(crate) pieces: SmallVec<[Bytes; 1]>,
     /// For a successful Produce, when its batches became durable.
     pub(crate) durable_at: Option<Mono>,
 }
@@ -103,7 +104,7 @@ mod tests {
         let slot = queue.reserve(());
         queue.complete(
             slot,
-            Response { pieces: vec![Bytes::from("head"), records.clone()], durable_at: None },
+            Response { pieces: vec![Bytes::from("head"), records.clone()].into(), durable_at: None },
         );
         assert_eq!(queue.out.take().unwrap()[1].as_ptr(), records.as_ptr());
     }

@@ -28,6 +28,8 @@ mod transaction_admin;
 mod transactions;
 mod users;
 
+pub(crate) use produce::ProduceState;
+
 use crate::connection::Connection;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;

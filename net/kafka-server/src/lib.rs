@@ -17,6 +17,7 @@ mod protocol;
 mod server;
 mod setup;
 mod share_session;
+mod spares;
 mod throttle;
 
 use flumen_kafka::Api;

@@ -4,6 +4,8 @@ use crate::acceptor::Arrival;
 use crate::budget::{Budgets, Reservation};
 use crate::connection::{ClientState, Connection};
 use crate::fetch_session::FetchSession;
+use crate::handlers::ProduceState;
+use crate::spares::Spares;
 use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
@@ -24,6 +26,7 @@ pub struct Server<B: IoBackend> {
     /// Sends a migrating connection to another core.
     send: Box<dyn Fn(usize, Arrival<B::Parts>)>,
     budgets: Budgets,
+    pub(crate) spare_produces: Spares<ProduceState>,
     last_session_id: Cell<i32>,
     connections: Connections<Connection<B>>,
 }
@@ -41,6 +44,7 @@ impl<B: IoBackend> Server<B> {
             shard,
             send: Box::new(send),
             budgets,
+            spare_produces: Spares::default(),
             last_session_id: Cell::new(0),
             connections: Connections::default(),
         })

@@ -8,6 +8,7 @@ use crate::topic::TopicRef;
 use crate::writer::Writer;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::Result;
+use smallvec::SmallVec;
 
 /// The version from which topics are identified by id.
 const IDS_FROM: i16 = 13;
@@ -30,7 +31,7 @@ pub struct ProduceRequest {
 }
 
 /// One topic of a request.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct ProduceTopic {
     /// The topic's name or id.
     pub topic: TopicRef,
@@ -52,45 +53,45 @@ impl ProduceRequest {
     ///
     /// # Errors
     /// [`flumen_model::Code::InvalidRequest`] for a truncated request or too many partitions.
-    pub fn read(header: Header, mut body: BytesMut) -> Result<ProduceRequest> {
-        let (version, flexible) = (header.version, header.api.is_flexible(header.version));
-        let mut ranges = Vec::new();
-        let mut request = {
-            let mut reader = Reader::new(&body, flexible);
-            let transactional_id = reader.text()?.map(str::to_owned);
-            let acks = reader.i16()?;
-            let _timeout_ms = reader.i32()?;
-            let topics = (0..reader.count(1)?.unwrap_or(0))
-                .map(|_| ProduceTopic::read(&mut reader, version >= IDS_FROM, &mut ranges))
-                .collect::<Result<_>>()?;
+    pub fn read(header: Header, body: BytesMut) -> Result<ProduceRequest> {
+        ProduceRequest::read_over(header, body, Vec::new())
+    }
+
+    /// Like [`ProduceRequest::read`], into the memory of an earlier request's topics.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_over(
+        header: Header,
+        mut body: BytesMut,
+        mut topics: Vec<ProduceTopic>,
+    ) -> Result<ProduceRequest> {
+        let mut reader = Reader::new(&body, header.api.is_flexible(header.version));
+        let transactional_id = reader.text()?.map(str::to_owned);
+        let (acks, _timeout_ms) = (reader.i16()?, reader.i32()?);
+        let mut ranges = SmallVec::<[_; 32]>::new();
+        topics.resize_with(reader.count(1)?.unwrap_or(0), ProduceTopic::default);
+        for ProduceTopic { topic, partitions } in &mut topics {
+            topic.read_over(&mut reader, header.version >= IDS_FROM)?;
+            partitions.clear();
+            for _ in 0..reader.count(5)?.unwrap_or(0) {
+                partitions.push(ProducePartition { number: reader.i32()?, records: BytesMut::new() });
+                let bytes = reader.blob()?.map_or(0, <[u8]>::len);
+                ranges.push((reader.position() - bytes, bytes));
+                reader.skip_tags()?;
+            }
             reader.skip_tags()?;
-            ProduceRequest { acks, transactional_id, topics }
-        };
+        }
+        reader.skip_tags()?;
         let mut consumed = 0;
-        let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for (partition, (from, bytes)) in partitions.zip(ranges) {
+        for (partition, &(from, bytes)) in
+            topics.iter_mut().flat_map(|topic| &mut topic.partitions).zip(&ranges)
+        {
             body.advance(from - consumed);
             partition.records = body.split_to(bytes);
             consumed = from + bytes;
         }
-        Ok(request)
-    }
-}
-
-impl ProduceTopic {
-    fn read(reader: &mut Reader<'_>, by_id: bool, ranges: &mut Vec<(usize, usize)>) -> Result<ProduceTopic> {
-        let topic = TopicRef::read(reader, by_id)?;
-        let partitions = (0..reader.count(5)?.unwrap_or(0))
-            .map(|_| {
-                let number = reader.i32()?;
-                let bytes = reader.blob()?.map_or(0, <[u8]>::len);
-                ranges.push((reader.position() - bytes, bytes));
-                reader.skip_tags()?;
-                Ok(ProducePartition { number, records: BytesMut::new() })
-            })
-            .collect::<Result<_>>()?;
-        reader.skip_tags()?;
-        Ok(ProduceTopic { topic, partitions })
+        Ok(ProduceRequest { acks, transactional_id, topics })
     }
 }
 
@@ -115,16 +116,19 @@ pub struct ProducePartitionResult {
     pub leader: Option<CurrentLeader>,
 }
 
-/// Encodes a Produce response, without the length prefix. `endpoints` lists the leaders that it names.
+/// Encodes a Produce response, without the length prefix. `endpoints` lists the leaders that it names. The response
+/// takes its memory from `spare`.
 pub fn encode_reply(
     header: Header,
     topics: &[(TopicRef, Vec<ProducePartitionResult>)],
     endpoints: &[Endpoint<'_>],
     throttle_ms: i32,
+    spare: &mut BytesMut,
 ) -> Bytes {
     let (version, flexible) = (header.version, header.api.is_flexible(header.version));
     let partitions: usize = topics.iter().map(|(_, partitions)| partitions.len()).sum();
-    let mut out = BytesMut::with_capacity(64 + 64 * (topics.len() + partitions));
+    let mut out = std::mem::take(spare);
+    out.reserve(64 + 64 * (topics.len() + partitions));
     put_header(header, &mut out);
     let mut writer = Writer { out, flexible };
     writer.length(topics.len());
@@ -136,7 +140,8 @@ pub fn encode_reply(
     }
     writer.out.put_i32(throttle_ms);
     writer.endpoints(if version >= LEADER_FROM { endpoints } else { &[] });
-    writer.out.freeze()
+    *spare = writer.out;
+    spare.split().freeze()
 }
 
 impl ProducePartitionResult {

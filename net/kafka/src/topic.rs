@@ -14,13 +14,30 @@ pub enum TopicRef {
     Id(TopicId),
 }
 
+impl Default for TopicRef {
+    fn default() -> TopicRef {
+        TopicRef::Name(String::new())
+    }
+}
+
 impl TopicRef {
     pub(crate) fn read(reader: &mut Reader<'_>, by_id: bool) -> Result<TopicRef> {
+        let mut topic = TopicRef::default();
+        topic.read_over(reader, by_id).map(|()| topic)
+    }
+
+    /// Like [`TopicRef::read`], into the memory of this name.
+    pub(crate) fn read_over(&mut self, reader: &mut Reader<'_>, by_id: bool) -> Result<()> {
         if by_id {
-            return Ok(TopicRef::Id(TopicId(reader.uuid()?)));
+            *self = TopicRef::Id(TopicId(reader.uuid()?));
+            return Ok(());
         }
         let name = reader.text()?.ok_or_else(|| malformed("a topic name is null"))?;
-        Ok(TopicRef::Name(name.to_owned()))
+        match self {
+            TopicRef::Name(old) => name.clone_into(old),
+            TopicRef::Id(_) => *self = TopicRef::Name(name.to_owned()),
+        }
+        Ok(())
     }
 
     pub(crate) fn write(&self, writer: &mut Writer) {

@@ -2,10 +2,11 @@
 
 use crate::request::{AnyRequest, AnyResponse, AppendsDone};
 use crate::router::shutting_down;
+use bytes::BytesMut;
 use flumen_engine::oneshot::Receiver;
-use flumen_engine::{Appended, Shard};
+use flumen_engine::{AckSink, Acks, Appended, Shard};
 use flumen_io::{IoBackend, Mono};
-use flumen_model::Result;
+use flumen_model::{RaftGroupId, Result};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -19,8 +20,34 @@ pub trait RequestHandler<B: IoBackend> {
     /// are queued, and fetches are registered.
     fn handle(self: Rc<Self>, request: AnyRequest) -> PendingResponse<B>;
 
+    /// Proposes a batch, after all that were passed here or to [`RequestHandler::handle`] before. The sink may get its result
+    /// before this returns.
+    fn propose(&self, proposal: Proposal);
+
     /// Rejects further appends and completes all waiting fetches.
     fn close(&self);
+}
+
+/// A batch for a shard of this core.
+pub struct Proposal {
+    /// Its partition.
+    pub raft_group: RaftGroupId,
+    /// The batch, as the producer has sent it.
+    pub batch: BytesMut,
+    /// The durability to wait for. With [`Acks::None`], the sink gets a result once the batch is proposed.
+    pub acks: Acks,
+    /// When this node read the client's request.
+    pub received: Mono,
+    /// The receiver of the result.
+    pub sink: Rc<dyn ProposalSink>,
+    /// The batch's slot in the sink.
+    pub slot: u64,
+}
+
+/// Receives the results of one request's proposals.
+pub trait ProposalSink: AckSink {
+    /// A batch is assigned its offsets at this time.
+    fn accepted(&self, now: Mono);
 }
 
 /// The results of one request's appends, and the time at which the last batch was assigned its offset.

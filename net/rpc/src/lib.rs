@@ -34,7 +34,7 @@ pub use cluster::{ElectPreferred, ForceReconfigure, Reassign};
 pub use compaction::{Compact, DescribeCompaction};
 pub use drive::{DescribeDrive, DriveReport};
 pub use fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline, single_result};
-pub use handler::{AppendOutcome, PendingResponse, RequestHandler};
+pub use handler::{AppendOutcome, PendingResponse, Proposal, ProposalSink, RequestHandler};
 pub use health::DescribeHealth;
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, UpdateSource};

@@ -197,7 +197,11 @@ impl<B: IoBackend> Router<B> {
         drop(self.backend.spawn(async move { respond(response.wait().await) }));
     }
 
-    pub(crate) fn handler(&self, shard: ShardId) -> Result<Rc<dyn RequestHandler<B>>> {
+    /// The handler of a shard of this core.
+    ///
+    /// # Errors
+    /// As [`Router::local_shard`].
+    pub fn handler(&self, shard: ShardId) -> Result<Rc<dyn RequestHandler<B>>> {
         self.handlers.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
             true => shutting_down(),
             false => {

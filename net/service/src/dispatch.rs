@@ -4,7 +4,7 @@ use crate::ShardService;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error};
-use flumen_rpc::{AnyRequest, AnyResponse, PendingResponse, RequestHandler};
+use flumen_rpc::{AnyRequest, AnyResponse, PendingResponse, Proposal, RequestHandler};
 use std::future::ready;
 use std::rc::Rc;
 
@@ -104,8 +104,12 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
         }
     }
 
+    fn propose(&self, proposal: Proposal) {
+        self.appender.submit(proposal);
+    }
+
     fn close(&self) {
-        self.appends.close();
+        self.appender.close();
         self.watches.close();
         self.read_ahead.clear();
         self.transactions.iter().for_each(|coordinator| coordinator.close());

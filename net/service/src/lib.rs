@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod append;
+mod appender;
 mod compaction;
 mod dead_letters;
 mod defaults;

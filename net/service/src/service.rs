@@ -2,31 +2,26 @@
 //! arrival order and queue here while the journal is full. Long-polling fetches do not block other requests.
 //! The service never duplicates a decision of the shard.
 
-use crate::append::Proposal;
+use crate::appender::Appender;
 use crate::fetch::FetchWaiter;
 use crate::read_ahead::ReadAhead;
-use crate::sequence_gaps::SequenceGaps;
 use crate::transaction_coordinator::TransactionCoordinator;
 use crate::watches::Watches;
 use flumen_controller::ControllerService;
 use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
-use flumen_io::local::LocalQueue;
 use flumen_model::{Code, RaftGroupId, Result};
 use flumen_rpc::{FetchId, Router, shutting_down};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-/// The service yields the core after proposing this many bytes. Validating them takes about 100 µs.
-const YIELD_EVERY_BYTES: usize = 256 * 1024;
-
 /// The request handler of one shard.
 pub struct ShardService<B: IoBackend> {
     pub(crate) shard: Rc<Shard<B>>,
     /// For fetch progress reports and calls to other shards. Weak, because the router owns the service.
     pub(crate) router: Weak<Router<B>>,
-    pub(crate) appends: LocalQueue<Proposal>,
+    pub(crate) appender: Rc<Appender<B>>,
     /// Long-polling fetches and acquire requests.
     pub(crate) fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
     pub(crate) watches: Watches<B>,
@@ -47,15 +42,14 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Rc<ShardService<B>> {
         let service = Rc::new(ShardService {
             transactions: TransactionCoordinator::start(&shard, router),
+            appender: Appender::start(&shard),
             shard,
             router: Rc::downgrade(router),
-            appends: LocalQueue::unbounded(),
             fetches: RefCell::default(),
             watches: Watches::new(),
             read_ahead: ReadAhead::default(),
             controller,
         });
-        drop(router.backend().spawn(service.clone().run()));
         drop(router.backend().spawn(service.clone().report_changes()));
         drop(router.backend().spawn(service.clone().run_dead_letter_writer()));
         drop(router.backend().spawn(service.clone().abort_orphans()));
@@ -64,26 +58,6 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) fn router(&self) -> Result<Rc<Router<B>>> {
         self.router.upgrade().ok_or_else(shutting_down)
-    }
-
-    /// Proposes appends in arrival order until the service closes. Appends that have queued up share a
-    /// journal write.
-    async fn run(self: Rc<Self>) {
-        let mut sequence_gaps = SequenceGaps::default();
-        while let Some(first) = self.appends.pop().await {
-            self.shard.detect_pause();
-            let (mut next, mut bytes) = (Some(first), 0);
-            while let Some(append) = next {
-                bytes += append.bytes();
-                self.shard.wait_to_produce(append.raft_group(), append.bytes()).await;
-                append.propose(&self.shard, &mut sequence_gaps);
-                next = if bytes < YIELD_EVERY_BYTES { self.appends.try_pop() } else { None };
-            }
-            self.shard.flush();
-            if bytes >= YIELD_EVERY_BYTES {
-                self.shard.backend().yield_now().await;
-            }
-        }
     }
 
     /// Looks up a partition and checks the client's leader epoch, if it sent one (KIP-320).

@@ -2,6 +2,7 @@
 //! follows once all of them meet the requested acks. The connection keeps reading in the meantime. A client
 //! that produced to the wrong node receives the current leader.
 
+mod pending;
 mod transactional;
 
 use crate::budget::Reservation;
@@ -10,20 +11,17 @@ use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use bytes::BytesMut;
 use flumen_engine::activity::Traffic;
-use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
-use flumen_io::{IoBackend, Mono};
+use flumen_io::IoBackend;
 use flumen_kafka::produce::{
-    ProducePartition, ProducePartitionResult, ProduceRequest, RECORD_ERROR_BYTES, encode_reply,
+    ProducePartition, ProducePartitionResult, ProduceRequest, ProduceTopic, RECORD_ERROR_BYTES,
 };
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression, check_produced};
 use flumen_model::node::keyless::{KEYLESS_INDEXES_MAX, KeylessRecords};
 use flumen_model::security::QuotaKind;
 use flumen_model::{Error, Offset, RaftGroupId, Result, ShardId};
-use flumen_rpc::Append;
-use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use pending::PendingProduce;
 use std::rc::Rc;
 
 /// The version from which a producer may compress with zstd (KIP-110).
@@ -36,13 +34,24 @@ const NOT_AUTHORIZED: &str = "the ACLs do not allow this client to write to the 
 /// The response under construction: results by topic and partition.
 type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
 
-/// The batches for one shard. For each, the topic and partition index of its result, and its Raft group.
+/// A request from its validation to its response.
 #[derive(Default)]
-struct ShardAppend {
-    batches: Vec<(RaftGroupId, BytesMut)>,
-    indexes: Vec<(usize, usize, RaftGroupId)>,
-    /// Why the coordinator has not confirmed their transaction.
-    unconfirmed: Option<Box<ProducePartitionResult>>,
+pub(crate) struct ProduceState {
+    topics: Vec<ProduceTopic>,
+    /// Until a routed batch has its result, an error here is why the coordinator has not confirmed its transaction.
+    results: ProduceResults,
+    /// Ordered by shard, and then as in the request.
+    routes: Vec<Route>,
+    encoded: BytesMut,
+}
+
+/// The destination of a valid batch, and its indexes in the request and the response.
+#[derive(Clone, Copy)]
+struct Route {
+    shard: ShardId,
+    raft_group: RaftGroupId,
+    topic: usize,
+    partition: usize,
 }
 
 impl<B: IoBackend> Connection<B> {
@@ -57,118 +66,52 @@ impl<B: IoBackend> Connection<B> {
         body: BytesMut,
         received: Option<Reservation>,
     ) -> Result<()> {
-        let (since, bytes) = (self.server.backend().now(), body.len());
-        let mut request = ProduceRequest::read(header, body)?;
-        let transaction = self.transaction_of(&mut request);
-        let acks = acks_of(request.acks);
+        let (since, bytes) = (self.server.backend().recent(), body.len());
+        let mut state = self.server.spare_produces.take();
+        let mut request = ProduceRequest::read_over(header, body, state.topics)?;
+        let (transaction, acks) = (self.transaction_of(&mut request), acks_of(request.acks));
+        state.topics = request.topics;
         let (throttle_ms, rights) = (self.charge(QuotaKind::Produce, bytes), self.access.version());
         let refused = transaction.as_ref().err().or(acks.as_ref().err());
-        let (mut response, mut appends) = self.batches_by_shard(header.version, request, refused).await;
+        self.route_batches(header.version, &mut state, refused).await;
         if let Ok(Some((id, producer))) = transaction {
-            Box::pin(self.join_transaction(header.version, &id, producer, &mut appends)).await;
+            Box::pin(self.join_transaction(header.version, &id, producer, &mut state)).await;
         }
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
-        let reservation = self.server.budgets().appends.reserve(bytes + overhead(&response)).await;
+        let reservation = self.server.budgets().appends.reserve(bytes + overhead(&state.results)).await;
         drop(received);
         if self.access.version() != rights {
-            self.drop_revoked_batches(&mut response, &mut appends)?;
+            self.drop_revoked_batches(&mut state)?;
         }
         let acks = acks.unwrap_or(Acks::Leader);
-        match acks {
-            // A producer with acks=0 gains no latency from migrating to the owning core.
-            Acks::None => self.transport.start_one_way_request(),
-            _ => self.record_owners(appends.keys().copied(), bytes),
+        // A producer with acks=0 gains no latency from migrating to the owning core.
+        if acks != Acks::None {
+            self.record_owners(state.routes.iter().map(|route| route.shard), bytes);
         }
-        let submit = |(shard, ShardAppend { batches, indexes, unconfirmed })| {
-            (indexes, unconfirmed, self.router().call(shard, Append { batches, acks, received: Some(since) }))
-        };
-        let pending: Vec<_> = appends.into_iter().map(submit).collect();
-        let slot = (acks != Acks::None).then(|| self.reserve_response());
-        let this = self.clone();
-        drop(self.server.backend().spawn(async move {
-            let (mut accepted, mut durable, brokers) = (since, since, OnceCell::new());
-            for (indexes, unconfirmed, appended) in pending {
-                let results = match appended.await {
-                    Ok(done) => {
-                        (accepted, durable) = (accepted.max(done.accepted), durable.max(done.durable));
-                        done.results
-                    }
-                    Err(error) => vec![Err(error); indexes.len()],
-                };
-                for ((topic, partition, raft_group), result) in indexes.into_iter().zip(results) {
-                    let part = &mut response[topic].1[partition];
-                    *part = this.result_of(part.number, result, unconfirmed.as_deref());
-                    if part.error != codes::NONE {
-                        this.traffic.sent(this.shard(), raft_group, Traffic::ERROR);
-                        let brokers = brokers.get_or_init(|| this.brokers());
-                        part.leader = brokers.new_leader(raft_group, part.error);
-                    }
-                }
-            }
-            drop(reservation);
-            let failed = response.iter().flat_map(|(_, parts)| parts).any(|part| part.error != 0);
-            match slot {
-                Some(slot) => {
-                    let leaders = response.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader);
-                    let endpoints = brokers.get().map(|brokers| brokers.endpoints(leaders));
-                    let response =
-                        vec![encode_reply(header, &response, &endpoints.unwrap_or_default(), throttle_ms)];
-                    if failed {
-                        this.respond(slot, response);
-                    } else {
-                        this.record_latency(since, accepted, durable);
-                        this.respond_to_produce(slot, response, durable);
-                    }
-                }
-                None => {
-                    this.transport.finish_one_way_request();
-                    if failed {
-                        // Without a response, Kafka signals a failure by closing the connection.
-                        this.close();
-                    }
-                }
-            }
-        }));
+        PendingProduce::submit(self, (header, throttle_ms), acks, since, state, reservation);
         Ok(())
-    }
-
-    #[inline]
-    fn result_of(
-        &self,
-        number: i32,
-        result: Result<Appended>,
-        unconfirmed: Option<&ProducePartitionResult>,
-    ) -> ProducePartitionResult {
-        match (result.inspect_err(|error| self.metrics().error_sent(error)), unconfirmed) {
-            (Err(_), Some(cause)) => ProducePartitionResult { number, ..cause.clone() },
-            (result, _) => produced(number, result),
-        }
-    }
-
-    fn record_latency(&self, received: Mono, accepted: Mono, durable: Mono) {
-        let metrics = self.metrics();
-        metrics.appended(self.server.backend().now().since(received));
-        metrics.stage_completed(Stage::Accept, accepted.since(received));
-        metrics.stage_completed(Stage::Commit, durable.since(accepted));
     }
 
     /// Validates the batches and groups them by shard. Errors that are already known go into the results;
     /// `all` rejects every batch.
-    async fn batches_by_shard(
+    async fn route_batches(
         &self,
         version: i16,
-        request: ProduceRequest,
+        state: &mut ProduceState,
         all: Option<&ProducePartitionResult>,
-    ) -> (ProduceResults, BTreeMap<ShardId, ShardAppend>) {
-        let mut appends: BTreeMap<ShardId, ShardAppend> = BTreeMap::new();
-        let mut response = ProduceResults::with_capacity(request.topics.len());
+    ) {
+        let ProduceState { topics, results, routes, .. } = state;
+        results.resize_with(topics.len(), Default::default);
+        routes.clear();
         // One limit for the whole request bounds the response. A batch beyond it fails without per-record errors.
         let mut record_errors_left = KEYLESS_INDEXES_MAX;
-        for (at, requested) in request.topics.into_iter().enumerate() {
+        for (at, (requested, (named, parts))) in topics.iter_mut().zip(results).enumerate() {
             let topic = self.authorized_topic(Api::Produce, &requested.topic);
             let needs_keys = topic.as_ref().is_ok_and(|topic| topic.settings.is_compacted());
-            let mut parts = Vec::with_capacity(requested.partitions.len());
-            for ProducePartition { number, mut records } in requested.partitions {
+            std::mem::swap(named, &mut requested.topic);
+            parts.clear();
+            parts.reserve_exact(requested.partitions.len());
+            for &mut ProducePartition { number, ref mut records } in &mut requested.partitions {
                 let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
                 let known = known.map_err(unavailable);
                 let here = known.and_then(|to| {
@@ -183,9 +126,8 @@ impl<B: IoBackend> Connection<B> {
                     (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
                     (Some(refused), _) => Err(refused.clone()),
                     (None, Ok(to)) => {
-                        self.traffic.received(self.shard(), to.1, &records);
-                        let prepared =
-                            self.prepare(version, to.1, needs_keys, &mut records).await.map(|()| to);
+                        self.traffic.received(self.shard(), to.1, records);
+                        let prepared = self.prepare(version, to.1, needs_keys, records).await.map(|()| to);
                         prepared.inspect_err(|_| self.traffic.sent(self.shard(), to.1, Traffic::ERROR))
                     }
                     (None, refused) => refused,
@@ -199,43 +141,25 @@ impl<B: IoBackend> Connection<B> {
                     }
                     Ok((shard, raft_group)) => {
                         let client = || (self.client_id.borrow().clone(), self.transport.peer_addr());
-                        self.shard().warn_of_future_timestamp(raft_group, &records, client);
-                        let append = appends.entry(shard).or_default();
-                        append.batches.push((raft_group, records));
-                        append.indexes.push((at, parts.len(), raft_group));
+                        self.shard().warn_of_future_timestamp(raft_group, records, client);
+                        routes.push(Route { shard, raft_group, topic: at, partition: parts.len() });
                         ProducePartitionResult { number, ..refusal(codes::NONE, String::new()) }
                     }
                 });
             }
-            response.push((requested.topic, parts));
         }
-        (response, appends)
+        routes.sort_by_key(|route| route.shard);
     }
 
     /// Rejects the batches whose right was revoked while the request waited for validation or memory.
-    fn drop_revoked_batches(
-        &self,
-        response: &mut ProduceResults,
-        appends: &mut BTreeMap<ShardId, ShardAppend>,
-    ) -> Result<()> {
+    fn drop_revoked_batches(&self, state: &mut ProduceState) -> Result<()> {
         self.access.check_session()?;
-        appends.retain(|_, append| {
-            let (batches, indexes) =
-                (std::mem::take(&mut append.batches), std::mem::take(&mut append.indexes));
-            for (batch, index) in batches.into_iter().zip(indexes) {
-                let (topic, parts) = &mut response[index.0];
-                match self.authorized_topic(Api::Produce, topic) {
-                    Ok(_) => {
-                        append.batches.push(batch);
-                        append.indexes.push(index);
-                    }
-                    Err(code) => {
-                        parts[index.1] =
-                            ProducePartitionResult { number: parts[index.1].number, ..unavailable(code) };
-                    }
-                }
-            }
-            !append.batches.is_empty()
+        state.routes.retain(|route| {
+            let (topic, parts) = &mut state.results[route.topic];
+            let Err(code) = self.authorized_topic(Api::Produce, topic) else { return true };
+            let part = &mut parts[route.partition];
+            *part = ProducePartitionResult { number: part.number, ..unavailable(code) };
+            false
         });
         Ok(())
     }
@@ -256,7 +180,11 @@ impl<B: IoBackend> Connection<B> {
             );
             return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
         }
+        let is_left_to_leader = batch.compression() == Compression::None && !needs_keys;
         flumen_model::batch::assign(records, Offset(0), 0);
+        if is_left_to_leader {
+            return Ok(());
+        }
         let refuse = |error: Error| {
             self.metrics().error_sent(&error);
             produced(0, Err(error))

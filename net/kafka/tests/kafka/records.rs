@@ -68,7 +68,13 @@ fn a_produce_response_decodes_in_every_version() {
             leader: None,
         };
         let moved = ProducePartitionResult { leader: Some(LEADER), ..part.clone() };
-        let response = encode_reply(header, &[(named(version), vec![moved, part])], &[ENDPOINT], 250);
+        let response = encode_reply(
+            header,
+            &[(named(version), vec![moved, part])],
+            &[ENDPOINT],
+            250,
+            &mut BytesMut::new(),
+        );
         let mut response = without_header(header, response);
         let read = ProduceResponse::decode(&mut response, version).unwrap();
         assert!(response.is_empty(), "{version}");

@@ -1,15 +1,14 @@
 //! The part of Produce that concerns transactions. The connection waits for the coordinator, which keeps the
 //! producer's batches in order and delays no other connection's.
 
-use super::{ShardAppend, produced, refusal};
+use super::{ProduceState, produced, refusal};
 use crate::connection::Connection;
 use flumen_io::IoBackend;
 use flumen_kafka::produce::{ProducePartitionResult, ProduceRequest};
 use flumen_kafka::{Api, codes};
+use flumen_model::Code;
 use flumen_model::node::transactions::ProducerEpoch;
-use flumen_model::{Code, ShardId};
 use flumen_rpc::transactions::{AddToTransaction, JoinTransaction};
-use std::collections::BTreeMap;
 
 /// The version from which clients know `TRANSACTION_ABORTABLE`.
 const ABORTABLE_FROM: i16 = 11;
@@ -50,10 +49,11 @@ impl<B: IoBackend> Connection<B> {
         version: i16,
         id: &str,
         producer: ProducerEpoch,
-        appends: &mut BTreeMap<ShardId, ShardAppend>,
+        state: &mut ProduceState,
     ) {
-        let joins = appends.iter().map(|(shard, append)| {
-            let partitions = append.batches.iter().map(|(raft_group, _)| *raft_group).collect();
+        let shards = state.routes.chunk_by(|a, b| a.shard == b.shard);
+        let joins = shards.clone().map(|routes| {
+            let partitions = routes.iter().map(|route| route.raft_group).collect();
             let request = AddToTransaction {
                 id: Some(id.to_owned()),
                 producer,
@@ -61,17 +61,20 @@ impl<B: IoBackend> Connection<B> {
                 verify_only: version < ADDS_PARTITIONS_FROM,
             };
             // A task of its own, because a call to this core's shard starts only when it is polled.
-            self.server.backend().spawn(self.router().call(*shard, JoinTransaction(request)))
+            self.server.backend().spawn(self.router().call(routes[0].shard, JoinTransaction(request)))
         });
-        for (join, append) in joins.collect::<Vec<_>>().into_iter().zip(appends.values_mut()) {
-            append.unconfirmed = join.await.err().map(|error| {
-                Box::new(match error.code {
-                    Code::InvalidTransactionState if version >= ABORTABLE_FROM => {
-                        refusal(codes::TRANSACTION_ABORTABLE, error.message)
-                    }
-                    _ => produced(0, Err(error)),
-                })
-            });
+        for (join, routes) in joins.collect::<Vec<_>>().into_iter().zip(shards) {
+            let Err(error) = join.await else { continue };
+            let cause = match error.code {
+                Code::InvalidTransactionState if version >= ABORTABLE_FROM => {
+                    refusal(codes::TRANSACTION_ABORTABLE, error.message)
+                }
+                _ => produced(0, Err(error)),
+            };
+            for route in routes {
+                let part = &mut state.results[route.topic].1[route.partition];
+                *part = ProducePartitionResult { number: part.number, ..cause.clone() };
+            }
         }
     }
 }

@@ -1,0 +1,196 @@
+//! A Produce request that waits for its acks. The shards of this core report to it directly, as they do to a native
+//! connection, and the last result completes the response.
+
+use super::{ProduceState, Route, produced};
+use crate::budget::Reservation;
+use crate::connection::Connection;
+use bytes::BytesMut;
+use flumen_engine::activity::Traffic;
+use flumen_engine::metrics::Stage;
+use flumen_engine::{AckSink, Acks, Appended};
+use flumen_io::{IoBackend, Mono};
+use flumen_kafka::produce::encode_reply;
+use flumen_kafka::{Header, codes};
+use flumen_model::{RaftGroupId, Result, ShardId};
+use flumen_rpc::{Append, Proposal, ProposalSink};
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+
+pub(super) struct PendingProduce<B: IoBackend> {
+    connection: Rc<Connection<B>>,
+    header: Header,
+    throttle_ms: i32,
+    acks: Acks,
+    /// `None` with `acks=0`.
+    response_slot: Option<u64>,
+    /// The slot of a batch is the index of its route.
+    state: RefCell<ProduceState>,
+    /// The missing results, and one more until all batches are submitted.
+    missing: Cell<usize>,
+    received: Mono,
+    accepted: Cell<Mono>,
+    durable: Cell<Mono>,
+    _memory: Reservation,
+}
+
+impl<B: IoBackend> PendingProduce<B> {
+    /// Sends the routed batches to their shards. Their order is fixed when this returns.
+    pub(super) fn submit(
+        connection: &Rc<Connection<B>>,
+        (header, throttle_ms): (Header, i32),
+        acks: Acks,
+        received: Mono,
+        state: ProduceState,
+        memory: Reservation,
+    ) {
+        if acks == Acks::None {
+            connection.transport.start_one_way_request();
+        }
+        let this = Rc::new(PendingProduce {
+            connection: connection.clone(),
+            header,
+            throttle_ms,
+            acks,
+            response_slot: (acks != Acks::None).then(|| connection.reserve_response()),
+            missing: Cell::new(state.routes.len() + 1),
+            state: RefCell::new(state),
+            received,
+            accepted: Cell::new(received),
+            durable: Cell::new(received),
+            _memory: memory,
+        });
+        // Other cores get their batches first, so that they work while this one validates its own.
+        let is_local = |shard| connection.router().core_of(shard) == connection.router().core();
+        this.shards()
+            .filter(|(shard, _)| !is_local(*shard))
+            .for_each(|(shard, slots)| this.call(shard, slots));
+        this.shards()
+            .filter(|(shard, _)| is_local(*shard))
+            .for_each(|(shard, slots)| this.propose(shard, slots));
+        // The refused batches would pin the receive buffer.
+        this.state.borrow_mut().topics.iter_mut().for_each(|topic| topic.partitions.clear());
+        this.count_down();
+    }
+
+    /// The slots of each shard.
+    fn shards(&self) -> impl Iterator<Item = (ShardId, Range<usize>)> {
+        let mut end = 0;
+        std::iter::from_fn(move || {
+            let (state, start) = (self.state.borrow(), end);
+            let routes = state.routes[start..].chunk_by(|a, b| a.shard == b.shard).next()?;
+            end += routes.len();
+            Some((routes[0].shard, start..end))
+        })
+    }
+
+    fn take_batch(&self, slot: usize) -> (RaftGroupId, BytesMut) {
+        let state = &mut *self.state.borrow_mut();
+        let Route { raft_group, topic, partition, .. } = state.routes[slot];
+        (raft_group, std::mem::take(&mut state.topics[topic].partitions[partition].records))
+    }
+
+    fn propose(self: &Rc<Self>, shard: ShardId, slots: Range<usize>) {
+        let (handler, acks, received) = (self.connection.router().handler(shard), self.acks, self.received);
+        for ((raft_group, batch), slot) in slots.map(|slot| (self.take_batch(slot), slot as u64)) {
+            match &handler {
+                Ok(handler) => {
+                    handler.propose(Proposal { raft_group, batch, acks, received, sink: self.clone(), slot })
+                }
+                Err(error) => self.appended(slot, Err(error.clone())),
+            }
+        }
+    }
+
+    fn call(self: &Rc<Self>, shard: ShardId, slots: Range<usize>) {
+        let (this, router) = (self.clone(), self.connection.router());
+        let batches = slots.clone().map(|slot| self.take_batch(slot)).collect();
+        let done = router.call(shard, Append { batches, acks: self.acks, received: Some(self.received) });
+        drop(router.backend().spawn(async move {
+            match done.await {
+                Ok(done) => {
+                    this.accepted(done.accepted);
+                    slots
+                        .zip(done.results)
+                        .for_each(|(slot, result)| this.complete(slot, result, done.durable));
+                }
+                Err(error) => slots.for_each(|slot| this.appended(slot as u64, Err(error.clone()))),
+            }
+        }));
+    }
+
+    fn complete(&self, slot: usize, result: Result<Appended>, at: Mono) {
+        self.durable.update(|durable| durable.max(at));
+        {
+            let state = &mut *self.state.borrow_mut();
+            let Route { topic, partition, .. } = state.routes[slot];
+            let part = &mut state.results[topic].1[partition];
+            let result = result.inspect_err(|error| self.connection.metrics().error_sent(error));
+            if result.is_ok() || part.error == codes::NONE {
+                *part = produced(part.number, result);
+            }
+        }
+        self.count_down();
+    }
+
+    fn count_down(&self) {
+        if self.missing.replace(self.missing.get() - 1) > 1 {
+            return;
+        }
+        let (connection, mut state) = (&self.connection, self.state.take());
+        if state.results.iter().any(|(_, parts)| parts.iter().any(|part| part.error != codes::NONE)) {
+            return self.fail(state);
+        }
+        match self.response_slot {
+            Some(slot) => {
+                let response =
+                    encode_reply(self.header, &state.results, &[], self.throttle_ms, &mut state.encoded);
+                let (metrics, accepted, durable) =
+                    (connection.metrics(), self.accepted.get(), self.durable.get());
+                connection.respond_to_produce(slot, response, durable);
+                metrics.appended(connection.server.backend().recent().since(self.received));
+                metrics.stage_completed(Stage::Accept, accepted.since(self.received));
+                metrics.stage_completed(Stage::Commit, durable.since(accepted));
+            }
+            None => connection.transport.finish_one_way_request(),
+        }
+        let entries = state.topics.len() + state.routes.len();
+        connection.server.spare_produces.put(state, entries);
+    }
+
+    /// Ends a request of which some batches have failed.
+    #[cold]
+    fn fail(&self, ProduceState { mut results, routes, mut encoded, .. }: ProduceState) {
+        let (connection, brokers) = (&self.connection, self.connection.brokers());
+        for Route { raft_group, topic, partition, .. } in routes {
+            let part = &mut results[topic].1[partition];
+            if part.error != codes::NONE {
+                connection.traffic.sent(connection.shard(), raft_group, Traffic::ERROR);
+                part.leader = brokers.new_leader(raft_group, part.error);
+            }
+        }
+        let Some(slot) = self.response_slot else {
+            connection.transport.finish_one_way_request();
+            // Without a response, Kafka signals a failure by closing the connection.
+            return connection.close();
+        };
+        let endpoints =
+            brokers.endpoints(results.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader));
+        connection.respond(
+            slot,
+            vec![encode_reply(self.header, &results, &endpoints, self.throttle_ms, &mut encoded)],
+        );
+    }
+}
+
+impl<B: IoBackend> AckSink for PendingProduce<B> {
+    fn appended(&self, slot: u64, result: Result<Appended>) {
+        self.complete(slot as usize, result, self.connection.server.backend().recent());
+    }
+}
+
+impl<B: IoBackend> ProposalSink for PendingProduce<B> {
+    fn accepted(&self, now: Mono) {
+        self.accepted.update(|accepted| accepted.max(now));
+    }
+}
