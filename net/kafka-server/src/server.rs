@@ -10,6 +10,7 @@ use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
+use flumen_kafka::fetch::FetchTopic;
 use flumen_rpc::Router;
 use std::cell::Cell;
 use std::io;
@@ -27,6 +28,7 @@ pub struct Server<B: IoBackend> {
     send: Box<dyn Fn(usize, Arrival<B::Parts>)>,
     budgets: Budgets,
     pub(crate) spare_produces: Spares<ProduceState>,
+    pub(crate) spare_fetches: Spares<Vec<FetchTopic>>,
     last_session_id: Cell<i32>,
     connections: Connections<Connection<B>>,
 }
@@ -45,6 +47,7 @@ impl<B: IoBackend> Server<B> {
             send: Box::new(send),
             budgets,
             spare_produces: Spares::default(),
+            spare_fetches: Spares::default(),
             last_session_id: Cell::new(0),
             connections: Connections::default(),
         })

@@ -57,7 +57,7 @@ pub enum SessionMode {
 }
 
 /// One topic of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FetchTopic {
     /// The topic's name or id.
     pub topic: TopicRef,
@@ -84,6 +84,14 @@ impl FetchRequest {
     /// # Errors
     /// [`flumen_model::Code::InvalidRequest`] for a truncated request or too many partitions.
     pub fn read(header: Header, body: &[u8]) -> Result<FetchRequest> {
+        FetchRequest::read_over(header, body, Vec::new())
+    }
+
+    /// Like [`FetchRequest::read`], into the memory of an earlier request's topics.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_over(header: Header, body: &[u8], mut topics: Vec<FetchTopic>) -> Result<FetchRequest> {
         let version = header.version;
         let mut reader = Reader::new(body, header.api.is_flexible(version));
         if version <= 14 {
@@ -92,9 +100,8 @@ impl FetchRequest {
         let (wait_ms, bytes_min, bytes_max) = (reader.i32()?, reader.i32()?, reader.i32()?);
         let isolation = isolation_of(reader.i8()?);
         let session = if version >= 7 { SessionMode::read(&mut reader)? } else { SessionMode::Sessionless };
-        let topics = (0..reader.count(1)?.unwrap_or(0))
-            .map(|_| FetchTopic::read(&mut reader, version))
-            .collect::<Result<_>>()?;
+        topics.resize_with(reader.count(1)?.unwrap_or(0), FetchTopic::default);
+        topics.iter_mut().try_for_each(|topic| topic.read_over(&mut reader, version))?;
         let name = |reader: &mut Reader<'_>| TopicRef::read(reader, version >= IDS_FROM);
         let forgotten = if version >= 7 { read_forgotten(&mut reader, name)? } else { Vec::new() };
         if version >= 11 {
@@ -132,13 +139,13 @@ impl SessionMode {
 }
 
 impl FetchTopic {
-    fn read(reader: &mut Reader<'_>, version: i16) -> Result<FetchTopic> {
-        let topic = TopicRef::read(reader, version >= IDS_FROM)?;
-        let partitions = (0..reader.count(16)?.unwrap_or(0))
-            .map(|_| FetchPartition::read(reader, version))
-            .collect::<Result<_>>()?;
-        reader.skip_tags()?;
-        Ok(FetchTopic { topic, partitions })
+    fn read_over(&mut self, reader: &mut Reader<'_>, version: i16) -> Result<()> {
+        self.topic.read_over(reader, version >= IDS_FROM)?;
+        self.partitions.clear();
+        for _ in 0..reader.count(16)?.unwrap_or(0) {
+            self.partitions.push(FetchPartition::read(reader, version)?);
+        }
+        reader.skip_tags()
     }
 }
 

@@ -96,19 +96,22 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: Fetch,
     ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> + 'static {
-        let waiter = Rc::new(FetchWaiter::default());
+        // A fetch that completed at once has left its waiter unused.
+        let waiter = self.spare_waiter.take().unwrap_or_default();
         let fetch_id = request.fetch_id;
         self.fetches.borrow_mut().insert(fetch_id, waiter.clone());
         if request.is_multi_shard && fetch_id.node == self.shard.node() {
             self.watches.begin(fetch_id);
         }
         async move {
-            let all: Vec<usize> = (0..request.parts.len()).collect();
+            let all = 0..request.parts.len();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
             let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0 };
-            self.read_parts(&mut state, &all).await;
+            self.read_parts(&mut state, all).await;
             if !state.request.wait.is_zero() && !state.is_enough() && !waiter.must_complete.get() {
-                self.wait_for_more(&mut state, &waiter).await;
+                Box::pin(self.wait_for_more(&mut state, &waiter)).await;
+            } else if !waiter.must_complete.get() {
+                self.spare_waiter.set(Some(waiter));
             }
             self.fetches.borrow_mut().remove(&fetch_id);
             Ok(state.parts)
@@ -130,8 +133,10 @@ impl<B: IoBackend> ShardService<B> {
         let backend = self.shard.backend();
         let began = backend.now();
         loop {
-            let parts = Vec::from_iter(waiter.advanced.take());
-            self.read_parts(state, &parts).await;
+            let parts = waiter.advanced.take();
+            // Clear the old results first, so that they do not count against the size limit.
+            parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
+            self.read_parts(state, parts).await;
             let left = fetch_deadline(began, state.wait()).since(backend.now());
             if state.is_enough()
                 || waiter.must_complete.get()
@@ -155,15 +160,11 @@ impl<B: IoBackend> ShardService<B> {
         ready(Ok(()))
     }
 
-    async fn read_parts(&self, state: &mut FetchState, parts: &[usize]) {
-        // Clear the old results first, so that they do not count against the size limit.
-        parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
-        for chunk in parts.chunks(YIELD_EVERY_PARTS) {
-            for &part in chunk {
-                let now = self.read_part(state, state.request.parts[part]).await;
-                state.replace(part, now);
-            }
-            if chunk.len() == YIELD_EVERY_PARTS {
+    async fn read_parts(&self, state: &mut FetchState, parts: impl IntoIterator<Item = usize>) {
+        for (count, part) in (1..).zip(parts) {
+            let now = self.read_part(state, state.request.parts[part]).await;
+            state.replace(part, now);
+            if count % YIELD_EVERY_PARTS == 0 {
                 self.shard.backend().yield_now().await;
             }
         }
@@ -237,11 +238,23 @@ impl<B: IoBackend> ShardService<B> {
         if partition.read_tail(part.offset, part.bytes_max, &mut records)? != TailRead::OnDisk {
             return Ok(records);
         }
+        // Boxed, or its state would be moved with every fetch.
+        Box::pin(self.read_from_disk(partition, part, usual, is_first, capacity)).await
+    }
+
+    async fn read_from_disk(
+        &self,
+        partition: &Rc<Partition<B>>,
+        part: FetchPart,
+        usual: usize,
+        is_first: bool,
+        capacity: usize,
+    ) -> Result<Vec<Bytes>> {
         if part.bytes_max < usual && !is_first {
             // The remaining budget is too small to justify a disk read. This partition comes first in the
             // next fetch.
             self.read_ahead.start(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
-            return Ok(records);
+            return Ok(Vec::new());
         }
         let replacements = partition.segment_replacements();
         let records = match self.read_ahead.take(&part, replacements) {

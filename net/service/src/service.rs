@@ -12,7 +12,7 @@ use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{Code, RaftGroupId, Result};
 use flumen_rpc::{FetchId, Router, shutting_down};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
@@ -24,6 +24,7 @@ pub struct ShardService<B: IoBackend> {
     pub(crate) appender: Rc<Appender<B>>,
     /// Long-polling fetches and acquire requests.
     pub(crate) fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
+    pub(crate) spare_waiter: Cell<Option<Rc<FetchWaiter>>>,
     pub(crate) watches: Watches<B>,
     pub(crate) read_ahead: ReadAhead,
     /// Handles the requests for the controller; shard 0 only.
@@ -46,6 +47,7 @@ impl<B: IoBackend> ShardService<B> {
             shard,
             router: Rc::downgrade(router),
             fetches: RefCell::default(),
+            spare_waiter: Cell::new(None),
             watches: Watches::new(),
             read_ahead: ReadAhead::default(),
             controller,

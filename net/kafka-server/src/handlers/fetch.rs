@@ -15,6 +15,7 @@ use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Offset, Result, ShardId};
 use flumen_rpc::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT, WatchedFetches};
+use smallvec::{SmallVec, smallvec};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -25,8 +26,8 @@ pub(super) const WAIT_MS_MAX: i32 = 60_000;
 /// The response size limit while the core holds too many responses that clients have not read.
 const CONGESTED_BYTES_MAX: usize = 64 * 1024;
 
-/// The partitions to read on each shard, with their indexes in the request.
-type ShardFetches = BTreeMap<ShardId, Vec<(usize, FetchPart)>>;
+/// A partition to read, with its shard and its index in the request.
+type Route = (ShardId, usize, FetchPart);
 
 /// A fetch request after its session has been applied.
 struct FetchPlan {
@@ -43,7 +44,8 @@ impl<B: IoBackend> Connection<B> {
     /// # Errors
     /// The request is malformed, or the client's login ended during the wait.
     pub(crate) async fn fetch(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
-        let plan = match self.enter_session(header.version, FetchRequest::read(header, body)?) {
+        let request = FetchRequest::read_over(header, body, self.server.spare_fetches.take())?;
+        let plan = match self.enter_session(header.version, request) {
             Ok(plan) => plan,
             Err(code) => return Ok(FetchReply::new(header, code, 0, 0, 0).finish(&[])),
         };
@@ -55,22 +57,23 @@ impl<B: IoBackend> Connection<B> {
         }
         let (topics, rights) = (&plan.request.topics, self.access.version());
         let count = topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut fetched = vec![PartitionResponse::default(); count];
-        let shard_fetches = self.group_by_shard(&plan, &mut fetched);
-        let owners: Vec<ShardId> = shard_fetches.keys().copied().collect();
-        self.fetch_from_shards(&plan, shard_fetches, &mut fetched).await;
+        let mut fetched: SmallVec<[_; 1]> = smallvec![PartitionResponse::default(); count];
+        let routes = self.group_by_shard(&plan, &mut fetched);
+        self.fetch_from_shards(&plan, &routes, &mut fetched).await;
         if self.access.version() != rights {
             self.access.check_session()?;
             self.drop_revoked_records(topics, &mut fetched);
         }
         let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
         self.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
-        self.record_owners(owners, bytes);
+        self.record_owners(routes.iter().map(|(shard, ..)| *shard), bytes);
         if let Some((session, _)) = &mut *self.session.borrow_mut() {
             session.record_response(topics, &mut fetched);
         }
         let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
-        let reply = reply(header, &plan, fetched, self.charge(QuotaKind::Fetch, bytes));
+        let reply = reply(header, &plan, &mut fetched, self.charge(QuotaKind::Fetch, bytes));
+        let entries = topics.iter().map(|topic| 1 + topic.partitions.capacity()).sum();
+        self.server.spare_fetches.put(plan.request.topics, entries);
         Ok(match leaders.is_empty() {
             true => reply.finish(&[]),
             false => reply.finish(&self.brokers().endpoints(leaders)),
@@ -109,8 +112,8 @@ impl<B: IoBackend> Connection<B> {
 
     /// Groups the partitions by shard, in fetch order. Errors that are already known are written to
     /// `fetched`.
-    fn group_by_shard(&self, plan: &FetchPlan, fetched: &mut [PartitionResponse]) -> ShardFetches {
-        let mut shard_fetches = ShardFetches::new();
+    fn group_by_shard(&self, plan: &FetchPlan, fetched: &mut [PartitionResponse]) -> SmallVec<[Route; 1]> {
+        let mut routes = SmallVec::<[Route; 1]>::with_capacity(fetched.len());
         let mut indexes = 0..;
         for requested in &plan.request.topics {
             let topic = self.authorized_topic(Api::Fetch, &requested.topic);
@@ -128,27 +131,20 @@ impl<B: IoBackend> Connection<B> {
                             offset: Offset(offset),
                             bytes_max: usize::try_from(part.bytes_max).unwrap_or(0),
                         };
-                        shard_fetches.entry(shard).or_default().push((index, part));
+                        routes.push((shard, index, part));
                     }
                 }
             }
         }
-        shard_fetches
-            .values_mut()
-            .for_each(|shard_fetch| shard_fetch.sort_by_key(|(index, _)| plan.fetch_order.get(*index)));
-        shard_fetches
+        routes.sort_by_key(|(shard, index, _)| (*shard, plan.fetch_order.get(*index)));
+        routes
     }
 
-    async fn fetch_from_shards(
-        &self,
-        plan: &FetchPlan,
-        shard_fetches: ShardFetches,
-        fetched: &mut [PartitionResponse],
-    ) {
+    async fn fetch_from_shards(&self, plan: &FetchPlan, routes: &[Route], fetched: &mut [PartitionResponse]) {
         let FetchPlan { request, fetch_order, .. } = plan;
         let was_refused = self.last_fetch_failed.get();
         let wait = Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64);
-        if shard_fetches.is_empty() && was_refused {
+        if routes.is_empty() && was_refused {
             return self.server.backend().sleep(wait.min(REFUSED_WAIT)).await;
         }
         // As in Kafka, unknown partitions do not end the wait. An invalid offset or a wrong node does, so
@@ -171,21 +167,18 @@ impl<B: IoBackend> Connection<B> {
             was_refused,
             isolation: request.isolation,
         };
-        let (mut indexes, mut plan) =
-            (Vec::with_capacity(shard_fetches.len()), Vec::with_capacity(shard_fetches.len()));
-        for (shard, shard_fetch) in shard_fetches {
-            let (of_shard, parts): (Vec<_>, Vec<_>) =
-                shard_fetch.into_iter().map(|(index, part)| ((index, part.raft_group), part)).unzip();
-            indexes.push(of_shard);
-            plan.push((shard, parts));
-        }
-        let found = match &mut plan[..] {
-            [] => Vec::new(),
-            [(shard, parts)] => vec![self.router().fetch_from(*shard, bounds, std::mem::take(parts)).await],
-            _ => self.fetch_watched(bounds, plan).await,
+        let mut shards = routes
+            .chunk_by(|a, b| a.0 == b.0)
+            .map(|routes| (routes[0].0, routes.iter().map(|(.., part)| *part).collect()));
+        let is_multi_shard = routes.iter().any(|(shard, ..)| *shard != routes[0].0);
+        let found = if is_multi_shard {
+            Box::pin(self.fetch_watched(bounds, shards.collect())).await.into_iter().flatten().collect()
+        } else {
+            let Some((shard, parts)) = shards.next() else { return };
+            self.router().fetch_from(shard, bounds, parts).await
         };
         let brokers = OnceCell::new();
-        for ((index, raft_group), part) in indexes.iter().flatten().zip(found.into_iter().flatten()) {
+        for ((_, index, FetchPart { raft_group, .. }), part) in routes.iter().zip(found) {
             let mut response = self.partition_response(part);
             if response.error != codes::NONE {
                 self.traffic.sent(self.shard(), *raft_group, Traffic::ERROR);
@@ -194,11 +187,11 @@ impl<B: IoBackend> Connection<B> {
             }
             fetched[*index] = response;
         }
-        if indexes.len() > 1 {
+        if is_multi_shard {
             fit(fetched, fetch_order, bytes_max);
         }
-        for (index, raft_group) in
-            indexes.iter().flatten().filter(|(index, _)| !fetched[*index].records.is_empty())
+        for (_, index, FetchPart { raft_group, .. }) in
+            routes.iter().filter(|(_, index, _)| !fetched[*index].records.is_empty())
         {
             self.traffic.sent(self.shard(), *raft_group, Traffic::fetched(&fetched[*index].records));
         }
@@ -256,6 +249,9 @@ impl<B: IoBackend> Connection<B> {
 
 /// Keeps only the last entry of a partition that a request names more than once, as Kafka does.
 fn drop_repeats(topics: &mut [FetchTopic]) {
+    if matches!(topics, [only] if only.partitions.is_sorted_by(|a, b| a.number < b.number)) {
+        return;
+    }
     let mut seen: BTreeMap<&TopicRef, BTreeSet<i32>> = BTreeMap::new();
     for FetchTopic { topic, partitions } in topics.iter_mut().rev() {
         let numbers = seen.entry(topic).or_default();
@@ -284,17 +280,25 @@ fn fit(fetched: &mut [PartitionResponse], fetch_order: &[u64], bytes_max: usize)
     }
 }
 
-fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>, throttle_ms: i32) -> FetchReply {
-    let mut fetched = fetched.into_iter();
-    let changed = plan.request.topics.iter().map(|requested| {
-        let parts = requested.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_unchanged);
-        (&requested.topic, parts.collect::<Vec<_>>())
-    });
-    let changed: Vec<_> = changed.filter(|(_, parts)| !parts.is_empty()).collect();
+fn reply(
+    header: Header,
+    plan: &FetchPlan,
+    mut fetched: &mut [PartitionResponse],
+    throttle_ms: i32,
+) -> FetchReply {
+    let mut changed = SmallVec::<[_; 4]>::new();
+    for requested in &plan.request.topics {
+        let parts = fetched.split_off_mut(..requested.partitions.len()).expect("each partition has a result");
+        if let count @ 1.. = parts.iter().filter(|part| !part.is_unchanged).count() {
+            changed.push((requested, parts, count));
+        }
+    }
     let mut reply = FetchReply::new(header, codes::NONE, plan.session, changed.len(), throttle_ms);
-    for (topic, parts) in changed {
-        reply.topic(topic, parts.len());
-        for (requested, part) in parts {
+    for (FetchTopic { topic, partitions }, parts, count) in &mut changed {
+        reply.topic(topic, *count);
+        for (requested, part) in
+            partitions.iter().zip(parts.iter_mut()).filter(|(_, part)| !part.is_unchanged)
+        {
             let offset = |offset: Offset| if part.error == codes::NONE { signed(offset.0) } else { -1 };
             let head = FetchPartitionResult {
                 number: requested.number,
@@ -304,7 +308,7 @@ fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>, thro
                 log_start: offset(part.log_start),
                 leader: part.leader,
             };
-            reply.partition(head, &part.aborted, part.records);
+            reply.partition(head, &part.aborted, std::mem::take(&mut part.records));
         }
         reply.end_topic();
     }
