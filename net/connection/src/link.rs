@@ -52,7 +52,8 @@ impl<B: IoBackend> Link<B> {
         self.tls.as_ref()?.subject.as_deref()
     }
 
-    /// A value that only the two ends of this TLS session know (RFC 9266). `None` on a plain link.
+    /// A value that only the two ends of this TLS session know (RFC 9266). `None` on a plain link, and
+    /// random on one from a [`crate::TlsAcceptor`].
     pub fn channel_binding(&self) -> Option<[u8; 32]> {
         self.tls.as_ref().map(|tls| tls.channel_binding())
     }

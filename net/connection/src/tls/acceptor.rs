@@ -92,7 +92,8 @@ impl<B: IoBackend> TlsAcceptor<B> {
                 }
                 failure
             })?;
-        if let Some(certificate) = session.connection.peer_certificates().and_then(<[_]>::first).cloned() {
+        if let Some(certificate) = session.engine.state().peer_certificates().and_then(<[_]>::first).cloned()
+        {
             // A certificate without a subject identifies no principal, and its client can still log in with SASL.
             session.subject = handshake.compute(move || subject_of(&certificate).ok()).await;
         }

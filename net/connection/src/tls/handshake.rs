@@ -1,7 +1,9 @@
 //! Both sides of the TLS handshake. The core only moves bytes, and all cryptography runs on the compute thread. The
 //! callers apply the timeout.
 
+use super::buffered::buffered;
 use super::session::TlsSession;
+use super::unbuffered::Unbuffered;
 use crate::close::send_and_linger;
 use crate::link::Link;
 use bytes::{Bytes, BytesMut};
@@ -9,6 +11,7 @@ use flumen_io::local::Semaphore;
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, Result};
 use flumen_tls::rustls::pki_types::ServerName;
+use flumen_tls::rustls::server::UnbufferedServerConnection;
 use flumen_tls::rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use flumen_tls::{Side, explain};
 use std::sync::Arc;
@@ -37,7 +40,7 @@ pub async fn read_first_bytes(socket: &impl Stream) -> Option<BytesMut> {
     matches!(read, Ok(Read::Bytes(_))).then_some(received)
 }
 
-/// Runs the server's side of a handshake that starts with `first_bytes`.
+/// Runs the server's side of another node's handshake, which starts with `first_bytes`.
 ///
 /// # Errors
 /// [`Code::Tls`] if either end rejects the other, and [`Code::Closed`] if the connection ends.
@@ -48,7 +51,8 @@ pub async fn accept_tls<B: IoBackend>(
     first_bytes: BytesMut,
 ) -> Result<Link<B>> {
     let handshake = Handshake { backend, socket: &socket, steps: None };
-    match handshake.accept(config, first_bytes).await {
+    let connection = ServerConnection::new(config).map_err(|error| explain(&error, Side::Server))?;
+    match handshake.run(TlsSession::new(buffered(connection), first_bytes)).await {
         Ok(session) => Ok(Link::encrypted(backend, socket, session)),
         Err(failure) => Err(failure.send_alert(backend, &socket).await),
     }
@@ -65,8 +69,10 @@ pub async fn connect_tls<B: IoBackend>(
 ) -> Result<Link<B>> {
     let name = ServerName::from(socket.peer_addr().ip());
     let connection = backend.compute(move || ClientConnection::new(config, name)).await;
-    let session =
-        TlsSession::new(connection.map_err(|error| explain(&error, Side::Client))?, BytesMut::new());
+    let session = TlsSession::new(
+        buffered(connection.map_err(|error| explain(&error, Side::Client))?),
+        BytesMut::new(),
+    );
     let handshake = Handshake { backend, socket: &socket, steps: None };
     match handshake.run(session).await {
         Ok(session) => Ok(Link::encrypted(backend, socket, session)),
@@ -109,18 +115,19 @@ type Outcome = std::result::Result<Box<TlsSession>, Failure>;
 
 impl<B: IoBackend, S: Stream> Handshake<'_, B, S> {
     pub(super) async fn accept(&self, config: Arc<ServerConfig>, first_bytes: BytesMut) -> Outcome {
-        let connection = ServerConnection::new(config).map_err(|error| explain(&error, Side::Server))?;
-        self.run(TlsSession::new(connection, first_bytes)).await
+        let connection =
+            UnbufferedServerConnection::new(config).map_err(|error| explain(&error, Side::Server))?;
+        self.run(TlsSession::new(Unbuffered::new(connection), first_bytes)).await
     }
 
     async fn run(&self, mut session: Box<TlsSession>) -> Outcome {
         let mut received = session.ciphertext.len();
         loop {
-            let output = session.take_output(0);
+            let output = session.engine.take_output();
             if !output.is_empty() && self.socket.write(vec![output]).await.0.is_err() {
                 return Err(closed().into());
             }
-            if !session.connection.is_handshaking() {
+            if !session.engine.state().is_handshaking() {
                 return Ok(session);
             }
             while session.next_record_bytes().is_none() {
@@ -129,7 +136,7 @@ impl<B: IoBackend, S: Stream> Handshake<'_, B, S> {
             let result;
             (result, session) = self.compute(move || (session.advance_handshake(), session)).await;
             if let Err(error) = result {
-                return Err(Failure { error, alert: session.take_output(0) });
+                return Err(Failure { error, alert: session.engine.take_output() });
             }
         }
     }

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 /// The bytes that are encrypted or decrypted before other tasks get a turn: about 100 µs of work.
 const BYTES_PER_YIELD: usize = 256 * 1024;
-/// The range of the size of a read from the socket, which follows the size of the caller's buffer.
-const RECEIVE_BYTES_MIN: usize = 4 * 1024;
+/// The range of the size of a read from the socket, which follows the size of the caller's buffer. A whole record fits.
+const RECEIVE_BYTES_MIN: usize = 17 * 1024;
 const RECEIVE_BYTES_MAX: usize = BYTES_PER_YIELD;
 /// How long close_notify waits for space in the socket's buffer.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,10 +44,9 @@ impl<B: IoBackend> TlsStream<B> {
     }
 
     pub(crate) fn channel_binding(&self) -> [u8; 32] {
-        let session = self.session.borrow();
-        let binding = session.connection.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None);
-        // A session fails only in a read, and its peer cannot know this value.
-        binding.unwrap_or_else(|_| flumen_tls::random_bytes())
+        let binding = self.session.borrow().engine.channel_binding();
+        // Without one, the peer cannot know this value.
+        binding.unwrap_or_else(flumen_tls::random_bytes)
     }
 
     /// See [`Stream::read`].
@@ -119,7 +118,7 @@ impl<B: IoBackend> TlsStream<B> {
                 since_yield = 0;
                 self.backend.yield_now().await;
             }
-            let records = self.session.borrow_mut().encrypt(&mut slices)?;
+            let records = self.session.borrow_mut().engine.encrypt(&mut slices)?;
             since_yield += records.len();
             self.send(socket, records).await?;
         }
@@ -128,8 +127,8 @@ impl<B: IoBackend> TlsStream<B> {
 
     /// Sends close_notify, or the alert of a failed session.
     pub(crate) async fn finish(&self, socket: &B::Stream) {
-        self.session.borrow_mut().connection.send_close_notify();
-        let records = self.session.borrow_mut().take_output(0);
+        self.session.borrow_mut().engine.close();
+        let records = self.session.borrow_mut().engine.take_output();
         let _ = timeout(&self.backend, FINISH_TIMEOUT, self.send(socket, records)).await;
     }
 

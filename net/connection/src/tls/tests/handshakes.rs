@@ -155,3 +155,33 @@ fn the_limits_count_an_ipv6_network_as_one_address_and_all_addresses_together() 
         assert_eq!(limit.addresses(), 0);
     });
 }
+
+#[test]
+fn a_client_hello_that_is_changed_or_followed_by_an_alert_ends_with_its_connection() {
+    const CLOSE_NOTIFY: [u8; 7] = [0x15, 3, 3, 0, 2, 1, 0];
+    run(0..8, async |backend, certificates| {
+        let acceptor = Rc::new(certificates.acceptor(&backend));
+        let below = |end: usize| backend.entropy() as usize % end;
+        for case in 0..200 {
+            let mut config = ClientConfig::clone(&certificates.client(None));
+            let record_bytes = 32 + below(300);
+            config.max_fragment_size = Some(record_bytes);
+            let connection =
+                flumen_tls::rustls::ClientConnection::new(config.into(), HOSTS[0].try_into().unwrap());
+            let (mut connection, mut hello) = (connection.unwrap(), Vec::new());
+            while connection.write_tls(&mut hello).unwrap() > 0 {}
+            let at = 2 + below(hello.len() - 2);
+            let boundary = at.next_multiple_of(record_bytes).min(hello.len());
+            match case % 4 {
+                0 => drop(hello.splice(boundary..boundary, CLOSE_NOTIFY)),
+                1 => hello.extend_from_within(..at),
+                _ => hello[at] = below(256) as u8,
+            }
+            let (client, server) = sockets(&backend, 0).await;
+            let served = serve(&backend, &acceptor, server);
+            send(&client, hello).await;
+            client.shutdown(std::net::Shutdown::Write).unwrap();
+            assert_eq!(timeout(&backend, TIMEOUT / 2, served).await.ok(), Some(false), "case {case}");
+        }
+    });
+}

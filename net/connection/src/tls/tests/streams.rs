@@ -8,7 +8,7 @@ use std::net::Shutdown;
 
 /// The records of a write, which the test sends by itself.
 fn encrypt(link: &MemLink, plaintext: Bytes) -> Bytes {
-    link.tls_parts().1.session.borrow_mut().encrypt(&mut &mut [plaintext][..]).unwrap()
+    link.tls_parts().1.session.borrow_mut().engine.encrypt(&mut &mut [plaintext][..]).unwrap()
 }
 
 #[test]
@@ -92,7 +92,35 @@ fn a_link_migrates_in_the_middle_of_a_record_with_its_unread_bytes_and_its_subje
         received.extend(join2(send(client.tls_parts().0, records), rest).await.1.0);
         assert!(received == sent);
         assert_eq!((server.certificate_subject(), client.certificate_subject()), (Some("CN=app"), None));
+    });
+}
+
+#[test]
+fn both_ends_of_a_link_between_nodes_have_the_same_channel_binding() {
+    run(0..2, async |backend, certificates| {
+        let (client, server) = sockets(&backend, 0).await;
+        let accept = async {
+            let first_bytes = read_first_bytes(&server).await.unwrap();
+            crate::accept_tls(&backend, server, certificates.node.server_config(), first_bytes).await
+        };
+        let (client, server) = join2(connect_tls(&backend, client, certificates.client(None)), accept).await;
+        let (client, server) = (client.unwrap(), server.unwrap());
         assert!(server.channel_binding().is_some_and(|binding| Some(binding) == client.channel_binding()));
+    });
+}
+
+#[test]
+fn handshake_messages_and_data_may_span_many_small_records() {
+    run(0..4, async |backend, certificates| {
+        let mut config = ClientConfig::clone(&certificates.client(Some(&certificates)));
+        config.max_fragment_size = Some(32 + backend.entropy() as usize % 100);
+        let (client, server) = connected(&backend, &certificates, Arc::new(config)).await;
+        let (_, (received, _)) = join2(send(&client, pattern(9_000)), receive(&server, 9_000, 50)).await;
+        assert!(received == pattern(9_000) && server.certificate_subject() == Some("CN=app"));
+        client.finish().await;
+        assert_eq!(receive(&server, 1, 1).await.1.unwrap(), Read::End);
+        send(&server, "late").await;
+        assert_eq!(receive(&client, 4, 4).await.0, b"late");
     });
 }
 
@@ -133,7 +161,11 @@ fn key_updates_from_the_client_interrupt_neither_direction() {
     run(0..2, async |backend, certificates| {
         let (client, server) = connected(&backend, &certificates, certificates.client(None)).await;
         for _ in 0..50 {
-            client.tls_parts().1.session.borrow_mut().connection.refresh_traffic_keys().unwrap();
+            (&mut *client.tls_parts().1.session.borrow_mut().engine as &mut dyn std::any::Any)
+                .downcast_mut::<rustls::Connection>()
+                .unwrap()
+                .refresh_traffic_keys()
+                .unwrap();
             for (from, to) in [(&client, &server), (&server, &client)] {
                 send(from, "ping").await;
                 assert_eq!(receive(to, 4, 4).await.0, b"ping");
@@ -152,8 +184,24 @@ fn a_client_that_does_not_read_blocks_the_write_and_cancelling_it_closes_the_str
             is_written.set(true);
         };
         select2(write, backend.sleep(TIMEOUT)).await;
-        assert!(!is_written.get() && !server.tls_parts().1.session.borrow().connection.wants_write());
+        assert!(!is_written.get() && !server.tls_parts().1.session.borrow().engine.state().wants_write());
         let (received, _) = timeout(&backend, TIMEOUT, receive(&client, usize::MAX, 65_536)).await.unwrap();
         assert!(received.len() < 8 << 20, "{} bytes were buffered", received.len());
+    });
+}
+
+#[test]
+fn bytes_after_close_notify_are_ignored() {
+    run(0..8, async |backend, certificates| {
+        let (client, server) = connected(&backend, &certificates, certificates.client(None)).await;
+        let (socket, tls) = client.tls_parts();
+        let data = encrypt(&client, pattern(100));
+        tls.session.borrow_mut().engine.close();
+        let alert = tls.session.borrow_mut().engine.take_output();
+        send(socket, [data, alert, pattern(300)].concat()).await;
+        let (received, end) = receive(&server, usize::MAX, 4096).await;
+        assert_eq!((Bytes::from(received), end.unwrap()), (pattern(100), Read::End));
+        send(&server, "late").await;
+        assert_eq!(receive(&client, 4, 4).await.0, b"late");
     });
 }
