@@ -455,3 +455,29 @@ fn a_conflicting_history_of_the_same_offsets_is_corruption_and_the_first_wins() 
         writer.await.expect("the disk is healthy");
     });
 }
+
+#[test]
+fn a_follower_deletes_segments_only_after_the_commit_of_the_trim_is_durable() {
+    let world = MemWorld::new();
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (Recovered { log: shard, .. }, _writer) = opened(&backend).await;
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+        let batches: Vec<_> = (0..20).map(|offset| entry_of(offset, &[7; 7_000])).collect();
+        shard.write(&log, 1, &Write { entries: batches.clone(), ..write(0..0, 21) });
+        batches.iter().for_each(|entry| shard.apply(&log, entry));
+        shard.checkpoint(&log, &NoopEngine).await.expect("space");
+        let data = Bytes::copy_from_slice(&20_u64.to_le_bytes());
+        let trim = Entry { index: Index(22), term: Term(1), kind: EntryKind::Command, data };
+        shard.write(&log, 2, &Write { entries: vec![trim.clone()], ..write(0..0, 21) });
+        shard.written().await;
+        shard.write(&log, 3, &Write { must_sync: false, ..write(0..0, 22) });
+        shard.apply(&log, &trim);
+        log.move_log_start(Offset(20));
+        shard.trim(&log, Offset(20)).await.expect("deletes");
+        assert_eq!(shard.stats().segments_deleted, 1);
+    });
+    run(&world, 2, |backend| async move {
+        assert_eq!(opened(&backend).await.0.raft_groups[0].log.log_start(), Offset(20));
+    });
+}

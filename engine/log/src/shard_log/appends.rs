@@ -6,7 +6,7 @@ use crate::frames;
 use crate::journal::{Durable, Frame};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
-use flumen_model::{RaftGroupId, Result};
+use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_replication::{EntryKind, SnapshotPoint, Write};
 use std::rc::Rc;
 
@@ -131,6 +131,24 @@ impl<B: IoBackend> ShardLog<B> {
         {
             self.capacity_freed.notified().await;
         }
+    }
+
+    /// Runs [`Segments::trim`](crate::segment::Segments::trim) once the commit of that log start offset is durable. After a
+    /// crash the replica would otherwise miss files that it believes to need, and report them as corrupt.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub async fn trim_unreferenced(&self, log: &RaftGroupLog<B>, to: Offset) -> Result<()> {
+        let (Some(segments), raft_group) = (log.segments(), log.raft_group()) else { return Ok(()) };
+        let is_queued =
+            || self.in_flight.borrow().iter().any(|(_, purpose)| purpose.raft_group() == raft_group);
+        if Self::has_other_voters(log) && (self.bypass.holds(raft_group) || is_queued()) {
+            self.written().await;
+            if self.closing.get() {
+                return Ok(());
+            }
+        }
+        segments.trim(&self.backend, to).await
     }
 
     /// Runs the journal writer until [`ShardLog::close`]. An error means that a write failed: the log is

@@ -94,7 +94,7 @@ impl<B: IoBackend> ShardLog<B> {
         // There is no await since the merge, so a checkpoint has both changes or neither.
         log.note_backfilled(*next);
         // The log start offset may have passed some of these records during the backfill.
-        segments.trim(&self.backend, log.log_start()).await?;
+        self.trim_unreferenced(log, log.log_start()).await?;
         self.checkpoint(log, events).await
     }
 }

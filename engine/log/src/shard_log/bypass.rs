@@ -249,7 +249,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// An I/O error.
     pub async fn trim(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<()> {
         let Some(segments) = log.segments() else { return Ok(()) };
-        segments.trim(&self.backend, to).await?;
+        self.trim_unreferenced(log, to).await?;
         while let Some(index) = segments.deferred_delete_index()
             && self.checkpointed_up_to(log, index).await
         {

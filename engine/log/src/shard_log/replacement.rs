@@ -195,7 +195,7 @@ impl<B: IoBackend> ShardLog<B> {
         let Some(deletable) = segments.deletable(log.state().start.index.0) else { return Ok(()) };
         if self.checkpoint_twice(log, events).await? {
             // The log start offset may have passed some of the new segments while they were written.
-            segments.trim(&self.backend, log.log_start()).await?;
+            self.trim_unreferenced(log, log.log_start()).await?;
             segments.delete_checkpointed(&self.backend, deletable).await?;
         }
         Ok(())
