@@ -16,6 +16,7 @@ from table import CACHED, FLUMEN, FLUSHED
 
 MEMORY = "Flumen, `quorum-memory`"
 NAMES = {"flumen": FLUMEN, "flumen-memory": MEMORY, "kafka-fsync": FLUSHED, "kafka": CACHED}
+EARLIER = "Flumen, earlier"
 DISK_BYTES = 20 * 10**9
 
 
@@ -26,6 +27,7 @@ def parse(parser: argparse.ArgumentParser, brokers: list[str], nodes: list[int])
     parser.add_argument("--warm-up", type=int, default=30, metavar="SECONDS", help="load before the measurement (30)")
     parser.add_argument("--dir", default=f"{TARGET}/peers", help="a directory on the disk to measure (the target folder)")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of `flumen start`")
+    parser.add_argument("--earlier", metavar="BINARY", help="another build of flumen, as a further broker")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     for folder in f"{TARGET}/peers", options.dir:
@@ -34,7 +36,7 @@ def parse(parser: argparse.ArgumentParser, brokers: list[str], nodes: list[int])
         print(f"warning: {options.dir} has less than the {DISK_BYTES / 1e9:.0f} GB that a default run needs", file=sys.stderr)
     options.flumen = os.environ.get("FLUMEN") or built("flumen", "-p", "flumen")
     options.load = compiled("load", "-lrdkafka", "-lpthread")
-    options.brokers = [NAMES[name] for name in options.brokers]
+    options.brokers = [NAMES[name] for name in options.brokers] + ([EARLIER] if options.earlier else [])
     return options
 
 
@@ -42,8 +44,8 @@ def parse(parser: argparse.ArgumentParser, brokers: list[str], nodes: list[int])
 def cluster(name: str, nodes: int, options: argparse.Namespace, secured: bool = False) -> Iterator[tuple[Load, str]]:
     """Starts brokers in a temporary directory, and returns their load and that directory."""
     broker: Flumen | Kafka
-    if name in (FLUMEN, MEMORY):
-        broker, software = SecuredFlumen() if secured else Flumen(), options.flumen
+    if name in (FLUMEN, MEMORY, EARLIER):
+        broker, software = SecuredFlumen() if secured else Flumen(), options.earlier if name == EARLIER else options.flumen
         # A journal of this size wraps around during the warm-up.
         own = {"journal_bytes": "256MiB"} | ({"topic.durability": "quorum-memory"} if name == MEMORY else {})
         settings = [f"{key}={value}" for key, value in (own | dict(one.partition("=")[::2] for one in options.set)).items()]
