@@ -34,15 +34,23 @@ fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<RaftGroupLog<MemB
 
 /// Flips bits in a node's segments, and evicts its cache.
 async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
+    corrupt_within(cluster, topic, node, 0..u64::MAX).await;
+}
+
+async fn corrupt_within(cluster: &Cluster, topic: &Topic, node: usize, positions: std::ops::Range<u64>) {
     let (log, shard) = (log_on(cluster, topic, node), cluster.network.shard(node).unwrap());
     shard.log().checkpoint(&log, &*shard).await.unwrap();
     let disk = cluster.nodes[node].machine.world();
-    let files: Vec<_> =
-        disk.files().into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".log")).collect();
+    let files: Vec<_> = disk
+        .files()
+        .into_iter()
+        .filter(|(path, bytes)| path.to_string_lossy().ends_with(".log") && *bytes > positions.start)
+        .collect();
     assert!(files.len() > 1, "{files:?}");
     for _ in 0..3 {
         let (path, bytes) = &files[cluster.rng.draw(|rng| rng as usize % files.len())];
-        disk.corrupt(path, cluster.rng.draw(|rng| rng % bytes), 1).unwrap();
+        let span = positions.end.min(*bytes) - positions.start;
+        disk.corrupt(path, positions.start + cluster.rng.draw(|rng| rng % span), 1).unwrap();
     }
     log.segments().unwrap().evict(usize::MAX);
 }
@@ -133,7 +141,9 @@ fn replicas_that_are_corrupt_in_different_places_repair_each_other() {
         let topic = stored(&cluster).await;
         let end = log_on(&cluster, &topic, 0).high_watermark();
         for node in 0..NODES {
-            corrupt(&cluster, &topic, node).await;
+            // A flipped bit costs every batch in its chunk, and each batch needs one intact copy.
+            let start = node as u64 * (320 << 10);
+            corrupt_within(&cluster, &topic, node, start..start + (320 << 10)).await;
         }
         let all = read_all(&cluster, &topic, end);
         assert!(timeout(&cluster.rng.0, Duration::from_secs(20), all).await.is_ok(), "some record is lost");
