@@ -35,6 +35,10 @@ fn a_probe_measures_every_case_in_every_round_and_leaves_no_file() {
     assert!(profile.loopback.round_trip.median.p50 > 0.0);
     assert!(profile.loopback.bandwidth.mib_per_second > 0.0);
     assert!(!profile.quality_reason.is_empty() && !profile.durable_write_reason.is_empty());
+    assert_eq!(
+        profile.durable_write_reason.contains("on busy CPUs"),
+        flumen_io::ring_backend::preflight().is_ok()
+    );
     if profile.quality == Quality::Unstable {
         assert_eq!(profile.durable_write(), DurableWrite::Dsync);
     }

@@ -71,6 +71,18 @@ fn method(profile: &Profile) -> (DurableWrite, String) {
     }
 }
 
+/// The advice that follows from the p50 of both methods on busy CPUs. Only the operator knows whether the node shares them.
+pub(super) fn on_busy_cpus(dsync: f64, flush: f64) -> String {
+    let advice = if dsync > 2.0 * flush {
+        ", so try durable_write = \"flush\" if the node shares its CPUs"
+    } else {
+        ""
+    };
+    format!(
+        "; on busy CPUs, p50 of a 4 KiB write is {dsync:.0} µs with dsync and {flush:.0} µs with flush{advice}"
+    )
+}
+
 /// Whether the repeats agreed and the machine was idle.
 fn quality(write: &[WriteResult], pressure: Pressure) -> (Quality, String) {
     let unstable = |reason: String| (Quality::Unstable, reason);

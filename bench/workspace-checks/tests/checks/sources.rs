@@ -86,8 +86,12 @@ fn only_the_binary_and_the_benchmarks_name_a_real_io_backend() {
         "PlainMachine",
         "CoreBackend",
     ];
-    let may =
-        |path: &str| is_io_crate(path) || path.starts_with("net/flumen/") || path.starts_with("bench/src/");
+    let may = |path: &str| {
+        is_io_crate(path)
+            || ["net/flumen/", "bench/src/", "tuning/src/probe/"]
+                .iter()
+                .any(|folder| path.starts_with(folder))
+    };
     let mut findings = Vec::new();
     for (source, parts) in rust().into_iter().filter(|(source, _)| !may(&source.path) && !source.is_test()) {
         let found = words(&parts.code).filter(|(_, word)| BACKENDS.contains(word));
