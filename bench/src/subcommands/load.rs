@@ -48,6 +48,7 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
     let mut parts = baselines(environment);
     parts.push(pipelined_baseline(environment));
     parts.push(Box::new(Disk::writes(&environment.testbed)));
+    parts.push(Box::new(Disk::appends(&environment.testbed)));
     parts.push(Box::new(Loopback::bandwidth(&environment.testbed)));
     let mut durability = String::new();
     for backend in backends(environment) {
