@@ -25,8 +25,15 @@ static TIMES_X8: [u32; 256] = {
 };
 
 /// `POWERS[i][n]` is x^(8 · n · 256^i).
-static POWERS: [[u32; 256]; 4] = {
-    let (mut table, mut base, mut digit) = ([[ONE; 256]; 4], ONE >> 8, 0);
+static POWERS: Powers = powers_of(ONE >> 1);
+/// The same for 1/x, which is the polynomial without its constant term, divided by x.
+static INVERSE_POWERS: Powers = powers_of((POLYNOMIAL << 1) | 1);
+
+type Powers = [[u32; 256]; 4];
+
+const fn powers_of(x: u32) -> Powers {
+    let x4 = multiply(multiply(x, x), multiply(x, x));
+    let (mut table, mut base, mut digit) = ([[ONE; 256]; 4], multiply(x4, x4), 0);
     while digit < 4 {
         let mut n = 1;
         while n < 256 {
@@ -37,7 +44,7 @@ static POWERS: [[u32; 256]; 4] = {
         digit += 1;
     }
     table
-};
+}
 
 /// The product modulo the polynomial. Integers with only every fourth bit set multiply without carries between those
 /// bits, so no special instruction is needed.
@@ -59,7 +66,11 @@ const fn multiply(a: u32, b: u32) -> u32 {
 
 /// The contribution of a prefix with this CRC to the CRC after `bytes` more.
 fn shift(crc: u32, bytes: usize) -> u32 {
-    let digits = (bytes as u32).to_le_bytes().into_iter().zip(&POWERS).filter(|(digit, _)| *digit != 0);
+    times_power(crc, &POWERS, bytes)
+}
+
+fn times_power(crc: u32, powers: &Powers, bytes: usize) -> u32 {
+    let digits = (bytes as u32).to_le_bytes().into_iter().zip(powers).filter(|(digit, _)| *digit != 0);
     digits.fold(crc, |crc, (digit, powers)| multiply(crc, powers[usize::from(digit)]))
 }
 
@@ -80,17 +91,37 @@ pub fn append_batch(crc: u32, batch: &[u8]) -> u32 {
     }
 }
 
-/// Appends such a batch up to `at` to the first CRC, and the rest to the second. It reads only the first part.
-pub fn append_split_batch((first, second): (u32, u32), batch: &[u8], at: usize) -> (u32, u32) {
-    let (front, back) = batch.split_at(at);
-    let Some((own, (header, covered))) = own_crc(batch).zip(front.split_at_checked(CRC_STARTS)) else {
-        return (crc32c_append(first, front), crc32c_append(second, back));
-    };
-    let of_covered = crc32c::crc32c(covered);
-    (
-        shift(crc32c_append(first, header), covered.len()) ^ of_covered,
-        shift(second ^ of_covered, back.len()) ^ own,
-    )
+/// Such a batch, as consecutive pieces for different checksums. A piece costs a pass over it or over the rest of the
+/// batch, whichever is shorter.
+pub struct BatchPieces<'a> {
+    batch: &'a [u8],
+    own: Option<u32>,
+    at: usize,
+    /// The batch's own checksum up to `at`.
+    prefix: u32,
+}
+
+impl BatchPieces<'_> {
+    /// Starts at the first byte of a batch.
+    #[inline]
+    pub fn new(batch: &[u8]) -> BatchPieces<'_> {
+        BatchPieces { batch, own: own_crc(batch), at: 0, prefix: 0 }
+    }
+
+    /// `crc32c_append` for the next `len` bytes.
+    pub fn append(&mut self, crc: u32, len: usize) -> u32 {
+        let (piece, rest) = self.batch[self.at..].split_at(len);
+        let (header, covered) = piece.split_at(CRC_STARTS.saturating_sub(self.at).min(len));
+        self.at += len;
+        let Some(own) = self.own else { return crc32c_append(crc, piece) };
+        let before = crc32c_append(crc, header) ^ self.prefix;
+        self.prefix = match rest.len() {
+            0 => own,
+            left if left < covered.len() => times_power(own ^ crc32c::crc32c(rest), &INVERSE_POWERS, left),
+            _ => crc32c_append(self.prefix, covered),
+        };
+        shift(before, covered.len()) ^ self.prefix
+    }
 }
 
 #[cfg(test)]
@@ -116,8 +147,10 @@ mod tests {
         ) {
             let (batch, at) = (batch(len), at % (len + 1));
             prop_assert_eq!(append_batch(seeds.0, &batch), crc32c_append(seeds.0, &batch));
-            let passes = (crc32c_append(seeds.0, &batch[..at]), crc32c_append(seeds.1, &batch[at..]));
-            prop_assert_eq!(append_split_batch(seeds, &batch, at), passes);
+            let (mut pieces, later) = (BatchPieces::new(&batch), at + seeds.0 as usize % (len - at + 1));
+            for piece in [&batch[..at], &batch[at..later], &batch[later..]] {
+                prop_assert_eq!(pieces.append(seeds.1, piece.len()), crc32c_append(seeds.1, piece));
+            }
         }
 
         #[test]

@@ -11,8 +11,9 @@ use crate::segment::format::sealed::SealedSegment;
 use crate::segment::format::seed::SegmentSeed;
 use bytes::Bytes;
 use crc32c::crc32c_append;
-use flumen_model::node::checksum::{append_batch, append_split_batch};
+use flumen_model::node::checksum::BatchPieces;
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use std::ops::Range;
 use zerocopy::IntoBytes;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -160,23 +161,9 @@ impl ActiveSegment {
         let tail = std::mem::take(&mut self.tail);
         self.advance(seed, &tail);
         for BatchRef { bytes, .. } in batches {
-            let (left, chunk_left) = (end - self.flushed_bytes, CHUNK - self.flushed_bytes % CHUNK);
-            let len = bytes.len() as u64;
-            if len > left || len >= chunk_left + CHUNK {
-                self.advance(seed, &bytes[..len.min(left) as usize]);
-                continue;
-            }
-            if len < chunk_left {
-                self.chunk_crc = append_batch(self.chunk_crc, bytes);
-            } else {
-                let chunk = self.flushed_bytes / CHUNK;
-                let crcs = (self.chunk_crc, seed.chunk(chunk as u32 + 1));
-                let (closed, opened) = append_split_batch(crcs, bytes, chunk_left as usize);
-                self.chunk_crc = closed;
-                self.close_chunk(seed, chunk * CHUNK);
-                self.chunk_crc = opened;
-            }
-            self.flushed_bytes += len;
+            let (mut pieces, len) =
+                (BatchPieces::new(bytes), bytes.len().min((end - self.flushed_bytes) as usize));
+            self.advance_by(seed, len, |crc, piece| pieces.append(crc, piece.len()));
         }
     }
 
@@ -195,16 +182,26 @@ impl ActiveSegment {
         self.tail = tail;
     }
 
-    fn advance(&mut self, seed: SegmentSeed, mut blocks: &[u8]) {
-        while !blocks.is_empty() {
-            let chunk_left = (CHUNK - self.flushed_bytes % CHUNK) as usize;
-            let (now, later) = blocks.split_at(chunk_left.min(blocks.len()));
-            self.chunk_crc = crc32c_append(self.chunk_crc, now);
-            self.flushed_bytes += now.len() as u64;
+    fn advance(&mut self, seed: SegmentSeed, bytes: &[u8]) {
+        self.advance_by(seed, bytes.len(), |crc, piece| crc32c_append(crc, &bytes[piece]));
+    }
+
+    /// `append` adds the part of the `len` bytes that is in one chunk to that chunk's checksum.
+    fn advance_by(
+        &mut self,
+        seed: SegmentSeed,
+        len: usize,
+        mut append: impl FnMut(u32, Range<usize>) -> u32,
+    ) {
+        let mut at = 0;
+        while at < len {
+            let end = len.min(at + (CHUNK - self.flushed_bytes % CHUNK) as usize);
+            self.chunk_crc = append(self.chunk_crc, at..end);
+            self.flushed_bytes += (end - at) as u64;
             if self.flushed_bytes.is_multiple_of(CHUNK) {
                 self.close_chunk(seed, self.flushed_bytes - CHUNK);
             }
-            blocks = later;
+            at = end;
         }
     }
 
