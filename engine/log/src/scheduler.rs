@@ -1,11 +1,14 @@
 //! The scheduler of a device's background I/O: reads of old records, segment flushes and compaction. A durable write waits
-//! for the bytes that are in flight before it, so the scheduler limits those, and not their rate.
+//! for the bytes that are in flight before it, so the scheduler limits those.
 //!
 //! While producers write, the limit is a few times the size of their writes. So a small write meets little background I/O,
 //! and consumers still catch up with large ones.
 
+mod backoff;
+
 use crate::DeviceLoad;
 use crate::semaphore::Semaphore;
+use backoff::ReadBackoff;
 use flumen_io::local::{Notify, timeout};
 use flumen_io::{IoBackend, Mono};
 use std::cell::{Cell, RefCell};
@@ -33,6 +36,7 @@ pub(crate) struct IoScheduler {
     /// Only the first of this shard's waiting transfers is in the device's queue.
     first: Semaphore,
     ended: Notify,
+    backoff: ReadBackoff,
 }
 
 /// A transfer's place in the queue of its device. Drop it when the transfer has ended.
@@ -53,8 +57,8 @@ impl Drop for Turn<'_> {
 
 impl Default for IoScheduler {
     fn default() -> IoScheduler {
-        let (device, rate_min, allowed, ended) = Default::default();
-        IoScheduler { device, rate_min, allowed, first: Semaphore::new(1), ended }
+        let (device, rate_min, allowed, ended, backoff) = Default::default();
+        IoScheduler { device, rate_min, allowed, first: Semaphore::new(1), ended, backoff }
     }
 }
 
@@ -67,6 +71,7 @@ impl IoScheduler {
             (7 * self.allowed.get() + (BYTES_PER_WRITTEN_BYTE * bytes + for_rate).min(BYTES_MAX)) / 8;
         self.allowed.set(allowed);
         let (device, limit) = (self.device.borrow(), allowed.max(BYTES_MIN).next_power_of_two());
+        self.backoff.on_write(&device, bytes, took, now);
         if device.background_bytes_max.load(Relaxed) != limit {
             device.background_bytes_max.store(limit, Relaxed);
         }
@@ -85,6 +90,16 @@ impl IoScheduler {
     /// The background bytes that may be in flight.
     pub(crate) fn limit(&self, now: Mono) -> usize {
         self.limit_beside_acks(now).unwrap_or(BYTES_MAX as usize)
+    }
+
+    /// Delays a read of up to `bytes` while journal writes are slow.
+    pub(crate) async fn back_off(&self, backend: &impl IoBackend, bytes: usize) {
+        let now = backend.now();
+        let wait =
+            self.backoff.reserve(&self.device.borrow(), self.rate_min.get(), now, bytes.min(self.limit(now)));
+        if !wait.is_zero() {
+            backend.sleep(wait).await;
+        }
     }
 
     /// Waits until up to `bytes` may be transferred. The shards take turns.

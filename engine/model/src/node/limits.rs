@@ -169,7 +169,7 @@ pub struct Limits {
     pub compaction_bytes_per_second: u64,
     /// The rate at which a node frees disk space while it takes appends, in addition to twice their rate. 0 is unlimited.
     pub deletion_bytes_per_second: u64,
-    /// The rate that background I/O keeps on a slow device while producers write. 0 gives their acks no priority.
+    /// The lowest rate of a shard's disk reads while producers write. 0 gives their acks no priority.
     pub read_bytes_per_second_min: u64,
     /// An ack that takes this long is recorded as a stall. 0 disables the stall recorder.
     pub stall_threshold_ms: u64,

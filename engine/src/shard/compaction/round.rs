@@ -59,10 +59,7 @@ pub(super) async fn run<B: IoBackend>(
         done: RoundPlan { dirty: plan.dirty.clone(), horizon },
         pacer: Pacer::new(shard),
         filter: BatchFilter::new(),
-        reads: [
-            ReadBudget::new(IO_BYTES, IO_BYTES),
-            ReadBudget::new(UNTHROTTLED_IO_BYTES, UNTHROTTLED_IO_BYTES),
-        ],
+        reads: [ReadBudget::paced(IO_BYTES), ReadBudget::paced(UNTHROTTLED_IO_BYTES)],
         unmapped: None,
         undeleted_bytes: 0,
     };

@@ -381,9 +381,9 @@ fn limits() -> Vec<Key> {
              to the node. It rises by twice their rate, and does not apply while disk space is low. A \
              higher limit frees space sooner and raises produce latency. 0 is unlimited."),
         key!("limits" "read_bytes_per_second_min", Size, limits.read_bytes_per_second_min,
-            "While producers write to a drive, its reads are limited to few bytes in flight. On a slow \
-             drive the limit rises to allow this rate. A higher rate lets consumers catch up sooner and \
-             raises produce latency. 0 never slows reads."),
+            "While small durable writes take over 1 ms and four times their best latency, each shard \
+             slows its reads from disk, down to this rate plus four times that of the node's producers. \
+             A higher rate lets consumers catch up sooner and raises produce latency. 0 never slows them."),
         key!("limits" "stall_threshold_ms", Duration, limits.stall_threshold_ms,
             "An acknowledgement that takes this long is logged and counted as a stall, with the time \
              that it spent in each stage. 0 disables this."),

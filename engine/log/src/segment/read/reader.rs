@@ -164,7 +164,11 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
                 read.inspect(|bytes| buf.bytes_mut()[blocks.start..][..bytes.len()].copy_from_slice(bytes));
             return (read.map(|bytes| bytes.len()), buf);
         }
-        let turn = self.segments.spec.open_files.scheduler.turn(self.backend, blocks.len()).await;
+        let scheduler = &self.segments.spec.open_files.scheduler;
+        if self.budget.backs_off {
+            scheduler.back_off(self.backend, blocks.len()).await;
+        }
+        let turn = scheduler.turn(self.backend, blocks.len()).await;
         blocks.end = blocks.start + turn.bytes;
         file.read_into(buf, blocks.clone(), position).await
     }
