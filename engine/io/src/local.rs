@@ -2,9 +2,11 @@
 //! timeout. They use plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold no
 //! borrow across an await or a wake-up.
 
+mod map;
 mod scan_pacer;
 mod semaphore;
 
+pub use map::{Map, map};
 pub use scan_pacer::ScanPacer;
 pub use semaphore::{Semaphore, SemaphorePermit};
 

@@ -5,6 +5,7 @@ use crate::router::shutting_down;
 use bytes::BytesMut;
 use flumen_engine::oneshot::Receiver;
 use flumen_engine::{AckSink, Acks, Appended, Shard};
+use flumen_io::local::map;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, Result};
 use std::future::Future;
@@ -68,7 +69,7 @@ impl<B: IoBackend> PendingResponse<B> {
         response: impl Future<Output = Result<T>> + 'static,
         variant: fn(T) -> AnyResponse,
     ) -> PendingResponse<B> {
-        PendingResponse::Other(Box::pin(async move { response.await.map(variant) }))
+        PendingResponse::Other(Box::pin(map(response, move |result| result.map(variant))))
     }
 
     pub(crate) async fn wait(self) -> Result<AnyResponse> {

@@ -1,7 +1,8 @@
 //! [`IoBackend`] for the backend that is chosen at run time.
 
-use super::future::{AnyFuture, map};
+use super::future::AnyFuture;
 use super::{Any, dispatch, dispatch_future, dispatch_open, mixed_backends};
+use crate::local::map;
 use crate::traits::{Access, Core, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;
 use std::io;

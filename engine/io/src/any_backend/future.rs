@@ -1,4 +1,4 @@
-//! Future adapters that store the inner future once. An `async` block would store it twice, which adds up in every
+//! A future adapter that stores the inner future once. An `async` block would store it twice, which adds up in every
 //! idle connection.
 
 use pin_project_lite::pin_project;
@@ -33,27 +33,5 @@ impl<O: Future, G: Future<Output = O::Output>> Future for AnyFuture<O, G> {
             Projection::OnOwn { future } => future.poll(cx),
             Projection::OnGlommio { future } => future.poll(cx),
         }
-    }
-}
-
-pin_project! {
-    /// A future whose output is passed through a function.
-    pub(super) struct Map<F, M> {
-        #[pin]
-        future: F,
-        function: M,
-    }
-}
-
-pub(super) fn map<F: Future, T, M: Fn(F::Output) -> T>(future: F, function: M) -> Map<F, M> {
-    Map { future, function }
-}
-
-impl<F: Future, T, M: Fn(F::Output) -> T> Future for Map<F, M> {
-    type Output = T;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let this = self.project();
-        this.future.poll(cx).map(&*this.function)
     }
 }

@@ -1,7 +1,8 @@
 //! Buffers, files, sockets and channel ends of the backend that is chosen at run time.
 
-use super::future::{AnyFuture, map};
+use super::future::AnyFuture;
 use super::{Any, dispatch, dispatch_future, dispatch_open, mixed_backends};
+use crate::local::map;
 use crate::traits::{Buf, Durability, File, Listener, Read, Receiver, Sender, Stream, TrySend};
 use bytes::{Bytes, BytesMut};
 use std::future::Future;
