@@ -4,7 +4,7 @@ WORKDIR /source
 COPY . .
 # The build context has no git history. For the commit in --version: --build-arg FLUMEN_COMMIT=$(git rev-parse --short HEAD)
 ARG FLUMEN_COMMIT
-RUN cargo install --locked --path net/flumen --root /built
+RUN cargo install --locked --profile packaged --path net/flumen --root /built
 
 FROM debian:bookworm-slim
 COPY --from=build /built/bin/flumen /usr/bin/flumen
