@@ -58,7 +58,8 @@ impl TransactionalTopic {
         for partition in 0..PARTITIONS {
             let mut reader = Reader::new(self, partition, restored);
             let mut worker = ShareConsumer::new(self, TOPIC, partition, restored);
-            while reader.start().await < reader.end(false).await {
+            // A queue's end offset stops at an open transaction, and committed jobs may follow it.
+            while reader.has_open_transaction().await || reader.start().await < reader.end(false).await {
                 worker.poll(500).await;
             }
         }

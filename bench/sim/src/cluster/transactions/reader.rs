@@ -5,6 +5,7 @@ use crate::cluster::partition_client::PartitionClient;
 use crate::cluster::reader::{EARLIEST, LATEST};
 use crate::oracle::transactions::RecordId;
 use flumen_kafka::client::{Decodable, Encodable};
+use flumen_kafka::messages::describe_producers_request::TopicRequest;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::fetch_response::PartitionData;
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -64,6 +65,18 @@ impl Reader {
 
     pub(super) async fn start(&mut self) -> u64 {
         self.offset_at(EARLIEST, false).await
+    }
+
+    pub(super) async fn has_open_transaction(&mut self) -> bool {
+        let topic = TopicRequest::default()
+            .with_name(self.client.topic())
+            .with_partition_indexes(vec![self.partition]);
+        let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+        let accept = |mut response: DescribeProducersResponse| {
+            response.topics.pop()?.partitions.pop().filter(|one| one.error_code == codes::NONE)
+        };
+        let producers = self.call(Api::DescribeProducers, &request, accept).await.active_producers;
+        producers.iter().any(|producer| producer.current_txn_start_offset >= 0)
     }
 
     async fn offset_at(&mut self, timestamp: i64, is_stable: bool) -> u64 {

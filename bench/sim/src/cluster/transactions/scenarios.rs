@@ -41,6 +41,11 @@ impl TransactionPlan {
         self.retention_bytes = has(Feature::Retention).then_some(retention_bytes);
     }
 
+    /// Whether a batch outside a transaction is acked before consumers can read it.
+    pub(super) fn acks_from_memory(&self) -> bool {
+        self.durability == "replicated-memory"
+    }
+
     /// Whether the log start offset moves.
     pub(super) fn deletes_records(&self) -> bool {
         self.is_queue || self.retention_bytes.is_some()

@@ -14,7 +14,7 @@ pub enum Dialect {
 }
 
 /// The APIs in use, with the versions of librdkafka and of the Java client.
-const VERSIONS: [(Api, i16, i16); 22] = [
+const VERSIONS: [(Api, i16, i16); 23] = [
     (Api::Produce, 7, 13),
     (Api::Fetch, 11, 18),
     (Api::ListOffsets, 7, 10),
@@ -31,6 +31,7 @@ const VERSIONS: [(Api, i16, i16); 22] = [
     (Api::AddOffsetsToTxn, 0, 4),
     (Api::EndTxn, 1, 5),
     (Api::TxnOffsetCommit, 3, 5),
+    (Api::DescribeProducers, 0, 0),
     (Api::CreateTopics, 4, 7),
     (Api::DeleteTopics, 1, 6),
     (Api::DeleteRecords, 1, 2),
