@@ -83,6 +83,7 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let pause = this.pause_cleaner(next).await;
+            let segments = partition.log.segments().expect("a partition has segments");
             if let Err(error) = this.backfill(&partition).await {
                 summarize!(
                     this.events,
@@ -93,11 +94,11 @@ impl<B: IoBackend> Shard<B> {
                 );
                 this.backend.sleep(RETRY_INTERVAL).await;
                 // Delete files that were fetched but not attached.
-                let segments = partition.log.segments().expect("a partition has segments");
                 drop(segments.remove_orphans(&this.backend).await);
                 // Requeue it here, because the clock does not visit a quiesced Raft group.
                 this.catch_up.mark_incomplete(next);
             }
+            drop(segments.remove_postponed_orphans(&this.backend).await);
             drop(pause);
             this.catch_up.lanes[lane as usize].set((next, false));
         }));

@@ -25,3 +25,9 @@ fn a_backup_has_no_output_of_a_transaction_that_its_restore_aborts() {
         assert!(verdict.stats.of("transactions: backups restored") > 0, "{}", verdict.plan);
     }
 }
+
+#[test]
+fn a_crash_during_a_backfill_leaves_no_file_of_an_empty_queue() {
+    let verdict = verdict(64_017_564_486_009_782, "combined");
+    assert_eq!(verdict.violation, None, "{}", verdict.plan);
+}

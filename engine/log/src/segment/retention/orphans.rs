@@ -17,9 +17,12 @@ impl<B: IoBackend> Segments<B> {
     /// left to [`ShardLog::delete_replaced`](crate::ShardLog::delete_replaced).
     pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
         let _write_lock = self.write_lock.acquire(1).await;
-        if self.backfill_output().is_some() || self.inner().retired {
-            // Some files belong to a running backfill, or to another replica by now. All are kept until the
-            // next restart.
+        if self.inner().retired {
+            // The files may belong to another replica by now.
+            return Ok(());
+        }
+        if self.backfill_output().is_some() {
+            self.staging().has_postponed_orphans.set(true);
             return Ok(());
         }
         let files = &self.spec.open_files;
@@ -43,6 +46,14 @@ impl<B: IoBackend> Segments<B> {
             remove_tree(backend, files, orphan, Pace::Unlimited).await?;
         }
         Ok(())
+    }
+
+    /// Repeats a [`Segments::remove_orphans`] that could not tell orphans from the files of a running backfill.
+    pub async fn remove_postponed_orphans(&self, backend: &B) -> Result<()> {
+        match self.staging().has_postponed_orphans.take() {
+            true => self.remove_orphans(backend).await,
+            false => Ok(()),
+        }
     }
 
     fn orphans_among<'a>(&self, entries: &'a [PathBuf]) -> Vec<&'a PathBuf> {

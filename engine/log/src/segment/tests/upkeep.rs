@@ -220,6 +220,24 @@ fn orphans_are_deleted_and_listed_files_are_kept() {
 }
 
 #[test]
+fn orphans_that_outlast_a_backfill_are_deleted_after_it() {
+    run(&MemWorld::new(), 1, move |backend| async move {
+        let segments = empty();
+        segments.push(batch(1, 0, 1, 9_000, 0));
+        segments.flush(&backend, true, roll(100_000)).await.expect("space");
+        let orphan = Path::new(DIR).join("00000000000000099999.log");
+        backend.open(&orphan, flumen_io::Access::WRITE).await.expect("new");
+        let is_there = async || backend.list_dir(Path::new(DIR)).await.expect("there").contains(&orphan);
+        segments.begin_staging().await;
+        segments.remove_orphans(&backend).await.expect("postponed");
+        assert!(is_there().await);
+        segments.end_staging();
+        segments.remove_postponed_orphans(&backend).await.expect("deletes");
+        assert!(!is_there().await);
+    });
+}
+
+#[test]
 fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
     for stop_at in 1..40 {
         let world = MemWorld::new();

@@ -17,6 +17,8 @@ pub(in crate::segment) struct Staging<B: IoBackend> {
     /// The outputs of a running backfill and of a running replacement, in the same directory.
     backfill: RefCell<Option<Rc<Segments<B>>>>,
     pub(in crate::segment) replacement: RefCell<Option<Rc<Segments<B>>>>,
+    /// A backfill has prevented the removal of orphans.
+    pub(in crate::segment) has_postponed_orphans: Cell<bool>,
 }
 
 impl<B: IoBackend> Staging<B> {
@@ -26,6 +28,7 @@ impl<B: IoBackend> Staging<B> {
             chunk_pause: Cell::default(),
             backfill: RefCell::default(),
             replacement: RefCell::default(),
+            has_postponed_orphans: Cell::default(),
         })
     }
 }
