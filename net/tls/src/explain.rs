@@ -103,8 +103,8 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "is signed with an unsupported algorithm, such as SHA-1 or P-521; reissue it with SHA-256 or SHA-384 \
-             from a CA with an RSA, P-256 or P-384 key"
+            "is signed with an unsupported algorithm, such as SHA-1 or Ed448; reissue it with SHA-256, SHA-384 \
+             or SHA-512 from a CA with an RSA, P-256, P-384 or P-521 key"
                 .to_owned()
         }
         // rustls exposes these causes only as an opaque error of its certificate library.
@@ -114,6 +114,12 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
             "EndEntityUsedAsCa" => {
                 "is signed by a certificate that is not a CA; reissue the intermediate with CA:TRUE".to_owned()
             }
+            "UnsupportedCriticalExtension" => "or its CA has a critical extension that is not supported, such as \
+                certificatePolicies; reissue it with that extension non-critical"
+                .to_owned(),
+            "NameConstraintViolation" | "UnsupportedNameType" => "violates a name constraint of its CA, or the CA \
+                constrains directory names or URIs, which is not supported; use another CA"
+                .to_owned(),
             cause => format!("is invalid ({cause}); inspect it with `openssl x509 -text`, and reissue it"),
         },
         other => format!("is invalid ({other}); inspect it with `openssl x509 -text`, and reissue it"),

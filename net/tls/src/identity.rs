@@ -81,7 +81,7 @@ pub(crate) fn match_key<'a>(
 ) -> Result<(&'a Certificate, Arc<dyn SigningKey>)> {
     let signing_key = provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
         key.error(
-            "the private key is malformed or of an unsupported type; use ECDSA with P-256 or P-384, Ed25519, or \
+            "the private key is malformed or of an unsupported type, such as P-521; use ECDSA with P-256 or P-384, Ed25519, or \
              RSA with 2048 to 4096 bits",
         )
     })?;

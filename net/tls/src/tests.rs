@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod chains;
+mod company;
 mod files;
 mod handshakes;
 mod issuing;
