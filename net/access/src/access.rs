@@ -100,6 +100,7 @@ impl<B: IoBackend> Access<B> {
             if session.is_revoked(tables) {
                 return Err(user_deleted());
             }
+            session.check_certificate()?;
             let login_timeout = Duration::from_millis(self.shard.limits().handshake_ms_max);
             let is_past_login = session.is_in_use || now.since(session.opened) > login_timeout;
             match (session.missing_requirement(), mode) {

@@ -8,15 +8,19 @@ use crate::session::Session;
 use flumen_io::Mono;
 use flumen_model::Error;
 use flumen_model::security::Operation;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const WINDOW: Duration = Duration::from_secs(10);
 const DENIALS_PER_WINDOW: u64 = 100;
-/// For each of successful logins, failed logins and closed connections.
-const LOGINS_PER_WINDOW: u64 = 100;
-const CHANGES_PER_WINDOW: u64 = 10_000;
+/// For each of failed logins and closed connections.
+const REFUSALS_PER_WINDOW: u64 = 100;
+/// For each of logins, changes and the console's reads, which only authenticated clients cause.
+const ACTIONS_PER_WINDOW: u64 = 10_000;
+/// An event that recurs with every HTTP request or health check is written once in this time.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(300);
 /// One connection logs at most one denial in this time, which leaves most of the limit to other clients.
 const DENIAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,13 +51,75 @@ impl LogLimiter {
 #[derive(Default)]
 pub(crate) struct AuditLog {
     denials: LogLimiter,
+    http_denials: LogLimiter,
     changes: LogLimiter,
     logins: LogLimiter,
     failed_logins: LogLimiter,
     closings: LogLimiter,
+    reads: LogLimiter,
+    /// The hashes of recent events. When two share a slot, they are only written more often.
+    recent: [[AtomicU64; 32]; 32],
+}
+
+impl AuditLog {
+    fn is_repeat(&self, principal: &str, subject: &str, peer: SocketAddr, now: Mono) -> bool {
+        let event = (principal, subject, peer.ip(), now.0 / REPEAT_INTERVAL.as_nanos() as u64);
+        let (hash, slots) =
+            (BuildHasherDefault::<DefaultHasher>::new().hash_one(event), self.recent.as_flattened());
+        slots[hash as usize % slots.len()].swap(hash, Relaxed) == hash
+    }
 }
 
 impl NodeSecurity {
+    fn audit_login(
+        &self,
+        principal: &str,
+        mechanism: &str,
+        (peer, client_id): (SocketAddr, Option<&str>),
+        now: Mono,
+    ) {
+        let Some(suppressed) = self.audit.logins.admit(ACTIONS_PER_WINDOW, now) else { return };
+        tracing::info!(
+            principal, mechanism, client_id, %peer, suppressed = (suppressed > 0).then_some(suppressed),
+            "accepted login"
+        );
+    }
+
+    /// Audits the login of a client that logs in for each request.
+    pub fn audit_repeated_login(&self, principal: &str, mechanism: &str, peer: SocketAddr, now: Mono) {
+        if !self.audit.is_repeat(principal, mechanism, peer, now) {
+            self.audit_login(principal, mechanism, (peer, None), now);
+        }
+    }
+
+    /// Audits that the console reads a topic for a user. Its own connections have the node's credentials.
+    pub fn audit_console_read(&self, principal: &str, topic: &str, peer: SocketAddr, now: Mono) {
+        let topic = Resource::Topic(topic).short_name();
+        if !self.audit.is_repeat(principal, &format!("read {topic}"), peer, now)
+            && let Some(suppressed) = self.audit.reads.admit(ACTIONS_PER_WINDOW, now)
+        {
+            let suppressed = (suppressed > 0).then_some(suppressed);
+            tracing::info!(principal, topic, %peer, suppressed, "read records in the console");
+        }
+    }
+
+    /// Audits a request on the HTTP port that is denied, or that would be if the node enforced security.
+    pub fn audit_http_denial(
+        &self,
+        (principal, peer): (&str, SocketAddr),
+        (operation, resource): (Operation, Resource<'_>),
+        reason: &str,
+        is_enforced: bool,
+        now: Mono,
+    ) {
+        let Some(suppressed) = self.audit.http_denials.admit(DENIALS_PER_WINDOW, now) else { return };
+        tracing::info!(
+            principal, %operation, resource_type = %resource.resource_type(), resource = resource.short_name(), %peer,
+            reason, suppressed = (suppressed > 0).then_some(suppressed),
+            "{} an HTTP request", if is_enforced { "denied" } else { "enforce would deny" }
+        );
+    }
+
     pub(crate) fn audit_failed_login(
         &self,
         (peer, client_id): (SocketAddr, Option<&str>),
@@ -63,7 +129,7 @@ impl NodeSecurity {
         now: Mono,
     ) {
         self.counters.login_failures.add(1);
-        let Some(suppressed) = self.audit.failed_logins.admit(LOGINS_PER_WINDOW, now) else { return };
+        let Some(suppressed) = self.audit.failed_logins.admit(REFUSALS_PER_WINDOW, now) else { return };
         tracing::info!(
             user, mechanism, client_id, %peer, %error, suppressed = (suppressed > 0).then_some(suppressed),
             "refused login"
@@ -73,16 +139,11 @@ impl NodeSecurity {
 
 impl Session {
     pub(crate) fn audit_login(&self, mechanism: &str, now: Mono) {
-        self.node.counters.logins.add(1);
-        let Some(suppressed) = self.node.audit.logins.admit(LOGINS_PER_WINDOW, now) else { return };
-        tracing::info!(
-            principal = self.principal(), mechanism, client_id = self.client_id, peer = %self.peer,
-            suppressed = (suppressed > 0).then_some(suppressed), "accepted login"
-        );
+        self.node.audit_login(self.principal(), mechanism, (self.peer, Some(&self.client_id)), now);
     }
 
     pub(crate) fn audit_closing(&self, error: &Error, now: Mono) {
-        let Some(suppressed) = self.node.audit.closings.admit(LOGINS_PER_WINDOW, now) else { return };
+        let Some(suppressed) = self.node.audit.closings.admit(REFUSALS_PER_WINDOW, now) else { return };
         tracing::info!(
             principal = self.principal(), client_id = self.client_id, peer = %self.peer, %error,
             suppressed = (suppressed > 0).then_some(suppressed), "closed connection"
@@ -106,7 +167,7 @@ impl Session {
     }
 
     pub(crate) fn audit_change(&self, action: &str, object: &str, now: Mono) {
-        let Some(suppressed) = self.node.audit.changes.admit(CHANGES_PER_WINDOW, now) else { return };
+        let Some(suppressed) = self.node.audit.changes.admit(ACTIONS_PER_WINDOW, now) else { return };
         tracing::info!(
             principal = self.principal(), action, object = &object[..object.floor_char_boundary(4096)],
             client_id = self.client_id, peer = %self.peer, suppressed = (suppressed > 0).then_some(suppressed),

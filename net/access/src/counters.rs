@@ -27,7 +27,7 @@ pub struct Counters {
     pub handshake_failures: Counter,
     /// Successful SASL logins and re-authentications.
     pub logins: Counter,
-    /// Failed SASL logins.
+    /// Failed logins.
     pub login_failures: Counter,
     /// Operations that the ACLs denied.
     pub denials: Counter,

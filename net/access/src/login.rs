@@ -4,6 +4,7 @@ mod backoff;
 mod catch_up;
 mod passwords;
 mod pending;
+pub(crate) mod policy;
 mod queue;
 mod tokens;
 
@@ -41,6 +42,8 @@ pub struct LoginConfig {
     pub oauth: Option<Arc<OAuthVerifier>>,
     /// The time after which a client must re-authenticate.
     pub session_lifetime: Option<Duration>,
+    /// The restrictions on logins.
+    pub policy: policy::LoginPolicy,
 }
 
 /// The node's response to one SASL message.
@@ -104,6 +107,7 @@ impl<B: IoBackend> Access<B> {
     pub fn mechanisms(&self) -> Vec<Mechanism> {
         let Some(node) = self.node() else { return Vec::new() };
         let is_advertised = |mechanism: &Mechanism| match mechanism {
+            _ if !node.login.policy.allows(mechanism.name()) => false,
             Mechanism::Plain | Mechanism::Scram(_) => true,
             Mechanism::OAuthBearer => node.login.oauth.is_some(),
             Mechanism::LocalToken => false,
@@ -114,7 +118,10 @@ impl<B: IoBackend> Access<B> {
     /// The error for a mechanism that is not among [`Access::mechanisms`].
     pub fn unsupported_mechanism(&self) -> Error {
         let names: Vec<_> = self.mechanisms().into_iter().map(Mechanism::name).collect();
-        failed(&format!("the SASL mechanism is not enabled; use one of {}", names.join(", ")))
+        match names[..] {
+            [] => failed("no SASL mechanism is enabled; use a client certificate"),
+            _ => failed(&format!("the SASL mechanism is not enabled; use one of {}", names.join(", "))),
+        }
     }
 
     /// The mechanism of the login in progress.
@@ -162,13 +169,17 @@ impl<B: IoBackend> Access<B> {
             self.sleep_until(last.plus(REAUTHENTICATION_INTERVAL_MIN)).await;
         }
         let started = self.now();
+        let certified = self.with_login(|session, _| {
+            session.node.login.policy.check_certificate(session.certificate.is_some())
+        })?;
         let progress = match (expected, mechanism) {
             (Expected::Acknowledgement(error), _) => return Err(error),
+            (_, Mechanism::LocalToken) => self.check_local_token(message),
+            _ if let Err(error) = certified => Err(error),
             (Expected::ScramProof(exchange), _) => self.check_scram_proof(*exchange, message),
             (Expected::First, Mechanism::Scram(scram)) => self.start_scram(router, scram, message).await,
             (Expected::First, Mechanism::Plain) => self.check_plain(router, message).await,
             (Expected::First, Mechanism::OAuthBearer) => self.check_bearer_token(message).await,
-            (Expected::First, Mechanism::LocalToken) => self.check_local_token(message),
         };
         let error = match progress.and_then(|progress| self.apply(mechanism, progress)) {
             Err(error) if error.code == Code::AuthenticationFailed => error,
@@ -277,7 +288,10 @@ impl Session {
         let lifetime = limits.into_iter().flatten().min().map(|lifetime| lifetime.min(LIFETIME_MAX));
         self.set_identity(Identity { expires: lifetime.map(|lifetime| now.plus(lifetime)), ..identity });
         (self.login.mechanism, self.login.pending) = (Some(mechanism), None);
-        if !self.has_probe_token() {
+        if self.has_probe_token() {
+            self.node.audit_repeated_login(self.principal(), mechanism.name(), self.peer, now);
+        } else {
+            self.node.counters.logins.add(1);
             self.audit_login(mechanism.name(), now);
         }
         Ok(lifetime)

@@ -2,14 +2,17 @@
 
 use crate::audit::AuditLog;
 use crate::counters::Counters;
+use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::login::{LoginConfig, Logins};
 use crate::observed::{Observations, ObservedClient};
 use crate::quota::QuotaBuckets;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
+use flumen_model::Error;
 use flumen_model::security::SecurityMode;
-use flumen_tls::NodeTls;
+use flumen_tls::{ClientCertificate, NodeTls, is_about_client_certificate};
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -46,6 +49,27 @@ impl NodeSecurity {
     /// The node's certificates.
     pub fn tls(&self) -> Option<&Arc<NodeTls>> {
         self.tls.as_ref()
+    }
+
+    /// The principal of a client that logs in with its certificate. A certificate that names no user is audited.
+    pub fn certificate_principal(
+        &self,
+        certificate: &ClientCertificate,
+        peer: SocketAddr,
+        now: Mono,
+    ) -> Option<String> {
+        let policy = Some(&self.login.policy).filter(|policy| policy.allows(CERTIFICATE_LOGIN))?;
+        let audit =
+            |error: &Error| self.audit_failed_login((peer, None), CERTIFICATE_LOGIN, None, error, now);
+        policy.principal_of(&certificate.info).inspect_err(audit).ok()
+    }
+
+    /// Counts a failed TLS handshake with a client. A refused certificate is a failed login too.
+    pub fn record_failed_handshake(&self, peer: SocketAddr, error: &Error, now: Mono) {
+        self.counters.handshake_failures.add(1);
+        if is_about_client_certificate(error) {
+            self.audit_failed_login((peer, None), CERTIFICATE_LOGIN, None, error, now);
+        }
     }
 
     /// Sets the mode that applies until the metadata has one. The default is to enforce.

@@ -2,13 +2,15 @@
 
 use crate::authorize::Verdicts;
 use crate::login::LoginState;
+use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::node::NodeSecurity;
 use crate::observed::{Observation, Refusal};
 use crate::quota::Quota;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
-use flumen_model::security::{ANONYMOUS, SecurityMode, name_of, principal_of};
+use flumen_model::security::{ANONYMOUS, SecurityMode, name_of};
 use flumen_model::{Code, Error, Result};
+use flumen_tls::ClientCertificate;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -41,6 +43,7 @@ pub struct Session {
     pub(crate) node: Arc<NodeSecurity>,
     pub(crate) peer: SocketAddr,
     pub(crate) is_tls: bool,
+    pub(crate) certificate: Option<Arc<ClientCertificate>>,
     pub(crate) opened: Mono,
     /// The connection has made a request other than a login.
     pub(crate) is_in_use: bool,
@@ -65,23 +68,23 @@ pub(crate) struct Cache {
 }
 
 impl Session {
-    /// The session of a new connection. `certificate_subject` is that of a verified client certificate.
+    /// The session of a new connection. If its certificate names no user, the client can still log in with SASL.
     pub fn open(
         node: &Arc<NodeSecurity>,
         peer: SocketAddr,
         is_tls: bool,
-        certificate_subject: Option<&str>,
+        certificate: Option<Arc<ClientCertificate>>,
         now: Mono,
     ) -> Box<Session> {
-        let identity = certificate_subject.map(|subject| Identity {
-            principal: principal_of(subject),
-            proof: Proof::Certificate,
-            expires: None,
-        });
-        Box::new(Session {
+        let principal =
+            certificate.as_ref().and_then(|certificate| node.certificate_principal(certificate, peer, now));
+        let identity =
+            principal.map(|principal| Identity { principal, proof: Proof::Certificate, expires: None });
+        let session = Box::new(Session {
             node: node.clone(),
             peer,
             is_tls: is_tls || node.tls().is_none(),
+            certificate,
             opened: now,
             is_in_use: false,
             client_id: String::new(),
@@ -90,7 +93,21 @@ impl Session {
             cache: Cache::default(),
             denial_logged: None,
             observations: Vec::new(),
-        })
+        });
+        if session.identity.is_some() {
+            session.audit_login(CERTIFICATE_LOGIN, now);
+        }
+        session
+    }
+
+    pub(crate) fn check_certificate(&self) -> Result<()> {
+        match self.certificate.as_ref().zip(self.node.tls()) {
+            Some((certificate, tls)) if tls.is_revoked(certificate) => Err(Error::new(
+                Code::AuthenticationFailed,
+                "the client's certificate or its CA has been revoked; get a new certificate",
+            )),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn identity(&self) -> Option<&Identity> {

@@ -3,10 +3,12 @@
 use crate::tls::{TlsSession, TlsStream};
 use bytes::{Bytes, BytesMut};
 use flumen_io::{IoBackend, Read, Stream};
+use flumen_tls::{ClientCertificate, NodeTls};
 use pin_project_lite::pin_project;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// A socket, and its TLS session if it has one. The end of the stream is [`Read::End`] with or without a
@@ -47,9 +49,14 @@ impl<B: IoBackend> Link<B> {
         self.tls.is_some()
     }
 
-    /// The RFC 2253 subject of the client's verified certificate, on a link from a [`crate::TlsAcceptor`].
-    pub fn certificate_subject(&self) -> Option<&str> {
-        self.tls.as_ref()?.subject.as_deref()
+    /// The client's verified certificate, on a link from a [`crate::TlsAcceptor`].
+    pub fn client_certificate(&self) -> Option<Arc<ClientCertificate>> {
+        self.tls.as_ref()?.certificate.clone()
+    }
+
+    /// Whether the other end's certificate has been revoked since the handshake.
+    pub fn is_revoked(&self, node: &NodeTls) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_revoked(node))
     }
 
     /// A value that only the two ends of this TLS session know (RFC 9266). `None` on a plain link, and

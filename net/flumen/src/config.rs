@@ -21,6 +21,7 @@ pub(crate) use keys::to_plain_number;
 pub(crate) use live::{documented_key, with_unit};
 pub(crate) use show::{KeyNames, differences, effective_json, effective_text, sample};
 
+use flumen_access::LoginPolicy;
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, JOURNAL_BYTES_MAX, JOURNAL_BYTES_MIN, Limits,
     SEGMENT_BYTES_MIN, TOPIC_PARTITIONS_MAX,
@@ -148,6 +149,12 @@ pub(crate) struct Config {
     pub(crate) security: Option<PathBuf>,
     /// How long a login lasts; 0 means for as long as its connection.
     pub(crate) session_lifetime_ms: u64,
+    /// The restrictions on logins.
+    pub(crate) login: LoginPolicy,
+    /// The CAs of client certificates; `None` means those of the nodes.
+    pub(crate) tls_client_ca: Option<PathBuf>,
+    /// The certificate revocation lists.
+    pub(crate) tls_crl: Option<PathBuf>,
     /// The URL or path of the keys that sign OAuth tokens; `None` accepts no tokens.
     pub(crate) oauth_jwks: Option<String>,
     /// The issuer that a token must name.
@@ -209,6 +216,9 @@ impl Default for Config {
             insecure: false,
             security: None,
             session_lifetime_ms: 0,
+            login: LoginPolicy::default(),
+            tls_client_ca: None,
+            tls_crl: None,
             oauth_jwks: None,
             oauth_issuer: String::new(),
             oauth_audience: String::new(),

@@ -154,7 +154,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, state: &HttpState) -> hyper:
             Some((stream, client)) => serve_request(stream, &client, state).await,
             None => Ok(()),
         },
-        _ => serve_request(stream, &Client { peer, is_tls: false, subject: None }, state).await,
+        _ => serve_request(stream, &Client { peer, is_tls: false, certificate: None }, state).await,
     }
 }
 
@@ -247,7 +247,7 @@ impl HttpState {
 
     /// Whether a health check may include its warnings, which name topics. A simple probe is not logged as denied.
     async fn may_see_names(&self, request: &Request<Incoming>, client: &Client) -> bool {
-        let has_credentials = client.subject.is_some() || request.headers().contains_key(AUTHORIZATION);
+        let has_credentials = client.certificate.is_some() || request.headers().contains_key(AUTHORIZATION);
         self.security_mode() != Some(SecurityMode::Enforce)
             || (has_credentials && self.authorize(request, client).await.is_ok())
     }

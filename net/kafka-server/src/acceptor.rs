@@ -106,7 +106,8 @@ impl<B: IoBackend> Acceptor<B> {
         let limit =
             Duration::from_millis(if is_enforcing() { limits.handshake_ms_max } else { limits.idle_ms_max });
         let first_bytes = timeout(self.shard.backend(), limit, read_first_bytes(&socket)).await.ok()??;
-        let count_failure = || security.counters.handshake_failures.add(1);
+        let count_failure =
+            |peer, error: &_| security.record_failed_handshake(peer, error, self.shard.backend().now());
         if starts_tls(&first_bytes) {
             let link = tls.accept(socket, first_bytes, count_failure).await?;
             security.counters.handshakes.add(1);
@@ -114,7 +115,7 @@ impl<B: IoBackend> Acceptor<B> {
         }
         if is_enforcing() {
             // No TLS alert is sent: Java's client would read it as the length of a 352 MB response.
-            count_failure();
+            security.counters.handshake_failures.add(1);
             self.log_plaintext(socket.peer_addr());
             return None;
         }
@@ -136,7 +137,7 @@ impl<B: IoBackend> Acceptor<B> {
     fn hand_off(&self, link: Link<B>, permit: Permit, unread: BytesMut) {
         let session = self.security.as_ref().map(|security| {
             let now = self.shard.backend().now();
-            Session::open(security, link.peer_addr(), link.is_tls(), link.certificate_subject(), now)
+            Session::open(security, link.peer_addr(), link.is_tls(), link.client_certificate(), now)
         });
         let state = ClientState::new(self.setup.clone(), session);
         (self.send)(self.sent.replace(self.sent.get() + 1), Arrival::new(link, permit, unread, state));

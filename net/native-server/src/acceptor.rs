@@ -158,7 +158,8 @@ impl<B: IoBackend> Acceptor<B> {
         if !starts_tls(&first_bytes) {
             return Some((Link::plain(socket), first_bytes));
         }
-        let count_failure = || security.counters.handshake_failures.add(1);
+        let count_failure =
+            |peer, error: &_| security.record_failed_handshake(peer, error, self.shard.backend().now());
         // Boxed to keep its state out of the tasks of plain connections.
         let link = Box::pin(tls.accept(socket, first_bytes, count_failure)).await?;
         security.counters.handshakes.add(1);
@@ -197,7 +198,7 @@ impl<B: IoBackend> Acceptor<B> {
 
     fn open_session(&self, link: &Link<B>) -> Option<Box<Session>> {
         let (security, now) = (self.security.as_ref()?, self.shard.backend().now());
-        Some(Session::open(security, link.peer_addr(), link.is_tls(), link.certificate_subject(), now))
+        Some(Session::open(security, link.peer_addr(), link.is_tls(), link.client_certificate(), now))
     }
 
     fn log_unexpected_tls(&self, peer: SocketAddr) {

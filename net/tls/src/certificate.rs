@@ -13,6 +13,10 @@ use x509_parser::time::ASN1Time;
 pub struct CertificateInfo {
     /// The subject in RFC 2253 form.
     pub subject: String,
+    /// The issuer in RFC 2253 form.
+    pub issuer: String,
+    /// The URIs among the subject alternative names.
+    pub uris: Vec<String>,
     /// The DNS names and IP addresses among the subject alternative names.
     pub names: Vec<String>,
     /// The start of the validity period.
@@ -30,11 +34,18 @@ impl CertificateInfo {
     }
 }
 
+/// How a revocation list names a certificate.
+#[derive(Clone, Debug)]
+pub(crate) struct CertificateId {
+    pub(crate) issuer: String,
+    pub(crate) serial: Vec<u8>,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Certificate {
     pub(crate) der: CertificateDer<'static>,
     pub(crate) info: CertificateInfo,
-    pub(crate) issuer: String,
+    pub(crate) id: CertificateId,
     /// The DER of the SubjectPublicKeyInfo.
     pub(crate) public_key: Vec<u8>,
     pub(crate) is_ca: bool,
@@ -46,11 +57,15 @@ pub(crate) struct Certificate {
 impl Certificate {
     pub(crate) fn parse(der: CertificateDer<'static>) -> Option<Certificate> {
         let (_, x509) = x509_parser::parse_x509_certificate(&der).ok()?;
-        let (mut names, mut key_id, mut issuer_key_id) = (Vec::new(), None, None);
+        let (mut names, mut uris, mut key_id, mut issuer_key_id) = (Vec::new(), Vec::new(), None, None);
         for extension in x509.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::SubjectAlternativeName(alternatives) => {
                     names.extend(alternatives.general_names.iter().filter_map(host_name));
+                    uris.extend(alternatives.general_names.iter().filter_map(|name| match name {
+                        GeneralName::URI(uri) => Some((*uri).to_owned()),
+                        _ => None,
+                    }));
                 }
                 ParsedExtension::SubjectKeyIdentifier(id) => key_id = Some(id.0.to_vec()),
                 ParsedExtension::AuthorityKeyIdentifier(authority) => {
@@ -63,11 +78,13 @@ impl Certificate {
         Some(Certificate {
             info: CertificateInfo {
                 subject: rfc2253(x509.subject()),
+                issuer: rfc2253(x509.issuer()),
+                uris,
                 names,
                 not_before: millis(x509.validity().not_before),
                 not_after: millis(x509.validity().not_after),
             },
-            issuer: rfc2253(x509.issuer()),
+            id: CertificateId { issuer: rfc2253(x509.issuer()), serial: x509.raw_serial().to_vec() },
             public_key: x509.public_key().raw.to_vec(),
             is_ca: x509.is_ca(),
             is_version_3: x509.version() == x509_parser::x509::X509Version::V3,
@@ -80,7 +97,7 @@ impl Certificate {
     /// Compares names and key identifiers, not signatures.
     pub(crate) fn names_as_issuer(&self, other: &Certificate) -> bool {
         let key_ids = self.issuer_key_id.as_ref().zip(other.key_id.as_ref());
-        self.issuer == other.info.subject && key_ids.is_none_or(|(named, actual)| named == actual)
+        self.info.issuer == other.info.subject && key_ids.is_none_or(|(named, actual)| named == actual)
     }
 
     pub(crate) fn is_self_signed(&self) -> bool {

@@ -67,6 +67,11 @@ pub fn explain(error: &rustls::Error, side: Side) -> Error {
     })
 }
 
+/// Whether a server's error from [`explain`] is the refusal of a client's certificate.
+pub fn is_about_client_certificate(error: &Error) -> bool {
+    error.message.starts_with("the client's certificate")
+}
+
 /// The rest of a sentence that starts with "the certificate".
 pub(crate) fn certificate_problem(error: &CertificateError) -> String {
     let time = |time: &UnixTime| {
@@ -79,6 +84,7 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
         CertificateError::BadSignature => "has a wrong signature: its chain leads to another CA with the same \
             name, or it was used with the wrong key; use the ca.pem of the CA that issued it"
             .to_owned(),
+        CertificateError::Revoked => "or its CA has been revoked; get a new certificate".to_owned(),
         CertificateError::ExpiredContext { not_after, .. } => {
             format!("expired on {}; renew it with `flumen security cert` or at your CA", time(not_after))
         }
@@ -98,7 +104,7 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "lacks the extended key usage for its role; reissue it with clientAuth for a client, and with \
-             serverAuth and clientAuth for a node"
+             serverAuth for a node"
                 .to_owned()
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
@@ -136,6 +142,9 @@ fn alert_message(alert: AlertDescription, local: &str, remote: &str) -> String {
             "the {remote} rejected the {local}'s certificate as expired or not yet valid; renew it, or correct \
              the clocks"
         ),
+        AlertDescription::CertificateRevoked => {
+            format!("the {remote} rejected the {local}'s certificate as revoked; get a new one")
+        }
         AlertDescription::CertificateRequired => {
             format!("the {remote} requires a certificate; configure the {local}'s certificate and key")
         }

@@ -50,7 +50,9 @@ impl Pem {
                 tls_error(format!("failed to read {}: {error}; check the path and its permissions", pem.name))
             })?;
         if pem.bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(pem.error("it is larger than 4 MiB, so it is not a PEM file; check the path"));
+            return Err(pem.error(
+                "it is larger than 4 MiB, the limit for certificates and revocation lists; check the path",
+            ));
         }
         Ok(pem)
     }
@@ -92,7 +94,7 @@ impl Pem {
 
     /// The parser needs each marker at the start of a line. Byte order marks, indentation, and files that were
     /// concatenated without a final newline would otherwise hide blocks from it.
-    fn normalized(&self) -> String {
+    pub(crate) fn normalized(&self) -> String {
         let text = String::from_utf8_lossy(&self.bytes).replace("-----BEGIN ", "\n-----BEGIN ");
         text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
     }

@@ -69,7 +69,7 @@ impl Pki {
         self.key(name);
         self.shell(&format!(
             "openssl req -new -key {name}.key -subj /CN={name} -out {name}.csr
-             openssl x509 -req -in {name}.csr -CA {issuer}.pem -CAkey {issuer}.key -set_serial $RANDOM {options} \
+             openssl x509 -req -in {name}.csr -CA {issuer}.pem -CAkey {issuer}.key -CAcreateserial {options} \
              -extfile <(echo '{extensions}') -out {name}.pem"
         ));
     }

@@ -65,10 +65,11 @@ impl NodeSecurity {
         &self,
         peer: SocketAddr,
         mechanism: &str,
+        user: Option<&str>,
         error: &Error,
         now: Mono,
     ) -> Duration {
-        self.fail_login((peer, None), mechanism, None, error, now)
+        self.fail_login((peer, None), mechanism, user, error, now)
     }
 
     /// `client` is the address and the client id.

@@ -9,6 +9,7 @@ use flumen_io::IoBackend;
 use flumen_model::security::{ScramCredential, ScramMechanism, principal_of};
 use flumen_model::{Code, Error, Result};
 use flumen_rpc::Router;
+use flumen_sasl::Mechanism;
 use flumen_sasl::plain::{PlainMessage, cache_tag, verify_password};
 use flumen_sasl::scram::{ClientFirst, ServerExchange, decoy_credential};
 use flumen_sasl::{NONCE_BYTES, invalid_credentials};
@@ -82,6 +83,16 @@ impl NodeSecurity {
     /// # Errors
     /// `AuthenticationFailed`, or `NotReady` before the cluster has its first user.
     pub fn verify_password(&self, tables: &SecurityTables, user: &str, password: &[u8]) -> Result<String> {
+        let is_password = |mechanism: &Mechanism| matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_));
+        if !Mechanism::ALL
+            .into_iter()
+            .filter(is_password)
+            .any(|mechanism| self.login.policy.allows(mechanism.name()))
+        {
+            return Err(super::failed(
+                "passwords are not among the login_methods; use a certificate or a token",
+            ));
+        }
         check_initialized(tables)?;
         let is_valid = PasswordCheck::new(tables, user, password).run(self);
         is_valid.then(|| principal_of(user)).ok_or_else(invalid_credentials)

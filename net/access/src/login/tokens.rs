@@ -8,7 +8,7 @@ use flumen_io::IoBackend;
 use flumen_model::security::principal_of;
 use flumen_model::{Result, UnixMillis};
 use flumen_sasl::bearer::BearerMessage;
-use flumen_sasl::{OAuthVerifier, TokenError, is_same_token};
+use flumen_sasl::{Mechanism, OAuthVerifier, TokenError, is_same_token};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,11 @@ impl NodeSecurity {
 
     fn verifier(&self) -> Result<&Arc<OAuthVerifier>> {
         let disabled = || failed("bearer tokens are not enabled; use a password, or set oauth_jwks");
-        self.login.oauth.as_ref().ok_or_else(disabled)
+        self.login
+            .oauth
+            .as_ref()
+            .filter(|_| self.login.policy.allows(Mechanism::OAuthBearer.name()))
+            .ok_or_else(disabled)
     }
 }
 

@@ -9,7 +9,8 @@ use bytes::BytesMut;
 use flumen_io::local::{Either, Semaphore, select2, timeout};
 use flumen_io::{IoBackend, Stream};
 use flumen_model::{Code, Error};
-use flumen_tls::{NodeTls, subject_of};
+use flumen_tls::NodeTls;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,14 +44,14 @@ impl<B: IoBackend> TlsAcceptor<B> {
         &self,
         socket: B::Stream,
         first_bytes: BytesMut,
-        on_failure: impl FnOnce(),
+        on_failure: impl FnOnce(SocketAddr, &Error),
     ) -> Option<Link<B>> {
         let failure = match self.handshake_in_turn(&socket, first_bytes).await {
             Ok(session) => return Some(Link::encrypted(&self.backend, socket, session)),
             Err(failure) => failure,
         };
-        on_failure();
         let (peer, error) = (socket.peer_addr(), &failure.error);
+        on_failure(peer, error);
         if let Some(suppressed) = self.log.admit(self.backend.now(), peer.ip(), &error.message) {
             let suppressed = (suppressed > 0).then_some(suppressed);
             tracing::warn!(%peer, %error, suppressed, "failed to complete a TLS handshake with a client");
@@ -92,10 +93,9 @@ impl<B: IoBackend> TlsAcceptor<B> {
                 }
                 failure
             })?;
-        if let Some(certificate) = session.engine.state().peer_certificates().and_then(<[_]>::first).cloned()
-        {
-            // A certificate without a subject identifies no principal, and its client can still log in with SASL.
-            session.subject = handshake.compute(move || subject_of(&certificate).ok()).await;
+        if let Some(chain) = session.engine.state().peer_certificates().map(<[_]>::to_vec) {
+            let tls = self.tls.clone();
+            session.certificate = handshake.compute(move || tls.client_certificate(&chain)).await;
         }
         Ok(session)
     }

@@ -4,21 +4,23 @@ use super::engine::{TlsEngine, record_bytes};
 use bytes::{Buf, BytesMut};
 use flumen_io::Read;
 use flumen_model::{Code, Error, Result};
+use flumen_tls::ClientCertificate;
+use std::sync::Arc;
 
 /// One end of a TLS connection. It moves between cores and the compute thread.
 pub(crate) struct TlsSession {
     pub(super) engine: Box<dyn TlsEngine>,
     /// Received bytes that rustls has not taken yet.
     pub(super) ciphertext: BytesMut,
-    /// The subject of the client's certificate.
-    pub(super) subject: Option<String>,
+    /// The client's certificate.
+    pub(super) certificate: Option<Arc<ClientCertificate>>,
     /// The error that ended the session. Reads report it after the plaintext that preceded it.
     failure: Option<Error>,
 }
 
 impl TlsSession {
     pub(super) fn new(engine: impl TlsEngine, ciphertext: BytesMut) -> Box<TlsSession> {
-        Box::new(TlsSession { engine: Box::new(engine), ciphertext, subject: None, failure: None })
+        Box::new(TlsSession { engine: Box::new(engine), ciphertext, certificate: None, failure: None })
     }
 
     /// The size of the first record in the ciphertext, once all of it has arrived.

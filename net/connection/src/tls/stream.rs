@@ -5,11 +5,13 @@ use super::session::TlsSession;
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Read, Stream};
+use flumen_tls::{ClientCertificate, NodeTls};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::net::Shutdown;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The bytes that are encrypted or decrypted before other tasks get a turn: about 100 µs of work.
@@ -24,8 +26,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct TlsStream<B> {
     backend: B,
     pub(super) session: RefCell<Box<TlsSession>>,
-    /// The subject of the client's certificate.
-    pub(crate) subject: Option<String>,
+    /// The client's certificate.
+    pub(crate) certificate: Option<Arc<ClientCertificate>>,
     /// The bytes read since the reader last waited.
     read_since_yield: Cell<usize>,
     /// An emptied vector, kept for the next write to the socket.
@@ -34,13 +36,22 @@ pub(crate) struct TlsStream<B> {
 
 impl<B: IoBackend> TlsStream<B> {
     pub(crate) fn new(backend: B, session: Box<TlsSession>) -> TlsStream<B> {
-        let subject = session.subject.clone();
+        let certificate = session.certificate.clone();
         let (read_since_yield, spare) = Default::default();
-        TlsStream { backend, session: RefCell::new(session), subject, read_since_yield, spare }
+        TlsStream { backend, session: RefCell::new(session), certificate, read_since_yield, spare }
     }
 
     pub(crate) fn into_session(self) -> Box<TlsSession> {
         self.session.into_inner()
+    }
+
+    pub(crate) fn is_revoked(&self, tls: &NodeTls) -> bool {
+        self.session
+            .borrow()
+            .engine
+            .state()
+            .peer_certificates()
+            .is_some_and(|chain| tls.is_chain_revoked(chain))
     }
 
     pub(crate) fn channel_binding(&self) -> [u8; 32] {

@@ -79,7 +79,7 @@ async fn sockets(backend: &MemBackend, host: usize) -> (MemStream, MemStream) {
 
 async fn accept(acceptor: &TlsAcceptor<MemBackend>, socket: MemStream) -> Option<MemLink> {
     let first_bytes = read_first_bytes(&socket).await?;
-    acceptor.accept(socket, first_bytes, || ()).await
+    acceptor.accept(socket, first_bytes, |_, _| ()).await
 }
 
 /// The client's and the server's end of a TLS connection.

@@ -3,7 +3,7 @@
 //! [`Config::default`].
 
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
-use super::security::{LocationOrOff, PathOrOff, Text};
+use super::security::{LocationOrOff, LoginMethods, MappingRules, PathOrOff, Text};
 use super::units::{
     Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directories,
     Duration, Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
@@ -236,6 +236,24 @@ fn security() -> Vec<Key> {
         key!("" "console_history", Switch, console_history,
             "Whether the console samples the cluster even without a visitor, so that its plots cover the 15 \
              minutes before the first visit. Each sample scans the partitions of every node."),
+        key!("" "login_methods", LoginMethods, login.methods,
+            "The accepted logins, of certificate, SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. HTTP \
+             accepts passwords if any password mechanism is listed."),
+        key!("" "tls_client_certificates", OneOf, login.client_certificates,
+            "Whether clients present a certificate (Kafka's ssl.client.auth). With required, a password or a \
+             token is accepted only together with one."),
+        key!("" "tls_client_ca", PathOrAuto, tls_client_ca,
+            "A PEM file with the CAs of client certificates, which is reloaded when it changes. auto uses the \
+             CAs of the nodes, so every certificate from those can log in."),
+        key!("" "tls_crl", PathOrOff, tls_crl,
+            "A file with certificate revocation lists, which is reloaded when it changes. The node closes the \
+             connections of revoked clients and nodes."),
+        key!("" "tls_principal_source", OneOf, login.principal_source,
+            "The name in a client certificate that identifies its user. uri takes the URI among its alternative \
+             names, such as a SPIFFE id, and the subject if there is none."),
+        key!("" "tls_principal_rules", MappingRules, login.principal_rules,
+            "The rules that turn that name into a user name (Kafka's ssl.principal.mapping.rules). A \
+             certificate that matches none is no login."),
         key!("" "session_lifetime_ms", Duration, session_lifetime_ms,
             "How long a SASL login lasts before the client must repeat it on its connection (Kafka's \
              connections.max.reauth.ms). 0 sets no limit. A login with a token also ends with the token."),

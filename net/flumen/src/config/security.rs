@@ -2,9 +2,11 @@
 //! these settings name, never in a setting.
 
 use super::Config;
-use super::units::{Directory, ValueType, invalid_value, quoted};
+use super::units::{Directory, Enumerated, ValueType, invalid_value, quoted};
 use crate::oauth::OAuthSettings;
+use flumen_access::{CERTIFICATE_LOGIN, ClientCertificates, LoginPolicy, PrincipalRules, PrincipalSource};
 use flumen_node::Advertised;
+use flumen_sasl::Mechanism;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -58,6 +60,53 @@ impl ValueType<Option<String>> for LocationOrOff {
     }
 }
 
+/// Names of login methods, or `all`.
+pub(super) struct LoginMethods;
+
+impl ValueType<Option<Vec<&'static str>>> for LoginMethods {
+    const NAME: &'static str = "list or \"all\"";
+    fn parse(text: &str) -> Result<Option<Vec<&'static str>>, String> {
+        let method = |name: &str| {
+            LoginPolicy::all_methods().find(|known| known.eq_ignore_ascii_case(name.trim())).ok_or_else(
+                || {
+                    invalid_value(
+                        name,
+                        &format!("all, or some of {}", Vec::from_iter(LoginPolicy::all_methods()).join(", ")),
+                    )
+                },
+            )
+        };
+        (text != "all").then(|| text.split(',').map(method).collect()).transpose()
+    }
+    fn literal(value: &Option<Vec<&'static str>>) -> String {
+        quoted(&value.as_ref().map_or("all".to_owned(), |methods| methods.join(",")))
+    }
+}
+
+/// Principal mapping rules.
+pub(super) struct MappingRules;
+
+impl ValueType<PrincipalRules> for MappingRules {
+    const NAME: &'static str = "rules";
+    fn parse(text: &str) -> Result<PrincipalRules, String> {
+        text.parse()
+    }
+    fn literal(value: &PrincipalRules) -> String {
+        quoted(&value.to_string())
+    }
+}
+
+impl Enumerated for ClientCertificates {
+    const NAME: &'static str = "off, optional or required";
+    const ALL: &'static [(&'static str, Self)] =
+        &[("off", Self::Off), ("optional", Self::Optional), ("required", Self::Required)];
+}
+
+impl Enumerated for PrincipalSource {
+    const NAME: &'static str = "subject or uri";
+    const ALL: &'static [(&'static str, Self)] = &[("subject", Self::Subject), ("uri", Self::Uri)];
+}
+
 impl Config {
     /// The settings for OAuth tokens, if they are accepted.
     pub(crate) fn oauth(&self) -> Option<OAuthSettings> {
@@ -85,10 +134,28 @@ impl Config {
     }
 
     /// The constraints on the security settings: for each, whether it holds and the error message if not.
-    pub(super) fn security_rules(&self) -> [(bool, String); 3] {
+    pub(super) fn security_rules(&self) -> [(bool, String); 5] {
         let required = [&self.oauth_issuer, &self.oauth_audience, &self.oauth_principal_claim];
+        let is_restricted =
+            self.login != LoginPolicy::default() || self.tls_client_ca.is_some() || self.tls_crl.is_some();
+        let is_usable = |method: &&str| match *method {
+            CERTIFICATE_LOGIN => self.login.client_certificates != ClientCertificates::Off,
+            method => method != Mechanism::OAuthBearer.name() || self.oauth_jwks.is_some(),
+        };
         [
             (
+                self.security.is_some() || !is_restricted,
+                "login_methods and the tls_ settings have no effect without security; set security (--security \
+                 FOLDER), or remove them"
+                    .to_owned(),
+            ),
+            (
+                self.login.methods.iter().flatten().all(is_usable),
+                "login_methods lists a method that is off: certificate needs tls_client_certificates, and \
+                 OAUTHBEARER needs oauth_jwks"
+                    .to_owned(),
+            ),
+                    (
                 self.security.is_some() || (self.oauth_jwks.is_none() && self.session_lifetime_ms == 0),
                 "oauth_jwks and session_lifetime_ms have no effect without security; set security (--security \
                  FOLDER), or remove them"

@@ -4,11 +4,12 @@
 use crate::start::Security;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use flumen_access::LogLimiter;
+use flumen_access::{CERTIFICATE_LOGIN, LogLimiter, Resource};
 use flumen_engine::security::SecurityTables;
-use flumen_model::security::{ANONYMOUS, CLUSTER_NAME, Operation, ResourceType, SecurityMode, principal_of};
+use flumen_io::monotonic_now;
+use flumen_model::security::{ANONYMOUS, CLUSTER_NAME, Operation, ResourceType, SecurityMode};
 use flumen_model::{Code, Error, Result, UnixMillis};
-use flumen_tls::{Side, explain, rustls, subject_of};
+use flumen_tls::{ClientCertificate, Side, explain, rustls};
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use std::net::SocketAddr;
@@ -20,9 +21,7 @@ use tokio_rustls::server::TlsStream;
 
 /// The first byte of a TLS handshake, which starts no HTTP request.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// The log target of the audit log.
-const AUDIT: &str = "flumen_access::audit";
-/// At most this many refusals are logged in ten seconds.
+/// At most this many failed handshakes are logged in ten seconds.
 const LOG_LINES_MAX: u64 = 5;
 
 /// The other end of a connection.
@@ -30,8 +29,7 @@ const LOG_LINES_MAX: u64 = 5;
 pub(super) struct Client {
     pub(super) peer: SocketAddr,
     pub(super) is_tls: bool,
-    /// The subject of its verified certificate.
-    pub(super) subject: Option<String>,
+    pub(super) certificate: Option<Arc<ClientCertificate>>,
 }
 
 /// Why a client may not see the names of topics and groups.
@@ -110,23 +108,24 @@ impl HttpAccess {
         peer: SocketAddr,
     ) -> Option<(TlsStream<TcpStream>, Client)> {
         let handshake = async {
-            let acceptor = TlsAcceptor::from(self.security.certificates.tls().server_config());
+            let tls = self.security.certificates.tls();
+            let acceptor = TlsAcceptor::from(tls.server_config());
             let stream = acceptor.accept(stream).await.map_err(|error| {
                 match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
                     Some(error) => explain(error, Side::Server),
                     None => Error::new(Code::Tls, error.to_string()),
                 }
             })?;
-            let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let subject = certificate.map(subject_of).transpose()?;
-            Ok::<_, Error>((stream, Client { peer, is_tls: true, subject }))
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let certificate = tls.client_certificate(chain);
+            Ok::<_, Error>((stream, Client { peer, is_tls: true, certificate }))
         };
-        let (result, counters) = (handshake.await, &self.security.config.node.counters);
+        let (result, node) = (handshake.await, &self.security.config.node);
         match &result {
-            Ok(_) => counters.handshakes.add(1),
+            Ok(_) => node.counters.handshakes.add(1),
             Err(error) => {
-                counters.handshake_failures.add(1);
-                if self.log.admit(LOG_LINES_MAX, flumen_io::monotonic_now()).is_some() {
+                node.record_failed_handshake(peer, error, monotonic_now());
+                if self.log.admit(LOG_LINES_MAX, monotonic_now()).is_some() {
                     tracing::info!(%peer, %error, "failed to complete a TLS handshake on the HTTP port");
                 }
             }
@@ -149,13 +148,12 @@ impl HttpAccess {
         }
         let principal = match client.is_tls {
             true => self.authenticate(&tables, client, authorization).await,
-            false => None,
+            false => Err(Refusal::Plaintext),
         };
         let host = client.peer.ip().to_canonical();
         let refusal = match &principal {
-            None if !client.is_tls => Refusal::Plaintext,
-            None => Refusal::NotLoggedIn,
-            Some(principal)
+            Err(refusal) => *refusal,
+            Ok(principal)
                 if tables.allows(
                     principal,
                     host,
@@ -166,26 +164,18 @@ impl HttpAccess {
             {
                 return Ok(());
             }
-            Some(_) => Refusal::Denied,
+            Ok(_) => Refusal::Denied,
         };
         let is_enforcing = mode == SecurityMode::Enforce;
         if is_enforcing && refusal == Refusal::Denied {
             node.counters.denials.add(1);
         }
-        self.audit(principal.as_deref().unwrap_or(ANONYMOUS), client.peer, refusal.message(), is_enforcing);
+        let (caller, right) = (
+            (principal.as_deref().unwrap_or(ANONYMOUS), client.peer),
+            (Operation::Describe, Resource::Cluster),
+        );
+        node.audit_http_denial(caller, right, refusal.message(), is_enforcing, monotonic_now());
         if is_enforcing { Err(refusal) } else { Ok(()) }
-    }
-
-    /// Writes a denial to the audit log.
-    pub(super) fn audit(&self, principal: &str, peer: SocketAddr, reason: &str, is_enforced: bool) {
-        if self.log.admit(LOG_LINES_MAX, flumen_io::monotonic_now()).is_some() {
-            match is_enforced {
-                true => tracing::info!(target: AUDIT, principal, %peer, reason, "denied an HTTP request"),
-                false => {
-                    tracing::info!(target: AUDIT, principal, %peer, reason, "enforce would deny an HTTP request")
-                }
-            }
-        }
     }
 
     /// The client's principal. As with SASL, a login takes precedence over a certificate.
@@ -194,36 +184,59 @@ impl HttpAccess {
         tables: &Arc<SecurityTables>,
         client: &Client,
         authorization: Option<&HeaderValue>,
-    ) -> Option<String> {
-        let Some(header) = authorization else { return client.subject.as_deref().map(principal_of) };
-        let login = Login::parse(header)?;
-        let mechanism = if matches!(login, Login::Basic { .. }) { "HTTP Basic" } else { "HTTP Bearer" };
-        let node = self.security.config.node.clone();
-        let (guard, verifier, tables) =
-            (self.verifying.clone().lock_owned().await, node.clone(), tables.clone());
-        let verify = move || -> Result<String> {
-            // Held until the work ends, even if the client has disconnected.
-            let _guard = guard;
-            match login {
-                Login::Basic { user, password } => verifier.verify_password(&tables, &user, &password),
-                Login::Bearer(token) => {
-                    verifier.verify_token(&token, UnixMillis(jiff::Timestamp::now().as_millisecond()))
-                }
-            }
+    ) -> std::result::Result<String, Refusal> {
+        let (node, peer) = (&self.security.config.node, client.peer);
+        let audit = |principal: &str, mechanism| {
+            node.audit_repeated_login(principal, mechanism, peer, monotonic_now())
         };
-        match tokio::task::spawn_blocking(verify).await.ok()? {
-            Ok(principal) => Some(principal),
-            Err(error) => {
-                tokio::time::sleep(node.record_failed_login(
-                    client.peer,
-                    mechanism,
-                    &error,
-                    flumen_io::monotonic_now(),
-                ))
-                .await;
-                None
+        let Some(header) = authorization else {
+            let principal = client
+                .certificate
+                .as_ref()
+                .and_then(|one| node.certificate_principal(one, peer, monotonic_now()));
+            return principal
+                .inspect(|principal| audit(principal, CERTIFICATE_LOGIN))
+                .ok_or(Refusal::NotLoggedIn);
+        };
+        let login = Login::parse(header).ok_or(Refusal::NotLoggedIn)?;
+        let (mechanism, user) = match &login {
+            // An unknown name may be a misplaced password.
+            Login::Basic { user, .. } => ("HTTP Basic", tables.user(user).map(|user| user.name.as_str())),
+            Login::Bearer(_) => ("HTTP Bearer", None),
+        };
+        let error = match self.verify(tables.clone(), client, login).await {
+            Ok(principal) => {
+                audit(&principal, mechanism);
+                return Ok(principal);
+            }
+            Err(error) => error,
+        };
+        tokio::time::sleep(node.record_failed_login(peer, mechanism, user, &error, monotonic_now())).await;
+        Err(Refusal::NotLoggedIn)
+    }
+
+    async fn verify(&self, tables: Arc<SecurityTables>, client: &Client, login: Login) -> Result<String> {
+        let node = self.security.config.node.clone();
+        node.login.policy.check_certificate(client.certificate.is_some())?;
+        match login {
+            Login::Basic { user, password } => {
+                self.compute(move || node.verify_password(&tables, &user, &password)).await?
+            }
+            Login::Bearer(token) => {
+                let now = UnixMillis(jiff::Timestamp::now().as_millisecond());
+                self.compute(move || node.verify_token(&token, now)).await?
             }
         }
+    }
+
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+        let guard = self.verifying.clone().lock_owned().await;
+        let result = tokio::task::spawn_blocking(move || {
+            // Held until the work ends, even if the client has disconnected.
+            let _guard = guard;
+            work()
+        });
+        result.await.map_err(|error| Error::new(Code::Closed, error.to_string()))
     }
 }
 

@@ -157,11 +157,7 @@ async fn route(
             "the node is starting, or its console is busy; try again",
         );
     };
-    let (path, query, principal) = (
-        path.to_owned(),
-        request.uri().query().unwrap_or_default().to_owned(),
-        viewer.principal().to_owned(),
-    );
+    let (path, query) = (path.to_owned(), request.uri().query().unwrap_or_default().to_owned());
     let result = tokio::task::spawn_blocking(move || {
         // Held until the work ends, even if the browser has disconnected.
         let _permit = permit;
@@ -173,14 +169,10 @@ async fn route(
         Ok(json) => return Ok(response(StatusCode::OK, JSON, json)),
         Err(error) => error,
     };
-    let status = match (error.code, &state.access) {
-        (_, Some(access)) if is_denied(&error) => {
-            access.security.config.node.counters.denials.add(1);
-            access.audit(&principal, client.peer, &error.message, true);
-            StatusCode::FORBIDDEN
-        }
-        (Code::UnknownTopic | Code::UnknownGroup, _) => StatusCode::NOT_FOUND,
-        (Code::InvalidRequest | Code::InvalidName, _) => StatusCode::BAD_REQUEST,
+    let status = match error.code {
+        _ if is_denied(&error) => StatusCode::FORBIDDEN,
+        Code::UnknownTopic | Code::UnknownGroup => StatusCode::NOT_FOUND,
+        Code::InvalidRequest | Code::InvalidName => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     text(status, &error.message)

@@ -47,12 +47,12 @@ impl Security {
 
     fn read(config: &Config, folder: &Path) -> Result<Security> {
         check_is_node_folder(folder)?;
-        let certificates = Certificates::load(folder, config.advertised_hosts(), config.peer.is_some())?;
+        let certificates = Certificates::load(certificates::Source::new(config, folder))?;
         let secret = read_text(&folder.join(PEER_SECRET))?;
         let peer_secret = Secret::from_file(secret.as_bytes())
             .map_err(|error| invalid(format!("{}: {}", folder.join(PEER_SECRET).display(), error.message)))?;
         let admin_credentials = read_verifiers(&folder.join(ADMIN_VERIFIERS))?;
-        for name in [certificates::KEY, PEER_SECRET, ADMIN_VERIFIERS] {
+        for name in [certificates::KEY, certificates::MANAGED_KEY, PEER_SECRET, ADMIN_VERIFIERS] {
             warn_if_public(&folder.join(name));
         }
         let local_token = hex::encode(&random_bytes::<32>());
@@ -61,6 +61,7 @@ impl Security {
         let login = LoginConfig {
             local_token: Some(local_token.clone()),
             probe_token: Some(probe_token.clone()),
+            policy: config.login.clone(),
             local_addresses: vec![config.native.ip()],
             oauth: config.oauth().as_ref().map(oauth::start).transpose()?,
             session_lifetime: Some(config.session_lifetime_ms)

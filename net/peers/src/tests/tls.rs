@@ -270,7 +270,7 @@ fn open_links_survive_a_reload_and_an_expired_certificate_and_new_ones_use_the_n
         let reload = |days_ago: i64| {
             let then = UnixMillis(now().0 - days_ago * DAY_MS);
             let [ca, certificate, key] = files(&ca, ca.node(&["node.example"], then).unwrap());
-            two.roster.security().unwrap().tls.reload(&ca, &certificate, &key, then).unwrap();
+            two.roster.security().unwrap().tls.replace(NodeTls::new(&ca, &certificate, &key, then).unwrap());
         };
         reload(50);
         backend.sleep(Duration::from_secs(5)).await;

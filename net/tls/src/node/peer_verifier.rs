@@ -1,6 +1,7 @@
 //! Verification of a peer's server certificate: its chain, but not its name. Peers are often reached at addresses
 //! that their certificates do not list, and they prove the cluster's secret inside the TLS session.
 
+use super::revocation::Revocations;
 use crate::provider::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -12,12 +13,13 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     roots: Arc<RootCertStore>,
+    revocations: Arc<Revocations>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl PeerVerifier {
-    pub(super) fn new(roots: Arc<RootCertStore>) -> PeerVerifier {
-        PeerVerifier { roots, algorithms: provider().signature_verification_algorithms }
+    pub(super) fn new(roots: Arc<RootCertStore>, revocations: Arc<Revocations>) -> PeerVerifier {
+        PeerVerifier { roots, revocations, algorithms: provider().signature_verification_algorithms }
     }
 
     pub(super) fn verify_chain(
@@ -32,7 +34,8 @@ impl PeerVerifier {
             intermediates,
             now,
             self.algorithms.all,
-        )
+        )?;
+        self.revocations.check([leaf].into_iter().chain(intermediates))
     }
 }
 

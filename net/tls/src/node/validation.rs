@@ -11,7 +11,6 @@ use flumen_model::{Error, Result, UnixMillis};
 use rustls::CertificateError;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::server::danger::ClientCertVerifier;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -37,27 +36,9 @@ pub(super) fn check_server_use(
             Err(certificate.error(format_args!(
                 "the certificate chain is wrong or incomplete: it ends at the issuer \"{}\", which is not in {}; \
                  append the missing intermediate certificates to {}, or add the issuing CA to {1}",
-                top.issuer, ca.name, certificate.name
+                top.info.issuer, ca.name, certificate.name
             )))
         }
-        Err(error) => Err(rejected(certificate, &error)),
-    }
-}
-
-pub(super) fn check_client_use(
-    identity: &Identity,
-    verifier: &dyn ClientCertVerifier,
-    certificate: &Pem,
-    now: UnixMillis,
-) -> Result<()> {
-    match verifier.verify_client_cert(&identity.leaf.der, identity.intermediates(), unix_time(now)) {
-        Ok(_) => Ok(()),
-        Err(rustls::Error::InvalidCertificate(
-            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
-        )) => Err(certificate.error(
-            "the certificate or its CA lacks the extended key usage clientAuth, which a node needs to connect to \
-             its peers; reissue it with extendedKeyUsage=serverAuth,clientAuth",
-        )),
         Err(error) => Err(rejected(certificate, &error)),
     }
 }

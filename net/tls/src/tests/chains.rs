@@ -84,13 +84,8 @@ fn certificates_that_rustls_rejects_get_a_remedy() {
     pki.issue("client", "root", "extendedKeyUsage=clientAuth");
     refused(pki.node("root.pem", "client.pem", "client.key"), "serverAuth");
 
-    pki.issue("web", "root", "extendedKeyUsage=serverAuth");
-    refused(
-        pki.node("root.pem", "web.pem", "web.key").unwrap().check_peer_use(),
-        "lacks the extended key usage clientAuth",
-    );
     pki.issue("any", "root", "subjectAltName=DNS:node.example");
-    pki.node("root.pem", "any.pem", "any.key").unwrap().check_peer_use().unwrap();
+    pki.node("root.pem", "any.pem", "any.key").unwrap();
 }
 
 #[test]

@@ -129,8 +129,8 @@ fn a_reload_takes_a_good_set_and_keeps_the_old_one_after_a_bad_set() {
     let [(certificate, key), (_, other_key)] =
         [(); 2].map(|()| files_of(&authority.node(&["new"], now()).unwrap()));
 
-    refused(node.reload(&ca, &certificate, &other_key, now()), "does not match");
+    refused(NodeTls::new(&ca, &certificate, &other_key, now()), "does not match");
     assert_eq!((connect("old"), &node.certificate().names[..]), (Ok(None), &["old".to_owned()][..]));
-    node.reload(&ca, &certificate, &key, now()).unwrap();
+    node.replace(NodeTls::new(&ca, &certificate, &key, now()).unwrap());
     assert_eq!((connect("new"), &node.certificate().names[..]), (Ok(None), &["new".to_owned()][..]));
 }

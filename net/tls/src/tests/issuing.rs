@@ -52,7 +52,7 @@ fn an_intermediate_of_a_company_issues_certificates_with_their_chain() {
     pki.issue("team", "root", INTERMEDIATE);
     let authority = Authority::load(&pki.read("root.pem team.pem"), &pki.read("team.key")).unwrap();
     let (certificate, key) = files_of(&authority.node(&["node"], now()).unwrap());
-    NodeTls::new(&pki.read("root.pem"), &certificate, &key, now()).unwrap().check_peer_use().unwrap();
+    NodeTls::new(&pki.read("root.pem"), &certificate, &key, now()).unwrap();
 
     pki.issue("node", "root", NODE);
     refused(Authority::load(&pki.read("node.pem"), &pki.read("node.key")), "is not a CA");

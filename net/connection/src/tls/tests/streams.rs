@@ -91,7 +91,10 @@ fn a_link_migrates_in_the_middle_of_a_record_with_its_unread_bytes_and_its_subje
         let rest = receive(&server, sent.len() - received.len(), 65_536);
         received.extend(join2(send(client.tls_parts().0, records), rest).await.1.0);
         assert!(received == sent);
-        assert_eq!((server.certificate_subject(), client.certificate_subject()), (Some("CN=app"), None));
+        assert!(
+            server.client_certificate().unwrap().info.subject == "CN=app"
+                && client.client_certificate().is_none()
+        );
     });
 }
 
@@ -116,7 +119,7 @@ fn handshake_messages_and_data_may_span_many_small_records() {
         config.max_fragment_size = Some(32 + backend.entropy() as usize % 100);
         let (client, server) = connected(&backend, &certificates, Arc::new(config)).await;
         let (_, (received, _)) = join2(send(&client, pattern(9_000)), receive(&server, 9_000, 50)).await;
-        assert!(received == pattern(9_000) && server.certificate_subject() == Some("CN=app"));
+        assert!(received == pattern(9_000) && server.client_certificate().unwrap().info.subject == "CN=app");
         client.finish().await;
         assert_eq!(receive(&server, 1, 1).await.1.unwrap(), Read::End);
         send(&server, "late").await;

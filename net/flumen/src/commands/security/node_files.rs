@@ -86,7 +86,7 @@ impl NodeReport {
                 flumen_tls::format_time(UnixMillis(expiry))
             ),
             None => format!(
-                "add {CERTIFICATE} and {KEY} from your CA, for {}, with the extended key usages serverAuth and clientAuth",
+                "add {CERTIFICATE} and {KEY} from your CA, for {}, with the extended key usage serverAuth",
                 self.host
             ),
         }

@@ -2,17 +2,25 @@
 
 use crate::http::HttpState;
 use crate::http::access::{Client, Refusal};
-use flumen_access::Resource;
+use flumen_access::{NodeSecurity, Resource};
 use flumen_engine::security::SecurityTables;
+use flumen_io::monotonic_now;
 use flumen_model::Result;
 use flumen_model::security::{ANONYMOUS, Operation};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The principal, the browser's address and the ACLs. `None` on a node without security, which allows everything.
-pub(super) struct Viewer(Option<(String, IpAddr, Arc<SecurityTables>)>);
+/// `None` on a node without security, which allows everything.
+pub(super) struct Viewer(Option<User>);
+
+struct User {
+    principal: String,
+    peer: SocketAddr,
+    tables: Arc<SecurityTables>,
+    node: Arc<NodeSecurity>,
+}
 
 impl Viewer {
     /// A node with security requires a login in every mode, since no earlier client depends on the console.
@@ -26,20 +34,22 @@ impl Viewer {
             return Err(Refusal::Plaintext);
         }
         let tables = state.security_tables().ok_or(Refusal::Starting)?;
-        let principal = access
-            .authenticate(&tables, client, request.headers().get(AUTHORIZATION))
-            .await
-            .ok_or(Refusal::NotLoggedIn)?;
-        Ok(Viewer(Some((principal, client.peer.ip().to_canonical(), tables))))
+        let principal = access.authenticate(&tables, client, request.headers().get(AUTHORIZATION)).await?;
+        Ok(Viewer(Some(User {
+            principal,
+            peer: client.peer,
+            tables,
+            node: access.security.config.node.clone(),
+        })))
     }
 
     pub(super) fn principal(&self) -> &str {
-        self.0.as_ref().map_or(ANONYMOUS, |(principal, ..)| principal)
+        self.0.as_ref().map_or(ANONYMOUS, |user| &user.principal)
     }
 
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.0.as_ref().is_none_or(|(principal, host, tables)| {
-            tables.allows(principal, *host, operation, resource.resource_type(), resource.name())
+        self.0.as_ref().is_none_or(|User { principal, peer, tables, .. }| {
+            tables.allows(principal, peer.ip(), operation, resource.resource_type(), resource.name())
         })
     }
 
@@ -48,7 +58,24 @@ impl Viewer {
         self.may(Operation::Describe, Resource::Cluster) || self.may(Operation::Describe, resource)
     }
 
+    /// Checks a right, and audits a denial or a read of records.
     pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<()> {
-        if self.may(operation, resource) { Ok(()) } else { Err(resource.denied(operation)) }
+        let Some(User { peer, node, .. }) = &self.0 else { return Ok(()) };
+        if !self.may(operation, resource) {
+            let error = resource.denied(operation);
+            node.counters.denials.add(1);
+            node.audit_http_denial(
+                (self.principal(), *peer),
+                (operation, resource),
+                &error.message,
+                true,
+                monotonic_now(),
+            );
+            return Err(error);
+        }
+        if let (Operation::Read, Resource::Topic(topic)) = (operation, resource) {
+            node.audit_console_read(self.principal(), topic, *peer, monotonic_now());
+        }
+        Ok(())
     }
 }

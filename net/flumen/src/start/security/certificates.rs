@@ -1,9 +1,11 @@
 //! A node's certificate files, and the thread that reloads them. It compares their contents, because neither
 //! modification times nor file events are reliable where a renewal swaps symbolic links.
 
+use crate::config::Config;
 use arc_swap::ArcSwap;
+use flumen_access::ClientCertificates;
 use flumen_model::{Code, Error, Result, UnixMillis};
-use flumen_tls::{NodeTls, Pem, format_time};
+use flumen_tls::{NodeFiles, NodeTls, Pem, format_time};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,6 +14,10 @@ use std::time::{Duration, Instant};
 const CA: &str = "ca.pem";
 pub(super) const CERTIFICATE: &str = "cert.pem";
 pub(super) const KEY: &str = "key.pem";
+/// cert-manager's names, which count where the files above are missing.
+const MANAGED_CA: &str = "ca.crt";
+const MANAGED_CERTIFICATE: &str = "tls.crt";
+pub(super) const MANAGED_KEY: &str = "tls.key";
 
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -23,48 +29,62 @@ const EXPIRY_WARNING_MS: i64 = 30 * DAY.as_millis() as i64;
 pub(crate) struct Certificates {
     tls: Arc<NodeTls>,
     source: Source,
-    in_use: ArcSwap<Files>,
+    in_use: ArcSwap<NodeFiles>,
     reload_failures: AtomicU64,
     is_reload_failing: AtomicBool,
 }
 
 /// Where the files are, and what they must be good for.
-struct Source {
+#[derive(Default)]
+pub(super) struct Source {
     folder: PathBuf,
     advertised_hosts: Vec<String>,
-    has_peers: bool,
-}
-
-#[derive(PartialEq)]
-struct Files {
-    ca: Pem,
-    certificate: Pem,
-    key: Pem,
+    client_certificates: ClientCertificates,
+    client_ca: Option<PathBuf>,
+    crl: Option<PathBuf>,
 }
 
 impl Source {
-    fn read(&self) -> Result<Files> {
-        let read = |name| Pem::read(&self.folder.join(name));
-        Ok(Files { ca: read(CA)?, certificate: read(CERTIFICATE)?, key: read(KEY)? })
+    pub(super) fn new(config: &Config, folder: &Path) -> Source {
+        Source {
+            folder: folder.to_owned(),
+            advertised_hosts: config.advertised_hosts(),
+            client_certificates: config.login.client_certificates,
+            client_ca: config.tls_client_ca.clone(),
+            crl: config.tls_crl.clone(),
+        }
     }
 
-    fn check(&self, files: &Files) -> Result<NodeTls> {
-        let tls = NodeTls::new(&files.ca, &files.certificate, &files.key, now())?;
+    fn read(&self) -> Result<NodeFiles> {
+        let read = |own, managed| {
+            let (own, managed) = (self.folder.join(own), self.folder.join(managed));
+            Pem::read(if !own.exists() && managed.exists() { &managed } else { &own })
+        };
+        let ca = read(CA, MANAGED_CA)?;
+        let client_ca = match (self.client_certificates, &self.client_ca) {
+            (ClientCertificates::Off, _) => None,
+            (_, Some(path)) => Some(Pem::read(path)?),
+            (_, None) => Some(ca.clone()),
+        };
+        let (certificate, key) = (read(CERTIFICATE, MANAGED_CERTIFICATE)?, read(KEY, MANAGED_KEY)?);
+        Ok(NodeFiles {
+            ca,
+            certificate,
+            key,
+            client_ca,
+            crl: self.crl.as_deref().map(Pem::read).transpose()?,
+        })
+    }
+
+    fn check(&self, files: &NodeFiles) -> Result<NodeTls> {
+        let tls = NodeTls::load(files, now())?;
         tls.check_names(&self.advertised_hosts.iter().map(String::as_str).collect::<Vec<_>>())?;
-        if self.has_peers {
-            tls.check_peer_use()?;
-        }
         Ok(tls)
     }
 }
 
 impl Certificates {
-    pub(super) fn load(
-        folder: &Path,
-        advertised_hosts: Vec<String>,
-        has_peers: bool,
-    ) -> Result<Arc<Certificates>> {
-        let source = Source { folder: folder.to_owned(), advertised_hosts, has_peers };
+    pub(super) fn load(source: Source) -> Result<Arc<Certificates>> {
         let files = source.read()?;
         let (tls, in_use) = (Arc::new(source.check(&files)?), ArcSwap::from_pointee(files));
         let (reload_failures, is_reload_failing) = Default::default();
@@ -161,8 +181,7 @@ impl Reloader {
         if files == **in_use.load() {
             return Ok(false);
         }
-        source.check(&files)?;
-        tls.reload(&files.ca, &files.certificate, &files.key, now())?;
+        tls.replace(source.check(&files)?);
         in_use.store(Arc::new(files));
         Ok(true)
     }
@@ -181,7 +200,7 @@ mod tests {
 
     const HOST: &str = "node1.example";
 
-    /// A folder whose files are links through `..data`, as Kubernetes mounts a secret.
+    /// A folder whose files are links through `..data`, as Kubernetes mounts a secret of cert-manager.
     struct Mount {
         folder: tempfile::TempDir,
         authority: Authority,
@@ -193,11 +212,13 @@ mod tests {
                 folder: tempfile::tempdir().unwrap(),
                 authority: Authority::generate(now()).unwrap(),
             };
-            for name in [CA, CERTIFICATE, KEY] {
-                symlink(Path::new("..data").join(name), mount.folder.path().join(name)).unwrap();
+            for (name, link) in [(CA, MANAGED_CA), (CERTIFICATE, MANAGED_CERTIFICATE), (KEY, MANAGED_KEY)] {
+                symlink(Path::new("..data").join(name), mount.folder.path().join(link)).unwrap();
             }
             mount.swap(&mount.issue(&[HOST]));
-            let certificates = Certificates::load(mount.folder.path(), vec![HOST.to_owned()], true).unwrap();
+            let (folder, advertised_hosts) = (mount.folder.path().to_owned(), vec![HOST.to_owned()]);
+            let certificates =
+                Certificates::load(Source { folder, advertised_hosts, ..Source::default() }).unwrap();
             (mount, Reloader { certificates, last_error: None })
         }
 

@@ -78,7 +78,7 @@ fn init_writes_node_folders_and_an_admin_and_prints_no_secret() {
     for host in ["one.example", "10.0.0.2", "fd00::3"] {
         let tls = scratch.node_tls(&format!("d/{host}"));
         tls.check_names(&[host, "a.lb.example", "localhost", "127.0.0.1", "::1"]).unwrap();
-        assert!(tls.check_peer_use().is_ok() && tls.check_names(&["two.example"]).is_err());
+        assert!(tls.check_names(&["two.example"]).is_err());
         assert_eq!(scratch.read(&format!("d/{host}/peer-secret")), scratch.read("d/peer-secret"));
         assert_eq!(
             fs::read_dir(scratch.path("d").join(host)).unwrap().count(),

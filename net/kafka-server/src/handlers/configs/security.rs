@@ -3,6 +3,7 @@
 use super::ConfigEntry;
 use super::broker::entry;
 use crate::connection::Connection;
+use flumen_access::ClientCertificates;
 use flumen_io::IoBackend;
 use flumen_model::node::topic::SettingType;
 use flumen_model::security::SecurityMode;
@@ -22,6 +23,11 @@ impl<B: IoBackend> Connection<B> {
         let mechanisms =
             self.access.mechanisms().into_iter().map(Mechanism::name).collect::<Vec<_>>().join(",");
         let lifetime_ms = node.login.session_lifetime.map_or(0, |lifetime| lifetime.as_millis());
+        let client_auth = match node.login.policy.client_certificates {
+            ClientCertificates::Off => "none",
+            ClientCertificates::Optional => "requested",
+            ClientCertificates::Required => "required",
+        };
         vec![
             entry(
                 "authorizer.class.name",
@@ -38,13 +44,7 @@ impl<B: IoBackend> Connection<B> {
                 "The protocols that each listener accepts in the current security mode.",
             ),
             entry("sasl.enabled.mechanisms", List, mechanisms, "", "The SASL mechanisms for logins."),
-            entry(
-                "ssl.client.auth",
-                String,
-                "requested",
-                "none",
-                "A client certificate is an alternative to SASL.",
-            ),
+            entry("ssl.client.auth", String, client_auth, "none", "Whether clients present a certificate."),
             entry(
                 "connections.max.reauth.ms",
                 Long,
