@@ -21,6 +21,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::field::Field;
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::MakeExt;
@@ -34,13 +35,20 @@ use tracing_subscriber::{Registry, reload};
 type Filter = FilterFn<Box<dyn Fn(&Metadata<'_>) -> bool + Send + Sync>>;
 
 static FILTER: OnceLock<reload::Handle<Filter, Registry>> = OnceLock::new();
+static IS_AUDITED: AtomicBool = AtomicBool::new(false);
+
+/// With security, these are logged at every `log_level`, which a user with AlterConfigs can change.
+const AUDIT_TARGETS: [&str; 3] = ["flumen_access::audit", "flumen_connection::audit", "flumen_peers::audit"];
 
 /// The filter's result is cached per call site, so a disabled event takes no lock.
 fn filter(level: &str) -> Result<Filter> {
     let filter = LogFilter::parse(level)
         .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))?;
-    let max_level = filter.max_level();
-    let layer: Filter = filter_fn(Box::new(move |event| filter.enables(event)));
+    let is_audited = IS_AUDITED.load(Ordering::Relaxed);
+    let max_level = filter.max_level().max(is_audited.then_some(Level::INFO).into());
+    let layer: Filter = filter_fn(Box::new(move |event| {
+        filter.enables(event) || (is_audited && AUDIT_TARGETS.contains(&event.target()))
+    }));
     Ok(layer.with_max_level_hint(max_level))
 }
 
@@ -54,7 +62,8 @@ pub(crate) fn set_level(level: &str) {
 }
 
 /// Initializes logging. `level` is `info` or a list such as `info,flumen_log=debug`.
-pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
+pub(crate) fn start(level: &str, format: LogFormat, is_audited: bool) -> Result<()> {
+    IS_AUDITED.store(is_audited, Ordering::Relaxed);
     let (filter, handle) = reload::Layer::new(filter(level)?);
     let _ = FILTER.set(handle);
     let log = Log { is_journal: is_journal() };
@@ -90,7 +99,7 @@ fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -
 
 /// Initializes logging for subcommands other than `start`: warnings and errors, as text.
 pub(crate) fn start_default() -> Result<()> {
-    start("warn", LogFormat::Text)
+    start("warn", LogFormat::Text, false)
 }
 
 /// Prints a node's fatal error, with the error priority under systemd.

@@ -66,7 +66,7 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
 /// `flumen start`
 fn start_node(args: &ConfigArgs) -> Exit {
     let loaded = LoadedConfig::read(args.config.as_deref(), &args.overrides()).and_then(|loaded| {
-        logging::start(&loaded.config.log_level, loaded.config.log_format)?;
+        logging::start(&loaded.config.log_level, loaded.config.log_format, loaded.config.security.is_some())?;
         Ok(loaded)
     });
     match loaded {

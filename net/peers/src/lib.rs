@@ -19,6 +19,7 @@
 //! authenticated, so the nodes belong on a private network.
 #![forbid(unsafe_code)]
 
+mod audit;
 mod connection;
 mod frame;
 #[doc(hidden)]

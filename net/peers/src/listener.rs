@@ -1,6 +1,7 @@
 //! The peer listener. It accepts connections on one core, runs the handshake, and hands each connection to
 //! the core of its target shard. Unauthenticated connections are limited in number, memory and time.
 
+use crate::audit::PeerAudit;
 use crate::greeting::Purpose;
 use crate::handshake;
 use crate::roster::{Identity, Roster};
@@ -42,6 +43,7 @@ pub struct PeerListener<B: IoBackend> {
     closed: Cell<bool>,
     /// Recent rejection reasons, so that repeats do not flood the log.
     logged: RefCell<VecDeque<String>>,
+    audit: PeerAudit,
     send: Box<dyn Fn(Handoff<B::Parts>)>,
     inquiry_handler: OnceCell<InquiryHandler>,
 }
@@ -67,6 +69,7 @@ impl<B: IoBackend> PeerListener<B> {
             roster,
             listener,
             closed: Cell::new(false),
+            audit: PeerAudit::default(),
             logged: RefCell::default(),
             send: Box::new(send),
             inquiry_handler: OnceCell::new(),
@@ -119,7 +122,15 @@ impl<B: IoBackend> PeerListener<B> {
             let late = |_| Err(Error::new(Code::Timeout, "the handshake timed out"));
             let peer = socket.peer_addr();
             let handshake = handshake::accept(&this.backend, &this.roster, socket, this.address());
-            match timeout(&this.backend, limit, handshake).await.unwrap_or_else(late) {
+            let outcome = timeout(&this.backend, limit, handshake).await.unwrap_or_else(late);
+            if this.roster.security().is_some() {
+                this.audit.record(
+                    peer,
+                    outcome.as_ref().map(|(_, caller)| &caller.identity),
+                    this.backend.now(),
+                );
+            }
+            match outcome {
                 Ok((stream, handshake::Caller { identity, purpose: Purpose::Link(shard), unread })) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };
                     (this.send)(handoff);
