@@ -6,6 +6,7 @@ mod acls;
 mod apply;
 mod change;
 mod codec;
+pub mod principals;
 mod quotas;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -16,8 +17,8 @@ pub(crate) use codec::COMMAND_KINDS;
 use crate::metadata::paged::Paged;
 use acls::{AclIndex, Client};
 use flumen_model::security::{
-    Acl, AclFilter, Operation, QuotaEntity, QuotaKind, ResourceType, ScramCredential, ScramMechanism,
-    SecurityMode,
+    ANY_PRINCIPAL, Acl, AclFilter, Operation, QuotaEntity, QuotaKind, ResourceType, ScramCredential,
+    ScramMechanism, SecurityMode,
 };
 use quotas::Quotas;
 use std::fmt;
@@ -93,47 +94,63 @@ impl SecurityTables {
     }
 
     /// Whether a client may perform an operation on a resource, regardless of the mode. A super user may.
-    /// Anyone else needs a matching allow and no matching deny. Does not allocate.
+    /// Anyone else needs a matching allow for one of its [`principals`], and a matching deny for none. Does not allocate.
     pub fn allows(
         &self,
-        principal: &str,
+        principals: &str,
         host: IpAddr,
         operation: Operation,
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        self.allows_from(principal, self.host_in_acls(host), operation, resource_type, name)
+        self.allows_from(principals, self.host_in_acls(host), operation, resource_type, name)
     }
 
     /// Like [`SecurityTables::allows`], for a result of [`SecurityTables::host_in_acls`].
     pub(crate) fn allows_from(
         &self,
-        principal: &str,
+        principals: &str,
         host: Option<IpAddr>,
         operation: Operation,
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        self.is_super_user(principal)
-            || self.acls.allows(Client { principal, host }, operation, resource_type, name)
+        self.is_super_user(principals::user_of(principals))
+            || self.acls.allows(Client { principals, host }, operation, resource_type, name)
     }
 
     /// Whether the operation is allowed on at least one name of this type, which need not exist.
     pub fn allows_any(
         &self,
-        principal: &str,
+        principals: &str,
         host: IpAddr,
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        let client = Client { principal, host: self.host_in_acls(host) };
-        self.is_super_user(principal) || self.acls.allows_any(client, operation, resource_type)
+        let client = Client { principals, host: self.host_in_acls(host) };
+        self.is_super_user(principals::user_of(principals))
+            || self.acls.allows_any(client, operation, resource_type)
     }
 
     /// The canonical form of an address, if any ACL names it. A principal has the same rights from all other
     /// addresses.
     pub(crate) fn host_in_acls(&self, host: IpAddr) -> Option<IpAddr> {
         Some(host.to_canonical()).filter(|host| self.acls.names_host(*host))
+    }
+
+    /// A client's principals, without those that make no difference to its rights.
+    pub(crate) fn principals_in_acls(&self, all: &str) -> String {
+        // No ACL can name a longer principal.
+        let user = Some(principals::user_of(all)).filter(|user| user.len() <= Acl::NAME_BYTES_MAX);
+        let is_named = |group: &&str| {
+            self.acls(&AclFilter { principal: Some((*group).to_owned()), ..AclFilter::default() })
+                .next()
+                .is_some()
+        };
+        principals::each(all)
+            .skip(1)
+            .filter(is_named)
+            .fold(user.unwrap_or(ANY_PRINCIPAL).to_owned(), principals::append)
     }
 
     /// The ACLs that a filter selects, ordered by principal.

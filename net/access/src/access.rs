@@ -54,9 +54,14 @@ impl<B: IoBackend> Access<B> {
         self.session.borrow().as_ref().map_or(ANONYMOUS, |session| session.principal()).to_owned()
     }
 
-    /// A number that changes with the users, ACLs, quotas and mode.
+    /// The client's principal with those of its groups, as ACL checks take them.
+    pub fn principals(&self) -> String {
+        self.session.borrow().as_ref().map_or(ANONYMOUS, |session| session.principals()).to_owned()
+    }
+
+    /// A number that changes with the users, ACLs, quotas and mode, and with a login, which may bring other groups.
     pub fn version(&self) -> u64 {
-        self.with_session(|_, tables| tables.version()).unwrap_or(0)
+        self.with_session(|session, tables| tables.version() + session.logins).unwrap_or(0)
     }
 
     /// Records the client id, for quotas and the audit log.

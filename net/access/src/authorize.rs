@@ -24,7 +24,7 @@ impl Session {
         self.has_local_token()
             || (self.has_probe_token() && (operation, resource) == (Operation::Describe, Resource::Cluster))
             || (self.is_authenticated(tables)
-                && tables.allows(self.principal(), self.host(), operation, resource_type, name))
+                && tables.allows(self.principals(), self.host(), operation, resource_type, name))
     }
 
     fn is_authenticated(&self, tables: &SecurityTables) -> bool {
@@ -110,7 +110,7 @@ impl<B: IoBackend> Access<B> {
         let is_granted = self.with_session(|session, tables| {
             session.has_local_token()
                 || (session.is_authenticated(tables)
-                    && tables.allows_any(session.principal(), session.host(), operation, resource_type))
+                    && tables.allows_any(session.principals(), session.host(), operation, resource_type))
         });
         is_granted.unwrap_or(!self.has_migrated.get())
     }

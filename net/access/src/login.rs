@@ -13,6 +13,7 @@ use crate::node::NodeSecurity;
 use crate::observed::Refusal;
 use crate::session::{Identity, Session, not_admitted};
 use flumen_engine::security::SecurityTables;
+use flumen_engine::security::principals::user_of;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, Result};
@@ -183,6 +184,9 @@ impl<B: IoBackend> Access<B> {
         };
         let error = match progress.and_then(|progress| self.apply(mechanism, progress)) {
             Err(error) if error.code == Code::AuthenticationFailed => error,
+            Err(error) if error.code == Code::NotReady && mechanism == Mechanism::OAuthBearer => {
+                return self.record_failure(mechanism, &error).and(Err(error));
+            }
             result => return result,
         };
         // Counted from the start, so that the delay hides how long the checks took.
@@ -277,7 +281,7 @@ impl Session {
         now: Mono,
     ) -> Result<Option<Duration>> {
         if self.login.mechanism.is_some() {
-            if identity.principal != self.principal() {
+            if user_of(&identity.principals) != self.principal() {
                 return Err(failed("a re-authentication must keep the user; open a new connection"));
             }
             self.login.reauthenticated = Some(now);

@@ -3,6 +3,7 @@
 use crate::session::Session;
 use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
+use flumen_engine::security::principals::user_of;
 use flumen_io::Mono;
 use flumen_model::security::{Operation, ResourceType};
 use std::collections::BTreeMap;
@@ -71,7 +72,7 @@ pub struct ObservedClient {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
-    principal: String,
+    principals: String,
     address: IpAddr,
     client_id: String,
     refusal: Refusal,
@@ -117,17 +118,24 @@ impl Observations {
     pub(crate) fn list(&self, tables: &SecurityTables, now: Mono) -> Vec<ObservedClient> {
         let is_still_refused = |key: &Key| match &key.refusal {
             Refusal::Plaintext | Refusal::NotLoggedIn => true,
-            Refusal::NotSuperUser => !tables.is_super_user(&key.principal),
+            Refusal::NotSuperUser => !tables.is_super_user(user_of(&key.principals)),
             Refusal::Denied { operation, resource_type, resource_name } => {
-                !tables.allows(&key.principal, key.address, *operation, *resource_type, resource_name)
+                !tables.allows(&key.principals, key.address, *operation, *resource_type, resource_name)
             }
         };
         let clients = self.0.load();
         let refused = clients.iter().filter(|(key, _)| is_still_refused(key)).map(|(key, activity)| {
-            let Key { principal, address, client_id, refusal } = Key::clone(key);
+            let Key { principals, address, client_id, refusal } = Key::clone(key);
             let connections = activity.connections.load(Ordering::Relaxed);
             let last_seen = now.since(Mono(activity.last_seen.load(Ordering::Relaxed)));
-            ObservedClient { principal, address, client_id, refusal, connections, last_seen }
+            ObservedClient {
+                principal: user_of(&principals).to_owned(),
+                address,
+                client_id,
+                refusal,
+                connections,
+                last_seen,
+            }
         });
         refused.filter(|client| client.connections > 0 || client.last_seen < KEPT_FOR).collect()
     }
@@ -153,8 +161,8 @@ impl Session {
             if self.observations.len() >= REASONS_PER_CONNECTION_MAX {
                 self.observations.remove(0);
             }
-            let (principal, client_id) = (self.principal().to_owned(), self.client_id.clone());
-            let key = Key { principal, address: self.host(), client_id, refusal };
+            let (principals, client_id) = (self.principals().to_owned(), self.client_id.clone());
+            let key = Key { principals, address: self.host(), client_id, refusal };
             self.observations.push(self.node.observations.add(key));
         }
         for observation in &self.observations {

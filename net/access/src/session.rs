@@ -7,6 +7,7 @@ use crate::node::NodeSecurity;
 use crate::observed::{Observation, Refusal};
 use crate::quota::Quota;
 use flumen_engine::security::SecurityTables;
+use flumen_engine::security::principals::user_of;
 use flumen_io::Mono;
 use flumen_model::security::{ANONYMOUS, SecurityMode, name_of};
 use flumen_model::{Code, Error, Result};
@@ -32,7 +33,7 @@ pub(crate) enum Proof {
 /// An authenticated client.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    pub(crate) principal: String,
+    pub(crate) principals: String,
     pub(crate) proof: Proof,
     /// The client must re-authenticate before this time.
     pub(crate) expires: Option<Mono>,
@@ -49,6 +50,8 @@ pub struct Session {
     pub(crate) is_in_use: bool,
     pub(crate) client_id: String,
     identity: Option<Identity>,
+    /// The number of completed SASL logins.
+    pub(crate) logins: u64,
     pub(crate) login: LoginState,
     pub(crate) cache: Cache,
     /// When this connection last wrote a denial to the audit log.
@@ -79,7 +82,7 @@ impl Session {
         let principal =
             certificate.as_ref().and_then(|certificate| node.certificate_principal(certificate, peer, now));
         let identity =
-            principal.map(|principal| Identity { principal, proof: Proof::Certificate, expires: None });
+            principal.map(|principals| Identity { principals, proof: Proof::Certificate, expires: None });
         let session = Box::new(Session {
             node: node.clone(),
             peer,
@@ -89,6 +92,7 @@ impl Session {
             is_in_use: false,
             client_id: String::new(),
             identity,
+            logins: 0,
             login: LoginState::default(),
             cache: Cache::default(),
             denial_logged: None,
@@ -116,12 +120,17 @@ impl Session {
 
     pub(crate) fn set_identity(&mut self, identity: Identity) {
         self.identity = Some(identity);
+        self.logins += 1;
         self.cache = Cache::default();
         self.observations.clear();
     }
 
     pub(crate) fn principal(&self) -> &str {
-        self.identity.as_ref().map_or(ANONYMOUS, |identity| &identity.principal)
+        user_of(self.principals())
+    }
+
+    pub(crate) fn principals(&self) -> &str {
+        self.identity.as_ref().map_or(ANONYMOUS, |identity| &identity.principals)
     }
 
     /// The client's address as ACLs name it.
@@ -153,7 +162,7 @@ impl Session {
             // After a migration, this core's tables may be older than those that the login used.
             Proof::Password { user_id } => {
                 tables.version() >= user_id
-                    && tables.user(name_of(&identity.principal)).is_none_or(|user| user.id != user_id)
+                    && tables.user(name_of(&identity.principals)).is_none_or(|user| user.id != user_id)
             }
             Proof::Certificate | Proof::BearerToken | Proof::LocalToken | Proof::ProbeToken => false,
         })

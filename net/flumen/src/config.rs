@@ -163,6 +163,10 @@ pub(crate) struct Config {
     pub(crate) oauth_audience: String,
     /// The claim that holds a token's user name.
     pub(crate) oauth_principal_claim: String,
+    /// The text before a token's user name.
+    pub(crate) oauth_principal_prefix: String,
+    /// The claim that holds a token's groups.
+    pub(crate) oauth_groups_claim: String,
     /// The CA of the server at `oauth_jwks`; `None` trusts the system's.
     pub(crate) oauth_ca: Option<PathBuf>,
     /// The CPUs that run the shards.
@@ -223,6 +227,8 @@ impl Default for Config {
             oauth_issuer: String::new(),
             oauth_audience: String::new(),
             oauth_principal_claim: "sub".to_owned(),
+            oauth_principal_prefix: String::new(),
+            oauth_groups_claim: String::new(),
             oauth_ca: None,
             cores: Cores::Auto,
             shards: None,

@@ -21,7 +21,7 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The `oauth_` settings.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct OAuthSettings {
     /// A path, an `https` URL, or an `http` URL on loopback.
     pub jwks: String,
@@ -31,13 +31,20 @@ pub(crate) struct OAuthSettings {
     pub ca: Option<PathBuf>,
     /// The claim that holds the user name.
     pub principal_claim: String,
+    pub principal_prefix: String,
+    pub groups_claim: String,
 }
 
 /// Starts the thread, which ends when the verifier is dropped. A file is read at once,
 /// and an invalid file or URL is an error.
 pub(crate) fn start(settings: &OAuthSettings) -> Result<Arc<OAuthVerifier>> {
-    let OAuthSettings { jwks, issuer, audience, ca, principal_claim } = settings;
-    let verifier = Arc::new(OAuthVerifier::new(issuer, audience, principal_claim));
+    let OAuthSettings { jwks, issuer, audience, ca, principal_claim, principal_prefix, groups_claim } =
+        settings;
+    let verifier = Arc::new(
+        OAuthVerifier::new(issuer, audience, principal_claim)
+            .with_user_prefix(principal_prefix)
+            .with_groups_claim(groups_claim),
+    );
     let source = Source::new(jwks, ca.as_deref())?;
     if source.is_file() {
         verifier.finish_refresh(Some(source.load()?));
@@ -82,6 +89,7 @@ impl Refresher {
                 return;
             }
         }
+        verifier.begin_refresh();
         let result = self.source.load();
         if self.last.as_ref().is_none_or(|(_, last)| *last != result) {
             match &result {

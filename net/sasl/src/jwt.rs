@@ -30,16 +30,25 @@ pub struct OAuthVerifier {
     issuer: String,
     audience: String,
     principal_claim: String,
+    user_prefix: String,
+    groups_claim: String,
     keys: ArcSwap<KeySet>,
     is_refresh_requested: AtomicBool,
-    refreshes: AtomicU64,
+    /// The numbers of the last refresh that began, that ended, and that succeeded.
+    begun: AtomicU64,
+    finished: AtomicU64,
+    succeeded: AtomicU64,
 }
 
 /// The result of a successful verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedToken {
     /// The value of the principal claim.
+    pub name: String,
+    /// The same with the prefix.
     pub user: String,
+    /// The values of the groups claim.
+    pub groups: Vec<String>,
     /// The time until the token expires. After that, the rest of the allowed clock skew.
     pub lifetime: Duration,
 }
@@ -47,7 +56,7 @@ pub struct VerifiedToken {
 /// The reason why a token was not accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenError {
-    /// No keys have been loaded yet. A refresh has been requested.
+    /// The provider's current keys have not been loaded yet. A refresh has been requested.
     NoKeys,
     /// No key verifies the signature. The provider may have rotated its keys, so a refresh has been requested.
     UnknownKey,
@@ -62,7 +71,7 @@ impl TokenError {
         match self {
             TokenError::NoKeys => Error::new(
                 Code::NotReady,
-                "failed to verify the token: this node has no keys of the identity provider yet; retry, and see \
+                "failed to verify the token: this node lacks the identity provider's current keys; retry, and see \
                  the node's log",
             ),
             TokenError::UnknownKey => failed(
@@ -91,6 +100,7 @@ struct Header {
 
 impl OAuthVerifier {
     /// Creates a verifier without keys. `principal_claim` names the claim that holds the user name, usually `sub`.
+    /// `audience` may be a list, separated by commas.
     pub fn new(issuer: &str, audience: &str, principal_claim: &str) -> OAuthVerifier {
         OAuthVerifier {
             issuer: issuer.to_owned(),
@@ -98,8 +108,24 @@ impl OAuthVerifier {
             principal_claim: principal_claim.to_owned(),
             keys: ArcSwap::default(),
             is_refresh_requested: AtomicBool::new(false),
-            refreshes: AtomicU64::new(0),
+            begun: AtomicU64::new(0),
+            finished: AtomicU64::new(0),
+            succeeded: AtomicU64::new(0),
+            user_prefix: String::new(),
+            groups_claim: String::new(),
         }
+    }
+
+    /// Puts a prefix before every user name, to keep those of tokens apart from local users.
+    #[must_use]
+    pub fn with_user_prefix(self, prefix: &str) -> OAuthVerifier {
+        OAuthVerifier { user_prefix: prefix.to_owned(), ..self }
+    }
+
+    /// Reads the user's groups from a claim, or from a path such as `realm_access.roles`. An empty name reads none.
+    #[must_use]
+    pub fn with_groups_claim(self, claim: &str) -> OAuthVerifier {
+        OAuthVerifier { groups_claim: claim.to_owned(), ..self }
     }
 
     /// Verifies a token's signature, and then its claims. This may take a millisecond.
@@ -134,16 +160,43 @@ impl OAuthVerifier {
         self.is_refresh_requested.swap(false, Ordering::Relaxed)
     }
 
+    /// Marks the start of a refresh, before the keys are read.
+    pub fn begin_refresh(&self) {
+        self.begun.fetch_add(1, Ordering::SeqCst);
+    }
+
     /// Ends a refresh. After a failed one, pass `None` to keep the previous keys.
     pub fn finish_refresh(&self, keys: Option<KeySet>) {
+        let number = self.begun.load(Ordering::SeqCst);
         if let Some(keys) = keys {
             self.keys.store(Arc::new(keys));
+            self.succeeded.store(number, Ordering::SeqCst);
         }
-        self.refreshes.fetch_add(1, Ordering::Release);
+        self.finished.store(number, Ordering::SeqCst);
     }
 
     /// The number of finished refreshes, including failed ones.
     pub fn refreshes(&self) -> u64 {
-        self.refreshes.load(Ordering::Acquire)
+        self.finished.load(Ordering::SeqCst)
+    }
+
+    /// The number of the first refresh that can be sure to find the key of a token that arrives now.
+    pub fn next_refresh(&self) -> u64 {
+        self.begun.load(Ordering::SeqCst) + 1
+    }
+
+    /// Like [`OAuthVerifier::verify`], but an unknown key is `NoKeys` until that refresh or a later one has succeeded.
+    /// Clients take any other refusal as final.
+    pub fn verify_after(
+        &self,
+        refresh: u64,
+        token: &str,
+        now: UnixMillis,
+    ) -> Result<VerifiedToken, TokenError> {
+        let is_current = self.succeeded.load(Ordering::SeqCst) >= refresh;
+        self.verify(token, now).map_err(|error| match error {
+            TokenError::UnknownKey if !is_current => TokenError::NoKeys,
+            error => error,
+        })
     }
 }

@@ -357,7 +357,7 @@ pub struct ConsumerHeartbeat {
 pub struct AuthenticatedHeartbeat {
     /// The heartbeat.
     pub heartbeat: ConsumerHeartbeat,
-    /// The client's principal.
+    /// The client's [principals](crate::security::principals).
     pub principal: String,
     /// The client's address.
     pub host: IpAddr,

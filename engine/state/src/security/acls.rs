@@ -1,6 +1,7 @@
 //! The ACL table, which is its own index. It is sorted by principal, host, resource type, pattern type and
 //! name, so a check takes a few binary searches, and at most one more for each byte of the resource's name.
 
+use super::principals;
 use crate::metadata::paged::Paged;
 use flumen_model::security::{
     ANY_PRINCIPAL, Acl, AclFilter, Operation, PatternType, Permission, ResourceType, WILDCARD,
@@ -12,17 +13,21 @@ use std::sync::Arc;
 /// The client that a check is for.
 #[derive(Clone, Copy)]
 pub(super) struct Client<'a> {
-    pub(super) principal: &'a str,
+    pub(super) principals: &'a str,
     /// Its canonical address; `None` if only ACLs for all hosts can apply.
     pub(super) host: Option<IpAddr>,
 }
 
 impl<'a> Client<'a> {
-    /// The up to four scopes whose ACLs apply to this client.
+    /// The scopes whose ACLs apply to this client.
     fn scopes(self, resource_type: ResourceType) -> impl Iterator<Item = Scope<'a>> {
         let hosts = std::iter::once(None).chain(self.host.map(Some));
         hosts.flat_map(move |host| {
-            [self.principal, ANY_PRINCIPAL].map(|principal| Scope { principal, host, resource_type })
+            principals::each(self.principals).chain([ANY_PRINCIPAL]).map(move |principal| Scope {
+                principal,
+                host,
+                resource_type,
+            })
         })
     }
 }

@@ -108,7 +108,7 @@ fn check_initialized(tables: &SecurityTables) -> Result<()> {
 
 fn identity_of(user: &User) -> Identity {
     Identity {
-        principal: principal_of(&user.name),
+        principals: principal_of(&user.name),
         proof: Proof::Password { user_id: user.id },
         expires: None,
     }

@@ -4,11 +4,12 @@ use super::{Progress, failed};
 use crate::access::Access;
 use crate::node::NodeSecurity;
 use crate::session::{Identity, Proof};
+use flumen_engine::security::principals::with_groups;
 use flumen_io::IoBackend;
 use flumen_model::security::principal_of;
 use flumen_model::{Result, UnixMillis};
 use flumen_sasl::bearer::BearerMessage;
-use flumen_sasl::{Mechanism, OAuthVerifier, TokenError, is_same_token};
+use flumen_sasl::{Mechanism, OAuthVerifier, TokenError, VerifiedToken, is_same_token};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +19,16 @@ const PROBE_PRINCIPAL: &str = "Node:probe";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl NodeSecurity {
-    /// Verifies a bearer token and returns the principal. This may block for a millisecond.
-    ///
-    /// # Errors
-    /// `AuthenticationFailed`, or `NotReady` before the identity provider's keys are loaded.
-    pub fn verify_token(&self, token: &str, now: UnixMillis) -> Result<String> {
-        Ok(principal_of(&self.verifier()?.verify(token, now).map_err(TokenError::into_error)?.user))
+    /// The principals of a token's user.
+    pub fn principals_of(token: &VerifiedToken) -> String {
+        with_groups(principal_of(&token.user), &token.groups)
     }
 
-    fn verifier(&self) -> Result<&Arc<OAuthVerifier>> {
+    /// The verifier of bearer tokens.
+    ///
+    /// # Errors
+    /// `AuthenticationFailed` if the node accepts none.
+    pub fn verifier(&self) -> Result<&Arc<OAuthVerifier>> {
         let disabled = || failed("bearer tokens are not enabled; use a password, or set oauth_jwks");
         self.login
             .oauth
@@ -40,16 +42,15 @@ impl<B: IoBackend> Access<B> {
     pub(super) async fn check_bearer_token(&self, message: &[u8]) -> Result<Progress> {
         let (message, node) = (BearerMessage::parse(message)?, self.login_node()?);
         let verifier = node.verifier()?;
+        let (refresh, refreshes, started) = (verifier.next_refresh(), verifier.refreshes(), self.now());
         let verify = || {
             let (verifier, token) = (verifier.clone(), message.token.to_owned());
             let now = UnixMillis(self.shard.backend().wall_ms());
-            self.compute(move || verifier.verify(&token, now))
+            self.compute(move || verifier.verify_after(refresh, &token, now))
         };
-        let (refreshes, started) = (verifier.refreshes(), self.now());
         let mut result = verify().await?;
-        if matches!(result, Err(TokenError::NoKeys | TokenError::UnknownKey)) {
-            // Clients treat a refusal as final, so the first token of a new key waits for the refresh.
-            while verifier.refreshes() == refreshes && self.now().since(started) < self.login_wait_max() {
+        if result == Err(TokenError::NoKeys) {
+            while verifier.refreshes() < refresh && self.now().since(started) < self.login_wait_max() {
                 self.shard.backend().sleep(POLL_INTERVAL).await;
             }
             if verifier.refreshes() != refreshes {
@@ -58,9 +59,10 @@ impl<B: IoBackend> Access<B> {
         }
         let token = result.map_err(TokenError::into_error)?;
         self.with_login(|session, _| session.login.user = Some(token.user.clone()))?;
-        message.check_user(&token.user)?;
+        message.check_user(&token.name)?;
         let expires = Some(self.now().plus(token.lifetime));
-        let identity = Identity { principal: principal_of(&token.user), proof: Proof::BearerToken, expires };
+        let identity =
+            Identity { principals: NodeSecurity::principals_of(&token), proof: Proof::BearerToken, expires };
         Ok(Progress::Complete(Vec::new(), identity))
     }
 
@@ -79,6 +81,9 @@ impl<B: IoBackend> Access<B> {
                 Err(failed("the local token is not valid here; use `local-admin` of this node's data directory, on its machine"))
             }
         })??;
-        Ok(Progress::Complete(Vec::new(), Identity { principal: principal.to_owned(), proof, expires: None }))
+        Ok(Progress::Complete(
+            Vec::new(),
+            Identity { principals: principal.to_owned(), proof, expires: None },
+        ))
     }
 }

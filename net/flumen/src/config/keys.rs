@@ -263,9 +263,14 @@ fn security() -> Vec<Key> {
         key!("" "oauth_issuer", Text, oauth_issuer,
             "The issuer (iss) that a token must name."),
         key!("" "oauth_audience", Text, oauth_audience,
-            "The audience (aud) that a token must name."),
+            "The audiences (aud), separated by commas, of which a token must name one."),
         key!("" "oauth_principal_claim", Text, oauth_principal_claim,
             "The claim that holds a token's user name."),
+        key!("" "oauth_principal_prefix", Text, oauth_principal_prefix,
+            "Text before a token's user name, such as sso:. Without it, a token for admin is the super user."),
+        key!("" "oauth_groups_claim", Text, oauth_groups_claim,
+            "The claim that lists a token's groups, for ACLs of the principal Group:NAME. Dots separate the \
+             parts of a nested claim."),
         key!("" "oauth_ca", PathOrAuto, oauth_ca,
             "A PEM file with the CA of the server at oauth_jwks. auto trusts the system's CAs."),
     ]

@@ -116,6 +116,8 @@ impl Config {
             audience: self.oauth_audience.clone(),
             ca: self.oauth_ca.clone(),
             principal_claim: self.oauth_principal_claim.clone(),
+            principal_prefix: self.oauth_principal_prefix.clone(),
+            groups_claim: self.oauth_groups_claim.clone(),
         })
     }
 

@@ -1,19 +1,23 @@
 //! TLS and logins on the HTTP port of a node with security. The rules are those of the other ports, except that
 //! health checks need neither TLS nor a login.
 
+use crate::commands::node_client::now;
 use crate::start::Security;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use flumen_access::{CERTIFICATE_LOGIN, LogLimiter, Resource};
+use flumen_access::{CERTIFICATE_LOGIN, LogLimiter, NodeSecurity, Resource};
 use flumen_engine::security::SecurityTables;
+use flumen_engine::security::principals::user_of;
 use flumen_io::monotonic_now;
 use flumen_model::security::{ANONYMOUS, CLUSTER_NAME, Operation, ResourceType, SecurityMode};
-use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_model::{Code, Error, Result};
+use flumen_sasl::TokenError;
 use flumen_tls::{ClientCertificate, Side, explain, rustls};
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
@@ -23,6 +27,9 @@ use tokio_rustls::server::TlsStream;
 const TLS_HANDSHAKE: u8 = 0x16;
 /// At most this many failed handshakes are logged in ten seconds.
 const LOG_LINES_MAX: u64 = 5;
+/// How long the token of a new key waits for the refresh.
+const KEY_WAIT: Duration = Duration::from_secs(2);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The other end of a connection.
 #[derive(Clone)]
@@ -36,6 +43,7 @@ pub(super) struct Client {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     Starting,
+    Unverified,
     Plaintext,
     NotLoggedIn,
     Denied,
@@ -44,7 +52,7 @@ pub(super) enum Refusal {
 impl Refusal {
     pub(super) fn status(self) -> StatusCode {
         match self {
-            Refusal::Starting => StatusCode::SERVICE_UNAVAILABLE,
+            Refusal::Starting | Refusal::Unverified => StatusCode::SERVICE_UNAVAILABLE,
             Refusal::NotLoggedIn => StatusCode::UNAUTHORIZED,
             Refusal::Plaintext | Refusal::Denied => StatusCode::FORBIDDEN,
         }
@@ -53,6 +61,7 @@ impl Refusal {
     pub(super) fn message(self) -> &'static str {
         match self {
             Refusal::Starting => "the node is starting and does not know its users yet",
+            Refusal::Unverified => "the node cannot verify this login yet; retry, and see the node's log",
             Refusal::Plaintext => "this path needs TLS; use https on the same port",
             Refusal::NotLoggedIn => {
                 "this path needs a valid login: a client certificate, a user and password (Basic) or a token (Bearer)"
@@ -171,14 +180,14 @@ impl HttpAccess {
             node.counters.denials.add(1);
         }
         let (caller, right) = (
-            (principal.as_deref().unwrap_or(ANONYMOUS), client.peer),
+            (principal.as_deref().map_or(ANONYMOUS, user_of), client.peer),
             (Operation::Describe, Resource::Cluster),
         );
         node.audit_http_denial(caller, right, refusal.message(), is_enforcing, monotonic_now());
         if is_enforcing { Err(refusal) } else { Ok(()) }
     }
 
-    /// The client's principal. As with SASL, a login takes precedence over a certificate.
+    /// The client's principals. As with SASL, a login takes precedence over a certificate.
     pub(super) async fn authenticate(
         &self,
         tables: &Arc<SecurityTables>,
@@ -206,13 +215,13 @@ impl HttpAccess {
         };
         let error = match self.verify(tables.clone(), client, login).await {
             Ok(principal) => {
-                audit(&principal, mechanism);
+                audit(user_of(&principal), mechanism);
                 return Ok(principal);
             }
             Err(error) => error,
         };
         tokio::time::sleep(node.record_failed_login(peer, mechanism, user, &error, monotonic_now())).await;
-        Err(Refusal::NotLoggedIn)
+        Err(if error.code == Code::NotReady { Refusal::Unverified } else { Refusal::NotLoggedIn })
     }
 
     async fn verify(&self, tables: Arc<SecurityTables>, client: &Client, login: Login) -> Result<String> {
@@ -223,8 +232,20 @@ impl HttpAccess {
                 self.compute(move || node.verify_password(&tables, &user, &password)).await?
             }
             Login::Bearer(token) => {
-                let now = UnixMillis(jiff::Timestamp::now().as_millisecond());
-                self.compute(move || node.verify_token(&token, now)).await?
+                let verifier = node.verifier()?;
+                let (refresh, started) = (verifier.next_refresh(), Instant::now());
+                let verify = || {
+                    let (verifier, token) = (verifier.clone(), token.clone());
+                    self.compute(move || verifier.verify_after(refresh, &token, now()))
+                };
+                let mut result = verify().await?;
+                if result == Err(TokenError::NoKeys) {
+                    while verifier.refreshes() < refresh && started.elapsed() < KEY_WAIT {
+                        tokio::time::sleep(KEY_POLL_INTERVAL).await;
+                    }
+                    result = verify().await?;
+                }
+                Ok(NodeSecurity::principals_of(&result.map_err(TokenError::into_error)?))
             }
         }
     }

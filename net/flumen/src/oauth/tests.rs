@@ -16,8 +16,8 @@ fn settings(jwks: &str) -> OAuthSettings {
         jwks: jwks.to_owned(),
         issuer: TestIssuer::ISSUER.to_owned(),
         audience: TestIssuer::AUDIENCE.to_owned(),
-        ca: None,
         principal_claim: "sub".to_owned(),
+        ..OAuthSettings::default()
     }
 }
 

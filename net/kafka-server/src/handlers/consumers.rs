@@ -95,7 +95,7 @@ impl<B: IoBackend> Connection<B> {
         if !self.access.is_enabled() || self.shard().with_view(|view| view.security().mode().is_none()) {
             return self.router().call_coordinator(heartbeat).await;
         }
-        let (principal, host) = (self.access.principal(), self.transport.peer_addr().ip());
+        let (principal, host) = (self.access.principals(), self.transport.peer_addr().ip());
         let heartbeat = groups::AuthenticatedHeartbeat { heartbeat, principal, host };
         Box::pin(self.router().call_coordinator(heartbeat)).await
     }

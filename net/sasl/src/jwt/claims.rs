@@ -10,6 +10,7 @@ const SKEW_MS: i64 = 30_000;
 /// Keeps a far expiry from overflowing a clock that counts nanoseconds.
 const LIFETIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const USER_BYTES_MAX: usize = 255;
+const GROUPS_MAX: usize = 1000;
 
 impl OAuthVerifier {
     pub(crate) fn check_claims(&self, payload: &[u8], now: UnixMillis) -> Result<VerifiedToken, TokenError> {
@@ -24,7 +25,11 @@ impl OAuthVerifier {
             Some(Value::Array(audiences)) => audiences,
             audience => audience.map_or(&[][..], std::slice::from_ref),
         };
-        if !audiences.iter().any(|audience| audience.as_str() == Some(&self.audience)) {
+        let is_accepted = |name: &str| {
+            name == self.audience
+                || (!name.is_empty() && self.audience.split(',').any(|one| one.trim() == name))
+        };
+        if !audiences.iter().filter_map(Value::as_str).any(is_accepted) {
             return Err(TokenError::Invalid(format!(
                 "the token's audience does not include `{}`; compare its `aud` with oauth_audience",
                 self.audience
@@ -44,12 +49,43 @@ impl OAuthVerifier {
         let lifetime_ms = if remaining_ms > 0 { remaining_ms } else { remaining_ms + SKEW_MS };
         let lifetime = Duration::from_millis(lifetime_ms.unsigned_abs()).min(LIFETIME_MAX);
         match claims.get(&self.principal_claim).and_then(Value::as_str) {
-            Some(user) if is_user_name(user) => Ok(VerifiedToken { user: user.to_owned(), lifetime }),
+            Some(user) if is_user_name(user) => Ok(VerifiedToken {
+                name: user.to_owned(),
+                user: format!("{}{user}", self.user_prefix),
+                groups: self.groups(&claims)?,
+                lifetime,
+            }),
             _ => Err(TokenError::Invalid(format!(
                 "the token's claim `{}` is missing or is not a valid user name; see oauth_principal_claim",
                 self.principal_claim
             ))),
         }
+    }
+
+    /// An incomplete list is refused, since an ACL may deny something to a missing group.
+    fn groups(&self, claims: &Map<String, Value>) -> Result<Vec<String>, TokenError> {
+        let name = self.groups_claim.as_str();
+        let refuse =
+            |cause: &str| invalid(&format!("the token's claim `{name}` {cause}; see oauth_groups_claim"));
+        let nested = || {
+            let (first, rest) = name.split_once('.')?;
+            rest.split('.').try_fold(claims.get(first)?, |value, key| value.get(key))
+        };
+        let values = match claims.get(name).or_else(nested) {
+            _ if name.is_empty() => &[],
+            None if claims.get("_claim_names").is_some_and(|elsewhere| elsewhere.get(name).is_some()) => {
+                return Err(refuse("is left out because the user has too many groups"));
+            }
+            None | Some(Value::Null) => &[],
+            Some(Value::Array(values)) => &values[..],
+            Some(value) => std::slice::from_ref(value),
+        };
+        let group =
+            |value: &Value| value.as_str().filter(|name| !name.contains(char::is_control)).map(str::to_owned);
+        let groups: Option<Vec<String>> = values.iter().map(group).collect();
+        groups
+            .filter(|groups| groups.len() <= GROUPS_MAX)
+            .ok_or_else(|| refuse(&format!("is not a name or a list of at most {GROUPS_MAX} names")))
     }
 }
 

@@ -39,7 +39,12 @@ fn every_algorithm_accepts_its_token_and_refuses_changed_claims() {
     let other = TestIssuer::new(1).token("admin", UnixMillis(2_000_000));
     for (algorithm, token) in vectors["tokens"].as_object().unwrap() {
         let token = token.as_str().unwrap();
-        let expected = VerifiedToken { user: "app".into(), lifetime: Duration::from_secs(1000) };
+        let expected = VerifiedToken {
+            name: "app".to_owned(),
+            groups: Vec::new(),
+            user: "app".into(),
+            lifetime: Duration::from_secs(1000),
+        };
         assert_eq!(verifier.verify(token, NOW), Ok(expected), "{algorithm}");
         let changed = token.replace(token.split('.').nth(1).unwrap(), other.split('.').nth(1).unwrap());
         assert_eq!(verifier.verify(&changed, NOW), Err(TokenError::UnknownKey), "{algorithm}");
@@ -143,4 +148,47 @@ fn an_unknown_key_requests_a_refresh_which_replaces_the_keys_unless_it_fails() {
     assert_eq!((verify(&new), verifier.take_refresh_request()), (Err(TokenError::UnknownKey), true));
     verifier.finish_refresh(Some(new.keys()));
     assert_eq!((verify(&new), verify(&old)), (Ok(()), Err(TokenError::UnknownKey)));
+}
+
+#[test]
+fn an_unknown_key_is_final_only_after_a_successful_refresh_that_began_after_the_token_arrived() {
+    let (old, token) = (TestIssuer::new(1), TestIssuer::new(2).token("app", UnixMillis(2_000_000)));
+    let verifier = old.verifier();
+    verifier.begin_refresh();
+    let refresh = verifier.next_refresh();
+    for (keys, expected) in [
+        (Some(old.keys()), TokenError::NoKeys),
+        (None, TokenError::NoKeys),
+        (Some(old.keys()), TokenError::UnknownKey),
+    ] {
+        verifier.finish_refresh(keys);
+        assert_eq!(verifier.verify_after(refresh, &token, NOW), Err(expected));
+        verifier.begin_refresh();
+    }
+}
+
+#[test]
+fn a_token_may_have_one_of_several_audiences_a_prefix_and_groups() {
+    let check = |claim: &str, more: &str| {
+        let verifier =
+            OAuthVerifier::new("i", "a, b", "sub").with_user_prefix("sso:").with_groups_claim(claim);
+        let claims = format!(r#"{{"iss":"i","sub":"admin","exp":2000,{more}}}"#);
+        verifier
+            .check_claims(claims.as_bytes(), NOW)
+            .ok()
+            .map(|token| format!("{} {}", token.user, token.groups.join("|")))
+    };
+    for (claim, more, expected) in [
+        ("", r#""aud":"b","":["x"]"#, Some("sso:admin ")),
+        ("g", r#""aud":"a, b""#, Some("sso:admin ")),
+        ("g", r#""aud":["c",""]"#, None),
+        ("g", r#""aud":["c","a"],"g":["/x y","CN=z,O=e"]"#, Some("sso:admin /x y|CN=z,O=e")),
+        ("r.g", r#""aud":"a","r":{"g":["x"]}"#, Some("sso:admin x")),
+        ("https://e.test/g", r#""aud":"a","https://e.test/g":"x""#, Some("sso:admin x")),
+        ("g", r#""aud":"a","g":["x\u0000User:admin"]"#, None),
+        ("g", r#""aud":"a","g":[1]"#, None),
+        ("g", r#""aud":"a","_claim_names":{"g":"source"}"#, None),
+    ] {
+        assert_eq!(check(claim, more).as_deref(), expected, "{more}");
+    }
 }

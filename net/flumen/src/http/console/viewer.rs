@@ -4,6 +4,7 @@ use crate::http::HttpState;
 use crate::http::access::{Client, Refusal};
 use flumen_access::{NodeSecurity, Resource};
 use flumen_engine::security::SecurityTables;
+use flumen_engine::security::principals::user_of;
 use flumen_io::monotonic_now;
 use flumen_model::Result;
 use flumen_model::security::{ANONYMOUS, Operation};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 pub(super) struct Viewer(Option<User>);
 
 struct User {
-    principal: String,
+    principals: String,
     peer: SocketAddr,
     tables: Arc<SecurityTables>,
     node: Arc<NodeSecurity>,
@@ -34,9 +35,9 @@ impl Viewer {
             return Err(Refusal::Plaintext);
         }
         let tables = state.security_tables().ok_or(Refusal::Starting)?;
-        let principal = access.authenticate(&tables, client, request.headers().get(AUTHORIZATION)).await?;
+        let principals = access.authenticate(&tables, client, request.headers().get(AUTHORIZATION)).await?;
         Ok(Viewer(Some(User {
-            principal,
+            principals,
             peer: client.peer,
             tables,
             node: access.security.config.node.clone(),
@@ -44,12 +45,12 @@ impl Viewer {
     }
 
     pub(super) fn principal(&self) -> &str {
-        self.0.as_ref().map_or(ANONYMOUS, |user| &user.principal)
+        self.0.as_ref().map_or(ANONYMOUS, |user| user_of(&user.principals))
     }
 
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.0.as_ref().is_none_or(|User { principal, peer, tables, .. }| {
-            tables.allows(principal, peer.ip(), operation, resource.resource_type(), resource.name())
+        self.0.as_ref().is_none_or(|User { principals, peer, tables, .. }| {
+            tables.allows(principals, peer.ip(), operation, resource.resource_type(), resource.name())
         })
     }
 

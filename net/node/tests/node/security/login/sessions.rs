@@ -146,15 +146,19 @@ fn a_token_of_a_new_key_waits_for_the_refresh_and_a_node_without_keys_lets_clien
             s.kafka_anonymous(1).await.login(&token(&s, key, "app", 60)).await.map_err(|error| error.code)
         };
         assert_eq!(login(1).await, Err(Code::Closed));
-        for key in [1, 2] {
+        for (key, published) in [(1, 1), (2, 2), (1, 2)] {
             verifier.take_refresh_request();
             let refresh = async {
                 s.backend.sleep(Duration::from_secs(1)).await;
                 assert!(verifier.take_refresh_request());
-                verifier.finish_refresh(Some(TestIssuer::new(key).keys()));
+                verifier.begin_refresh();
+                verifier.finish_refresh(Some(TestIssuer::new(published).keys()));
             };
-            assert!(join2(login(key), refresh).await.0.is_ok());
+            assert_eq!(
+                join2(login(key), refresh).await.0.err(),
+                (key != published).then_some(Code::AuthenticationFailed)
+            );
         }
-        assert_eq!(login(1).await, Err(Code::AuthenticationFailed));
+        assert_eq!(login(3).await, Err(Code::Closed), "without a refresh, the key may be new");
     });
 }
