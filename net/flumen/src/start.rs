@@ -313,8 +313,7 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
     // Started before the node, so that probes report that it is starting.
     let http = config.http.map(|address| HttpServer::open(address, config, security.clone())).transpose()?;
     let running = launch(config, security.as_ref().map(|security| security.config.clone()))?;
-    let on_native =
-        |native| security.iter().for_each(|security| security.write_local_admin(&config.data, native));
+    let on_native = |native| security.iter().for_each(|security| security.write_files(&config.data, native));
     let Some(Listening { native, kafka }) = running.ready_unless(&stop, on_native)? else {
         // No client has been served, and the next start resumes as it would after a crash, so the cores are
         // not waited for.

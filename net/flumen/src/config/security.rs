@@ -118,6 +118,8 @@ impl Config {
             principal_claim: self.oauth_principal_claim.clone(),
             principal_prefix: self.oauth_principal_prefix.clone(),
             groups_claim: self.oauth_groups_claim.clone(),
+            proxy: ureq::Proxy::try_from_env(),
+            data: self.data.to_path_buf(),
         })
     }
 

@@ -1,30 +1,25 @@
-//! The file or URL of a JWKS. Loading is bounded in size and time, follows no redirect and uses no proxy.
+//! The file or URL of a JWKS. Loading is bounded in size and time, and follows no redirect.
 
 use super::invalid;
-use bytes::Bytes;
 use flumen_model::Result;
 use flumen_sasl::KeySet;
 use flumen_tls::Pem;
-use flumen_tls::rustls::pki_types::ServerName;
-use flumen_tls::rustls::{ClientConfig, RootCertStore};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::header::{ACCEPT, HOST, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use flumen_tls::rustls::pki_types::CertificateDer;
+use flumen_tls::rustls::pki_types::pem::PemObject;
 use std::fmt;
 use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use ureq::http::header::ACCEPT;
+use ureq::http::{StatusCode, Uri};
+use ureq::tls::{Certificate, TlsConfig};
+use ureq::{Agent, Proxy};
 
 pub(super) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-type Loaded = std::result::Result<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+type Loaded = std::result::Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>>;
 
 pub(super) enum Source {
     File(PathBuf),
@@ -33,14 +28,13 @@ pub(super) enum Source {
 
 pub(super) struct Endpoint {
     uri: Uri,
-    /// Without the brackets of an IPv6 address.
-    host: String,
-    tls: Option<Arc<ClientConfig>>,
+    tls: TlsConfig,
+    proxy: Option<Proxy>,
     pub(super) timeout: Duration,
 }
 
 impl Source {
-    pub(super) fn new(jwks: &str, ca: Option<&Path>) -> Result<Source> {
+    pub(super) fn new(jwks: &str, ca: Option<&Path>, proxy: Option<Proxy>) -> Result<Source> {
         if !jwks.contains("://") {
             return Ok(Source::File(jwks.into()));
         }
@@ -57,25 +51,25 @@ impl Source {
         if authority.port().is_none() && authority.as_str() != authority.host() {
             return Err(refuse("has an invalid port"));
         }
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let host = authority.host().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let tls = match uri.scheme_str() {
-            Some("https") => Some(tls_config(ca)?),
-            Some("http") if is_loopback => None,
+        let (tls, proxy) = match uri.scheme_str() {
+            Some("https") => (tls_config(ca)?, proxy.filter(|proxy| !proxy.is_no_proxy(&uri))),
+            Some("http") if is_loopback => (TlsConfig::default(), None),
             Some("http") => {
                 return Err(refuse("uses http beyond loopback, where the keys could be replaced in transit"));
             }
             _ => return Err(refuse("has an unsupported scheme")),
         };
-        Ok(Source::Url(Endpoint { uri, host, tls, timeout: TIMEOUT }))
+        Ok(Source::Url(Endpoint { uri, tls, proxy, timeout: TIMEOUT }))
     }
 
     pub(super) fn is_file(&self) -> bool {
         matches!(self, Source::File(_))
     }
 
-    /// Blocks until the keys are loaded.
-    pub(super) fn load(&self) -> Result<KeySet> {
+    /// Blocks until the keys are loaded. Also returns their document.
+    pub(super) fn load(&self) -> Result<(KeySet, Vec<u8>)> {
         let failed = |cause: &dyn fmt::Display| {
             invalid(format!("failed to load the JWKS from {self} (oauth_jwks): {cause}"))
         };
@@ -83,7 +77,8 @@ impl Source {
             Source::File(path) => read_file(path),
             Source::Url(endpoint) => endpoint.download(),
         };
-        KeySet::parse(&document.map_err(|error| failed(&error))?).map_err(|error| failed(&error.message))
+        let document = document.map_err(|error| failed(&error))?;
+        Ok((KeySet::parse(&document).map_err(|error| failed(&error.message))?, document))
     }
 }
 
@@ -104,73 +99,69 @@ fn read_file(path: &Path) -> Loaded {
     if !path.metadata()?.is_file() {
         return Err("it is not a regular file".into());
     }
-    let mut document = Vec::new();
-    std::fs::File::open(path)?.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut document)?;
-    if document.len() > DOCUMENT_BYTES_MAX { Err(TOO_LARGE.into()) } else { Ok(document.into()) }
+    read_document(std::fs::File::open(path)?)
 }
 
-const TOO_LARGE: &str = "it is larger than 1 MiB";
+fn read_document(reader: impl Read) -> Loaded {
+    let mut document = Vec::new();
+    reader.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut document)?;
+    if document.len() > DOCUMENT_BYTES_MAX { Err("it is larger than 1 MiB".into()) } else { Ok(document) }
+}
 
-fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>> {
-    if let Some(ca) = ca {
-        return flumen_tls::client_config(&Pem::read(ca)?, None);
-    }
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+fn tls_config(ca: Option<&Path>) -> Result<TlsConfig> {
+    let roots = match ca {
+        Some(ca) => {
+            CertificateDer::pem_slice_iter(Pem::read(ca)?.certificates_only()?.as_bytes()).flatten().collect()
+        }
+        None => rustls_native_certs::load_native_certs().certs,
+    };
     if roots.is_empty() {
         let message = "the system has no CA certificates to verify oauth_jwks with; install \
                        ca-certificates, or set oauth_ca";
         return Err(invalid(message.to_owned()));
     }
-    let builder = ClientConfig::builder_with_provider(flumen_tls::provider().clone());
-    let builder = builder.with_safe_default_protocol_versions().expect("ring supports the default versions");
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
+    let roots = roots.iter().map(|der| Certificate::from_der(der).to_owned());
+    Ok(TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(flumen_tls::provider().clone())
+        .root_certs(roots.into())
+        .build())
 }
 
 impl Endpoint {
+    /// The environment's proxy may be meant for other programs, and may not reach an internal provider.
     fn download(&self) -> Loaded {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let result =
-            runtime.block_on(async { tokio::time::timeout(self.timeout, self.connect_and_get()).await });
-        // Dropping the runtime would wait for a DNS lookup that hangs.
-        runtime.shutdown_background();
-        result.map_err(|_| "the request timed out")?
+        self.get(self.proxy.clone()).or_else(|error| match &self.proxy {
+            Some(proxy) => self.get(None).map_err(|direct| {
+                format!("through the proxy {}: {error}; without it: {direct}", proxy.host()).into()
+            }),
+            None => Err(error),
+        })
     }
 
-    async fn connect_and_get(&self) -> Loaded {
-        let port = self.uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let stream = TcpStream::connect((self.host.as_str(), port)).await?;
-        let Some(tls) = &self.tls else { return self.get(stream).await };
-        let handshake =
-            TlsConnector::from(tls.clone()).connect(ServerName::try_from(self.host.clone())?, stream);
-        let stream =
-            handshake.await.map_err(|error| format!("TLS failed: {error}; for a private CA set oauth_ca"))?;
-        self.get(stream).await
-    }
-
-    async fn get(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Loaded {
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        let request = Request::get(self.uri.path_and_query().map_or("/", |target| target.as_str()))
-            .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))
-            .header(ACCEPT, "application/json, application/jwk-set+json")
-            // Some firewalls refuse requests without one.
-            .header(USER_AGENT, "flumen")
-            .body(Empty::<Bytes>::new())?;
-        let response = sender.send_request(request).await?;
+    fn get(&self, proxy: Option<Proxy>) -> Loaded {
+        let config = Agent::config_builder()
+            .proxy(proxy)
+            .tls_config(self.tls.clone())
+            .timeout_global(Some(self.timeout))
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .user_agent("flumen");
+        let request = config
+            .build()
+            .new_agent()
+            .get(&self.uri)
+            .header(ACCEPT, "application/json, application/jwk-set+json");
+        let response = request.call().map_err(|error| match error.to_string() {
+            _ if matches!(error, ureq::Error::Timeout(_)) => "the request timed out".to_owned(),
+            cause if cause.contains("certificate") => format!("{cause}; for a private CA set oauth_ca"),
+            cause => cause,
+        })?;
         match response.status() {
-            StatusCode::OK => {}
+            StatusCode::OK => read_document(response.into_body().into_reader()),
             status if status.is_redirection() => {
-                return Err(
-                    format!("the server responded with {status}; set the URL that it redirects to").into()
-                );
+                Err(format!("the server responded with {status}; set the URL that it redirects to").into())
             }
-            status => return Err(format!("the server responded with {status}").into()),
-        }
-        match Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await {
-            Ok(body) => Ok(body.to_bytes()),
-            Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(TOO_LARGE.into()),
-            Err(error) => Err(error),
+            status => Err(format!("the server responded with {status}").into()),
         }
     }
 }

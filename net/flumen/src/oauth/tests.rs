@@ -2,7 +2,6 @@
 
 use super::source::DOCUMENT_BYTES_MAX;
 use super::*;
-use flumen_model::UnixMillis;
 use flumen_sasl::{TestIssuer, TokenError};
 use flumen_tls::issue::Authority;
 use flumen_tls::rustls::{ServerConnection, StreamOwned};
@@ -62,11 +61,11 @@ fn serve(responses: Vec<String>, tls: Option<NodeTls>) -> String {
 fn keys_are_refreshed_hourly_and_on_request_at_a_limited_rate_and_survive_an_outage() {
     let (down, keys) = (|| status("503 Service Unavailable"), |key| ok(&TestIssuer::new(key).jwks()));
     let url = serve(vec![down(), keys(1), down(), keys(2), keys(3)], None);
-    let verifier = OAuthVerifier::new(TestIssuer::ISSUER, TestIssuer::AUDIENCE, "sub");
-    let (mut refresher, started) =
-        (Refresher::new(Source::new(&url, None).unwrap(), Weak::new()), Instant::now());
+    let provider = ProviderKeys::new(&settings(&url)).unwrap();
+    let (verifier, mut refresher, started) =
+        (provider.verifier.clone(), Refresher::default(), Instant::now());
     let mut refreshes_at = |seconds| {
-        refresher.refresh_if_due(&verifier, || started + Duration::from_secs(seconds));
+        refresher.refresh_if_due(&provider, || started + Duration::from_secs(seconds));
         verifier.refreshes()
     };
     assert_eq!([0, 9, 10].map(&mut refreshes_at), [1, 1, 2], "a failure is retried");
@@ -89,7 +88,7 @@ fn a_bad_response_is_reported_without_the_query_of_the_url() {
         (String::new(), "timed out"),
     ] {
         let is_silent = response.is_empty();
-        let mut source = Source::new(&serve(vec![response], None), None).unwrap();
+        let mut source = Source::new(&serve(vec![response], None), None, None).unwrap();
         if let (Source::Url(endpoint), true) = (&mut source, is_silent) {
             endpoint.timeout = Duration::from_millis(50);
         }
@@ -99,32 +98,78 @@ fn a_bad_response_is_reported_without_the_query_of_the_url() {
 }
 
 #[test]
-fn an_https_server_is_verified_against_the_configured_ca() {
+fn an_https_server_is_verified_against_the_configured_ca_also_through_a_proxy() {
     let now = UnixMillis(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
     let pem = |text: &str| Pem { name: "test".to_owned(), bytes: text.into() };
     let [own, other] = [(); 2].map(|()| Authority::generate(now).unwrap());
     let issued = own.node(&["127.0.0.1"], now).unwrap();
     let tls = NodeTls::new(&pem(&own.certificate_pem()), &pem(&issued.certificate), &pem(&issued.key), now);
-    let url = serve(vec![ok(&TestIssuer::new(1).jwks()); 2], Some(tls.unwrap()));
-    let load_with = |authority: &Authority| {
+    let url = serve(vec![ok(&TestIssuer::new(1).jwks()); 4], Some(tls.unwrap()));
+    let load_with = |authority: &Authority, proxy| {
         let ca = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(ca.path(), authority.certificate_pem()).unwrap();
-        Source::new(&url, Some(ca.path())).unwrap().load()
+        Source::new(&url, Some(ca.path()), proxy).unwrap().load().map(|(keys, _)| keys)
     };
-    assert_eq!(load_with(&own), Ok(TestIssuer::new(1).keys()));
-    assert!(load_with(&other).unwrap_err().message.contains("oauth_ca"));
+    assert_eq!(load_with(&own, None), Ok(TestIssuer::new(1).keys()));
+    assert!(load_with(&other, None).unwrap_err().message.contains("oauth_ca"));
+    for relays in [true, false] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = ureq::Proxy::new(&format!("http://a:b@{}", listener.local_addr().unwrap())).unwrap();
+        let (sender, relayed) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(run_proxy(&listener, relays)));
+        assert_eq!(load_with(&own, Some(proxy)), Ok(TestIssuer::new(1).keys()));
+        assert_eq!(relayed.recv_timeout(Duration::from_secs(60)), Ok(relays));
+    }
+}
+
+/// Serves one CONNECT request of the user `a`, and returns whether it relayed it.
+fn run_proxy(listener: &TcpListener, relays: bool) -> bool {
+    let (client, _) = listener.accept().unwrap();
+    let lines = BufReader::new(&client).lines().map_while(std::io::Result::ok);
+    let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+    if !relays || !head.iter().any(|line| line.ends_with("YTpi")) {
+        (&client).write_all(status("403 Forbidden").as_bytes()).unwrap();
+        return false;
+    }
+    let server = std::net::TcpStream::connect(head[0].split(' ').nth(1).unwrap()).unwrap();
+    (&client).write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| std::io::copy(&mut &server, &mut &client));
+        let _ = std::io::copy(&mut &client, &mut &server);
+        let _ = server.shutdown(std::net::Shutdown::Both);
+    });
+    true
+}
+
+#[test]
+fn a_start_uses_the_stored_keys_of_its_url_until_they_are_too_old() {
+    let (data, url) = (tempfile::tempdir().unwrap(), serve(vec![ok(&TestIssuer::new(1).jwks())], None));
+    let start =
+        |url: &str| ProviderKeys::new(&OAuthSettings { data: data.path().into(), ..settings(url) }).unwrap();
+    let first = start(&url);
+    first.refresh().unwrap();
+    assert_eq!(data.path().read_dir().unwrap().count(), 0, "the directory is not locked yet");
+    first.start_storing();
+    assert_eq!(verify(&start(&url).verifier, 1), Ok(()));
+    assert_eq!(verify(&start(&format!("{url}2")).verifier, 1), Err(TokenError::NoKeys));
+    assert!(first.store.read(UnixMillis(now().0 + store::AGE_MS_MAX + 1)).is_none());
+    std::fs::write(data.path().join("oauth-keys.json"), "{").unwrap();
+    assert_eq!(verify(&start(&url).verifier, 1), Err(TokenError::NoKeys));
 }
 
 #[test]
 fn a_start_needs_a_valid_file_but_no_provider() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
-    assert!(start(&settings(path)).unwrap_err().message.contains(path));
+    assert!(ProviderKeys::start(&settings(path)).err().unwrap().message.contains(path));
     std::fs::write(path, TestIssuer::new(1).jwks()).unwrap();
-    assert_eq!(verify(&start(&settings(&format!("file://{path}"))).unwrap(), 1), Ok(()));
+    assert_eq!(
+        verify(&ProviderKeys::start(&settings(&format!("file://{path}"))).unwrap().verifier, 1),
+        Ok(())
+    );
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let verifier = start(&settings(&format!("http://{}/", silent.local_addr().unwrap()))).unwrap();
-    assert_eq!(verify(&verifier, 1), Err(TokenError::NoKeys));
+    let keys = ProviderKeys::start(&settings(&format!("http://{}/", silent.local_addr().unwrap()))).unwrap();
+    assert_eq!(verify(&keys.verifier, 1), Err(TokenError::NoKeys));
     silent.accept().expect("the thread connects");
 }
 
@@ -138,7 +183,7 @@ fn unsafe_and_malformed_urls_are_refused() {
         (format!("https://127.0.0.1:{port}00000/keys"), "oauth_jwks"),
         (format!("ftp://127.0.0.1:{port}/keys"), "scheme"),
     ] {
-        let error = Source::new(&url, None).err().unwrap();
+        let error = Source::new(&url, None, None).err().unwrap();
         assert!(error.message.contains(cause) && !error.message.contains("hunter2"), "{error}");
     }
 }

@@ -7,7 +7,7 @@ mod local_admin;
 pub(crate) use certificates::Certificates;
 
 use crate::config::Config;
-use crate::oauth;
+use crate::oauth::ProviderKeys;
 use flumen_access::{LoginConfig, NodeSecurity};
 use flumen_model::security::ScramCredential;
 use flumen_model::{Code, Error, Result, hex};
@@ -30,6 +30,7 @@ pub(crate) struct Security {
     /// What the node's cores need.
     pub(crate) config: SecurityConfig,
     pub(crate) certificates: Arc<Certificates>,
+    pub(crate) oauth: Option<Arc<ProviderKeys>>,
     /// A super user on this node, for as long as the process runs.
     pub(crate) local_token: String,
     /// Lets the HTTP health checks read the status of the other nodes.
@@ -58,24 +59,26 @@ impl Security {
         let local_token = hex::encode(&random_bytes::<32>());
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         let probe_token = hex::encode(hmac::sign(&key, PROBE_LABEL).as_ref());
+        let oauth = config.oauth().as_ref().map(ProviderKeys::start).transpose()?;
         let login = LoginConfig {
             local_token: Some(local_token.clone()),
             probe_token: Some(probe_token.clone()),
             policy: config.login.clone(),
             local_addresses: vec![config.native.ip()],
-            oauth: config.oauth().as_ref().map(oauth::start).transpose()?,
+            oauth: oauth.as_ref().map(|keys| keys.verifier.clone()),
             session_lifetime: Some(config.session_lifetime_ms)
                 .filter(|ms| *ms > 0)
                 .map(Duration::from_millis),
         };
         let node = Arc::new(NodeSecurity::new(Some(certificates.tls().clone()), login));
         let config = SecurityConfig { node, peer_secret, admin_credentials, initial_secret: random_bytes() };
-        Ok(Security { config, certificates, local_token, probe_token })
+        Ok(Security { config, certificates, oauth, local_token, probe_token })
     }
 
-    /// Writes `DATA/local-admin`. The node must hold the directory's lock, or this would replace the token of
-    /// another process.
-    pub(super) fn write_local_admin(&self, data: &Path, native: SocketAddr) {
+    /// Writes `DATA/local-admin` and the identity provider's keys. The node must hold the directory's lock, or this
+    /// would replace the token of another process.
+    pub(super) fn write_files(&self, data: &Path, native: SocketAddr) {
+        self.oauth.iter().for_each(|keys| keys.start_storing());
         let folder = data.join(local_admin::FOLDER);
         // A node with a full disk must still start, so that space can be freed.
         if let Err(error) = local_admin::write(&folder, super::reachable_locally(native), &self.local_token) {
