@@ -12,6 +12,7 @@ use crate::access::Access;
 use crate::node::NodeSecurity;
 use crate::observed::Refusal;
 use crate::session::{Identity, Session, not_admitted};
+use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
 use flumen_engine::security::principals::user_of;
 use flumen_io::{IoBackend, Mono};
@@ -37,8 +38,8 @@ pub struct LoginConfig {
     pub local_token: Option<String>,
     /// The addresses besides loopback from which the local token is accepted.
     pub local_addresses: Vec<IpAddr>,
-    /// The token with which the nodes of a cluster read each other's status.
-    pub probe_token: Option<String>,
+    /// The tokens with which the nodes of a cluster read each other's status, this node's own first.
+    pub probe_tokens: ArcSwap<Vec<String>>,
     /// Enables OAUTHBEARER.
     pub oauth: Option<Arc<OAuthVerifier>>,
     /// The time after which a client must re-authenticate.

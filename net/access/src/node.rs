@@ -2,10 +2,12 @@
 
 use crate::audit::AuditLog;
 use crate::counters::Counters;
+use crate::health::SecurityHealth;
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::login::{LoginConfig, Logins};
 use crate::observed::{Observations, ObservedClient};
 use crate::quota::QuotaBuckets;
+use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
 use flumen_model::Error;
@@ -23,6 +25,8 @@ pub struct NodeSecurity {
     pub login: LoginConfig,
     /// The counters for metrics.
     pub counters: Counters,
+    /// The findings of the thread that watches the security files.
+    pub health: ArcSwap<SecurityHealth>,
     initial_mode: AtomicU8,
     pub(crate) audit: AuditLog,
     pub(crate) logins: Logins,
@@ -38,6 +42,7 @@ impl NodeSecurity {
             tls,
             login,
             counters: Counters::default(),
+            health: ArcSwap::default(),
             initial_mode: AtomicU8::new(SecurityMode::Enforce.number()),
             audit: AuditLog::default(),
             logins: Logins::default(),

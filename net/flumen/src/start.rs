@@ -308,7 +308,7 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
     let is_reload_requested = signals::reload_flag()?;
     let security = Security::load(config)?;
     if let Some(security) = &security {
-        security.certificates.watch(signals::reload_flag()?)?;
+        security::Watcher::start(security, signals::reload_flag()?)?;
     }
     // Started before the node, so that probes report that it is starting.
     let http = config.http.map(|address| HttpServer::open(address, config, security.clone())).transpose()?;

@@ -129,7 +129,8 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<UnsubscribeRequest>(correlation, &Empty))
             }
             AnyRequest::Status(_) => {
-                let json = crate::status::status_json(&self.shard, &self.router);
+                let json =
+                    crate::status::status_json(&self.shard, &self.router, self.access.node().as_deref());
                 Ok(reply::<StatusRequest>(correlation, &StatusReply { json }))
             }
             _ => return None,

@@ -1,11 +1,16 @@
 //! The response to a Status request: the state of one shard as JSON.
 
+use flumen_access::NodeSecurity;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_rpc::Router;
 
 /// A shard's status as a JSON object.
-pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>, router: &Router<B>) -> String {
+pub(crate) fn status_json<B: IoBackend>(
+    shard: &Shard<B>,
+    router: &Router<B>,
+    security: Option<&NodeSecurity>,
+) -> String {
     let log = shard.log();
     let journal = log.journal();
     let stats = log.stats();
@@ -42,6 +47,19 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>, router: &Router<B>) ->
     for limit in shard.group_coordinator().into_iter().flat_map(|coordinator| coordinator.limit_usage()) {
         status["coordinator_limits"][limit.name] =
             serde_json::json!({ "used": limit.used, "max": limit.max, "reached": limit.is_reached });
+    }
+    if let Some(security) = security.filter(|_| shard.id().0 == 0) {
+        let health = security.health.load();
+        status["security"] = serde_json::json!({
+            "problems": health.problems,
+            "restart_blockers": health.restart_blockers,
+            "warnings": health.warnings,
+            "secret_rotation": health.secret_rotation,
+            "issuer": security.tls().map(|tls| tls.certificate().issuer.clone()),
+            "trusted_cas": security.tls().map(|tls| tls.ca_count()),
+            "principal_rules": security.login.policy.principal_rules.to_string(),
+            "principal_from_uri": security.login.policy.principal_source == flumen_access::PrincipalSource::Uri,
+        });
     }
     crate::health::add_to(&mut status, shard, router);
     status.to_string()

@@ -37,7 +37,7 @@ pub use directory::{
 pub use flumen_engine::ShardStatus;
 pub use flumen_engine::metadata::Address;
 pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
-pub use flumen_peers::Secret;
+pub use flumen_peers::{PeerSecrets, Secret};
 pub use ports::code_of_port;
 pub use report::{CoreReport, GroupReport, PartitionEnd, ShardReport, TransactionMetrics};
 pub use security::{SecurityConfig, refuse_without_security};

@@ -49,8 +49,9 @@ impl<B: IoBackend> PeerLinks<B> {
         if let Some(security) = &context.config.security
             && let Some(tls) = security.node.tls()
         {
-            let (secret, is_required) = (security.peer_secret.clone(), context.is_peer_tls_required.clone());
-            roster = roster.with_security(PeerSecurity { tls: tls.clone(), secret, is_required });
+            let (secrets, is_required) =
+                (security.peer_secrets.clone(), context.is_peer_tls_required.clone());
+            roster = roster.with_security(PeerSecurity { tls: tls.clone(), secrets, is_required });
         }
         let (links, own, latest_member_list, discovered) = Default::default();
         PeerLinks { roster: Rc::new(roster), links, own, latest_member_list, discovered }

@@ -18,7 +18,7 @@ use flumen_io::local::timeout;
 use flumen_log::superblock::Superblock;
 use flumen_model::security::{ADMIN, ScramCredential, SecurityMode};
 use flumen_model::{Code, Error, Result};
-use flumen_peers::Secret;
+use flumen_peers::PeerSecrets;
 use flumen_rpc::{ChangeSecurity, MetadataVersion, Router};
 use marker::Marker;
 use std::cell::Cell;
@@ -43,7 +43,7 @@ pub struct SecurityConfig {
     /// The certificates, login settings and counters that all cores share.
     pub node: Arc<NodeSecurity>,
     /// Authenticates peers inside TLS, so that a client certificate of the same CA cannot pass as a node.
-    pub peer_secret: Secret,
+    pub peer_secrets: Arc<PeerSecrets>,
     /// The credentials of [`ADMIN`]. They are used only if the cluster has never had security.
     pub admin_credentials: Vec<ScramCredential>,
     /// Random bytes, which become the secret in the metadata under the same condition.

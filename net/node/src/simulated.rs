@@ -33,7 +33,9 @@ pub fn security(login: LoginConfig) -> SecurityConfig {
     static ADMIN_CREDENTIALS: LazyLock<Vec<ScramCredential>> = LazyLock::new(|| credentials(ADMIN_PASSWORD));
     SecurityConfig {
         node: Arc::new(NodeSecurity::new(None, login)),
-        peer_secret: Secret::from_file(b"the secret inside TLS").expect("it is long enough"),
+        peer_secrets: crate::PeerSecrets::new(
+            Secret::from_file(b"the secret inside TLS").expect("it is long enough"),
+        ),
         admin_credentials: ADMIN_CREDENTIALS.clone(),
         initial_secret: [7; 32],
     }

@@ -13,7 +13,7 @@ use crate::connection::PROCESS_EXITED;
 use crate::greeting::{GREETING_BYTES, Greeting, Purpose, refused};
 use crate::roster::{Identity, Member, Roster};
 use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
-use crate::security::{self, check_plaintext, secret_of};
+use crate::security::{self, check_plaintext, secrets_of};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_connection::{Link, starts_tls};
 use flumen_io::local::timeout;
@@ -194,7 +194,7 @@ pub(crate) async fn greet<B: IoBackend>(
         ));
     }
     let transcript = [mine.bytes(), theirs.bytes()];
-    let secret = secret_of(roster, stream);
+    let secret = secrets_of(roster, stream).swap_remove(0);
     write(stream, Bytes::copy_from_slice(&prove(secret.as_ref(), Side::Initiator, transcript))).await?;
     let status = received.take(stream, 1).await?.get_u8();
     if status == REFUSED {
@@ -263,18 +263,19 @@ async fn authenticate<B: IoBackend>(
     let purpose = purpose?;
     let transcript = [theirs.bytes(), mine.bytes()];
     let proof = received.take(stream, PROOF_BYTES).await?;
-    let secret = secret_of(roster, stream);
+    let proven = secrets_of(roster, stream)
+        .into_iter()
+        .find(|secret| is_proven(secret.as_ref(), Side::Initiator, transcript, &proof));
     let transport = if stream.is_tls() { Ok(()) } else { check_plaintext(roster, local) };
-    let allowed =
-        transport.and_then(|()| match is_proven(secret.as_ref(), Side::Initiator, transcript, &proof) {
-            true => authorize(roster, &theirs.identity(), purpose),
-            false => Err(wrong_secret(stream.is_tls())),
-        });
+    let allowed = transport.and_then(|()| match proven.is_some() {
+        true => authorize(roster, &theirs.identity(), purpose),
+        false => Err(wrong_secret(stream.is_tls())),
+    });
     let mut verdict = BytesMut::new();
     match &allowed {
         Ok(is_replacement) => {
             verdict.put_u8(if *is_replacement { ACCEPTED_REPLACEMENT } else { ACCEPTED });
-            verdict.put_slice(&prove(secret.as_ref(), Side::Acceptor, transcript));
+            verdict.put_slice(&prove(proven.flatten().as_ref(), Side::Acceptor, transcript));
         }
         Err(error) => {
             let reason = &error.message.as_bytes()[..error.message.len().min(PEER_REASON_BYTES_MAX)];

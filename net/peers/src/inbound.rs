@@ -5,6 +5,7 @@ use crate::connection::{Connection, closed};
 use crate::frame::{self, HEADER_BYTES, RECEIVE_BYTES};
 use crate::links::Links;
 use crate::listener::Handoff;
+use crate::security::LinkTrust;
 use bytes::Bytes;
 use flumen_connection::Link;
 use flumen_io::local::{LocalQueue, Notify};
@@ -89,6 +90,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
 
     let (owner, socket, responses) = (links.clone(), connection.clone(), queue.clone());
     drop(links.backend.spawn(async move {
+        let trust = LinkTrust::now(&owner.roster);
         // A node that was replaced or removed is disconnected, and so is one that lacks a required feature
         // or TLS.
         let is_authorized = || {
@@ -96,7 +98,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
             !owner.is_closed()
                 && roster.check_member(&caller).is_ok()
                 && roster.supports_required_features(caller.features_known)
-                && (socket.stream.is_tls() || !roster.is_tls_required())
+                && trust.holds(roster, &socket.stream)
         };
         run_keepalive(&owner.backend, &socket, &responses, is_authorized).await;
         socket.end(closed("the peer is unresponsive or no longer a member"));

@@ -44,4 +44,4 @@ pub use links::{LinkHandler, Links};
 pub use listener::{Handoff, PeerListener};
 pub use roster::{Identity, Member, Roster};
 pub use secret::Secret;
-pub use security::PeerSecurity;
+pub use security::{PeerSecrets, PeerSecurity};

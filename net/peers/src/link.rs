@@ -7,6 +7,7 @@ use crate::handshake;
 use crate::links::Links;
 use crate::outgoing::Outgoing;
 use crate::roster::Member;
+use crate::security::LinkTrust;
 use bytes::Bytes;
 use flumen_connection::Link as PeerStream;
 use flumen_io::local::{Either, Notify, select2};
@@ -179,13 +180,14 @@ impl Link {
         });
         let (link, owner, socket) = (self.clone(), links.clone(), connection.clone());
         drop(links.backend.spawn(async move {
+            let trust = LinkTrust::now(&owner.roster);
             let is_authorized = || {
                 let known = owner.roster.features_of(link.node).unwrap_or_default();
                 let is_same =
                     |now: Member| now.directory == member.directory && now.addresses.contains(&address);
                 owner.roster.member(link.node).is_some_and(is_same)
                     && owner.roster.supports_required_features(known)
-                    && (socket.stream.is_tls() || !owner.roster.is_tls_required())
+                    && trust.holds(&owner.roster, &socket.stream)
             };
             link.run_keepalive(&owner.backend, &socket, is_authorized).await;
         }));

@@ -5,6 +5,7 @@ use crate::connection::{PROCESS_EXITED, closed};
 use crate::greeting::refused;
 use crate::roster::Roster;
 use crate::secret::Secret;
+use arc_swap::ArcSwap;
 use bytes::BytesMut;
 use flumen_connection::{Link, accept_tls, connect_tls, read_first_bytes, starts_tls};
 use flumen_io::IoBackend;
@@ -14,7 +15,53 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The secret that a node proves inside TLS, and those that it also accepts during a rotation.
+pub struct PeerSecrets {
+    /// Its own comes first.
+    all: ArcSwap<Vec<Secret>>,
+    retirements: AtomicU64,
+}
+
+impl PeerSecrets {
+    /// Accepts only the node's own secret.
+    pub fn new(own: Secret) -> Arc<PeerSecrets> {
+        Arc::new(PeerSecrets { all: ArcSwap::from_pointee(vec![own]), retirements: AtomicU64::new(0) })
+    }
+
+    /// Uses other secrets from now on. The end of a rotation closes the open links, which may rest on the old secret.
+    pub fn replace(&self, own: Secret, accepted: Vec<Secret>) {
+        let (old, new) = (self.all.load_full(), [vec![own], accepted].concat());
+        let ends_rotation = old[0] == new[0] && old.iter().any(|secret| !new.contains(secret));
+        self.all.store(Arc::new(new));
+        self.retirements.fetch_add(ends_rotation.into(), Ordering::Release);
+    }
+}
+
+/// The conditions under which an authenticated link may stay open.
+pub(crate) struct LinkTrust {
+    retirements: Option<u64>,
+}
+
+impl LinkTrust {
+    pub(crate) fn now(roster: &Roster) -> LinkTrust {
+        LinkTrust {
+            retirements: roster
+                .security()
+                .map(|security| security.secrets.retirements.load(Ordering::Acquire)),
+        }
+    }
+
+    pub(crate) fn holds<B: IoBackend>(&self, roster: &Roster, link: &Link<B>) -> bool {
+        match roster.security().filter(|_| link.is_tls()) {
+            Some(security) => {
+                self.retirements == LinkTrust::now(roster).retirements && !link.is_revoked(&security.tls)
+            }
+            None => !roster.is_tls_required(),
+        }
+    }
+}
 
 /// The credentials of a secured node for its connections to other nodes.
 #[derive(Clone)]
@@ -22,7 +69,7 @@ pub struct PeerSecurity {
     /// The node's certificate and the cluster's CA.
     pub tls: Arc<NodeTls>,
     /// Proven inside TLS, so that a client with a certificate of the same CA cannot pass as a node.
-    pub secret: Secret,
+    pub secrets: Arc<PeerSecrets>,
     /// Whether plaintext is refused. Setting it closes the open plaintext links within a second.
     pub is_required: Arc<AtomicBool>,
 }
@@ -102,12 +149,14 @@ pub(crate) fn check_plaintext(roster: &Roster, address: SocketAddr) -> Result<()
     Ok(())
 }
 
-/// The key of the proofs on a link. Over TLS it depends on the session, so that the holder of some certificate of the
-/// CA cannot relay the proofs between two nodes.
-pub(crate) fn secret_of<B: IoBackend>(roster: &Roster, link: &Link<B>) -> Option<Secret> {
+/// The keys of the proofs on a link, this node's own first. Over TLS they depend on the session, so that the holder of
+/// some certificate of the CA cannot relay the proofs between two nodes.
+pub(crate) fn secrets_of<B: IoBackend>(roster: &Roster, link: &Link<B>) -> Vec<Option<Secret>> {
     match roster.security().zip(link.channel_binding()) {
-        Some((security, binding)) => Some(security.secret.bound_to(&binding)),
-        None => roster.secret().cloned(),
+        Some((security, binding)) => {
+            security.secrets.all.load().iter().map(|secret| Some(secret.bound_to(&binding))).collect()
+        }
+        None => vec![roster.secret().cloned()],
     }
 }
 

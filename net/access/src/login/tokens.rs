@@ -70,12 +70,10 @@ impl<B: IoBackend> Access<B> {
         let (principal, proof) = self.with_login(|session, _| {
             let (config, host) = (&session.node.login, session.host());
             let is_local = host.is_loopback() || config.local_addresses.iter().any(|own| own.to_canonical() == host);
-            let matches = |token: &Option<String>| {
-                token.as_ref().is_some_and(|token| !token.is_empty() && is_same_token(token.as_bytes(), message))
-            };
-            if is_local && matches(&config.local_token) {
+            let matches = |token: &String| !token.is_empty() && is_same_token(token.as_bytes(), message);
+            if is_local && config.local_token.iter().any(matches) {
                 Ok((LOCAL_PRINCIPAL, Proof::LocalToken))
-            } else if session.is_tls && matches(&config.probe_token) {
+            } else if session.is_tls && config.probe_tokens.load().iter().any(matches) {
                 Ok((PROBE_PRINCIPAL, Proof::ProbeToken))
             } else {
                 Err(failed("the local token is not valid here; use `local-admin` of this node's data directory, on its machine"))

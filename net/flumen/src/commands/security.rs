@@ -2,7 +2,7 @@
 
 mod cert;
 pub(crate) mod client_files;
-mod folder;
+pub(crate) mod folder;
 mod init;
 mod mode;
 pub(crate) mod names;

@@ -38,7 +38,7 @@ impl Probe {
                 .security_tables()
                 .is_some_and(|tables| security.config.node.mode(&tables) == SecurityMode::Enforce);
             let remote = flumen_client::Security::tls_from_pem(&security.certificates.ca().bytes, None)?;
-            match connect(remote.with_local_token(&security.probe_token)) {
+            match connect(remote.with_local_token(&security.config.node.login.probe_tokens.load()[0])) {
                 // During a migration, some nodes have no security yet.
                 Err(error) if !is_enforcing && error.code != Code::Timeout => {
                     connect(flumen_client::Security::plaintext())

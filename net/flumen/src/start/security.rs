@@ -3,27 +3,26 @@
 
 mod certificates;
 mod local_admin;
+mod peer_secrets;
+mod watcher;
 
 pub(crate) use certificates::Certificates;
+pub(super) use watcher::Watcher;
 
+use crate::commands::security::folder::{ACCEPTED_SECRETS, ADMIN_VERIFIERS, CERTIFICATE, KEY, PEER_SECRET};
 use crate::config::Config;
 use crate::oauth::ProviderKeys;
 use flumen_access::{LoginConfig, NodeSecurity};
 use flumen_model::security::ScramCredential;
 use flumen_model::{Code, Error, Result, hex};
-use flumen_node::{Secret, SecurityConfig};
+use flumen_node::{PeerSecrets, SecurityConfig};
 use flumen_tls::random_bytes;
-use ring::hmac;
+use peer_secrets::SecretFiles;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-
-const PEER_SECRET: &str = "peer-secret";
-const ADMIN_VERIFIERS: &str = "admin-verifiers";
-/// The message that the peer secret signs to give the probe token.
-const PROBE_LABEL: &[u8] = b"flumen health probe";
 
 /// The security of a running node.
 pub(crate) struct Security {
@@ -33,8 +32,7 @@ pub(crate) struct Security {
     pub(crate) oauth: Option<Arc<ProviderKeys>>,
     /// A super user on this node, for as long as the process runs.
     pub(crate) local_token: String,
-    /// Lets the HTTP health checks read the status of the other nodes.
-    pub(crate) probe_token: String,
+    folder: PathBuf,
 }
 
 impl Security {
@@ -49,20 +47,16 @@ impl Security {
     fn read(config: &Config, folder: &Path) -> Result<Security> {
         check_is_node_folder(folder)?;
         let certificates = Certificates::load(certificates::Source::new(config, folder))?;
-        let secret = read_text(&folder.join(PEER_SECRET))?;
-        let peer_secret = Secret::from_file(secret.as_bytes())
-            .map_err(|error| invalid(format!("{}: {}", folder.join(PEER_SECRET).display(), error.message)))?;
+        let secrets = SecretFiles::read(folder)?;
         let admin_credentials = read_verifiers(&folder.join(ADMIN_VERIFIERS))?;
-        for name in [certificates::KEY, certificates::MANAGED_KEY, PEER_SECRET, ADMIN_VERIFIERS] {
+        for name in [KEY, certificates::MANAGED_KEY, PEER_SECRET, ACCEPTED_SECRETS, ADMIN_VERIFIERS] {
             warn_if_public(&folder.join(name));
         }
         let local_token = hex::encode(&random_bytes::<32>());
-        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        let probe_token = hex::encode(hmac::sign(&key, PROBE_LABEL).as_ref());
         let oauth = config.oauth().as_ref().map(ProviderKeys::start).transpose()?;
         let login = LoginConfig {
             local_token: Some(local_token.clone()),
-            probe_token: Some(probe_token.clone()),
+            probe_tokens: Default::default(),
             policy: config.login.clone(),
             local_addresses: vec![config.native.ip()],
             oauth: oauth.as_ref().map(|keys| keys.verifier.clone()),
@@ -71,8 +65,14 @@ impl Security {
                 .map(Duration::from_millis),
         };
         let node = Arc::new(NodeSecurity::new(Some(certificates.tls().clone()), login));
-        let config = SecurityConfig { node, peer_secret, admin_credentials, initial_secret: random_bytes() };
-        Ok(Security { config, certificates, oauth, local_token, probe_token })
+        let config = SecurityConfig {
+            node,
+            peer_secrets: PeerSecrets::new(secrets.own.clone()),
+            admin_credentials,
+            initial_secret: random_bytes(),
+        };
+        secrets.apply(&config);
+        Ok(Security { config, certificates, oauth, local_token, folder: folder.to_owned() })
     }
 
     /// Writes `DATA/local-admin` and the identity provider's keys. The node must hold the directory's lock, or this
@@ -106,7 +106,7 @@ fn check_is_node_folder(folder: &Path) -> Result<()> {
     let has = |file: &str| folder.join(file).exists();
     let kind = match () {
         () if has("client.toml") && !has(PEER_SECRET) => "a client's credentials",
-        () if has("admin") && !has(certificates::CERTIFICATE) => "the folders of all nodes",
+        () if has("admin") && !has(CERTIFICATE) => "the folders of all nodes",
         () => return Ok(()),
     };
     Err(invalid(format!("{name} holds {kind}; pass this node's own folder, DIR/HOST, to --security")))

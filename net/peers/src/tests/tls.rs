@@ -32,7 +32,7 @@ fn files(authority: &Authority, issued: Issued) -> [Pem; 3] {
 fn security(authority: &Authority, word: &str) -> PeerSecurity {
     let [ca, certificate, key] = files(authority, authority.node(&["node.example"], now()).unwrap());
     let tls = Arc::new(NodeTls::new(&ca, &certificate, &key, now()).unwrap());
-    PeerSecurity { tls, secret: secret(word).unwrap(), is_required: Arc::default() }
+    PeerSecurity { tls, secrets: crate::PeerSecrets::new(secret(word).unwrap()), is_required: Arc::default() }
 }
 
 /// A node that is secured with `authority` if there is one, and has the cluster secret `shared`.
@@ -282,5 +282,37 @@ fn open_links_survive_a_reload_and_an_expired_certificate_and_new_ones_use_the_n
         }
         reload(0);
         assert_eq!([link(&backend, one, two).await, link(&backend, two, one).await], [Ok(true), Ok(true)]);
+    });
+}
+
+#[test]
+fn nodes_connect_at_every_step_of_a_secret_rotation_and_its_end_closes_the_old_links() {
+    run(9, |backend| async move {
+        let ca = authority();
+        let nodes = [
+            node(&backend, 1, Some(&ca)).await,
+            node(&backend, 2, Some(&ca)).await,
+            node(&backend, 3, Some(&ca)).await,
+        ];
+        share_members(&nodes);
+        let [one, two, stale] = &nodes;
+        round_trip(&backend, stale, two, "before".into()).await;
+        for (own, accepted) in [("peer", "next"), ("next", "peer"), ("next", "next")] {
+            for node in [one, two] {
+                assert_eq!(stale.recorder.disconnects.get(), 0);
+                node.roster
+                    .security()
+                    .unwrap()
+                    .secrets
+                    .replace(secret(own).unwrap(), Vec::from_iter(secret(accepted)));
+                assert_eq!(
+                    (link(&backend, one, two).await, link(&backend, two, one).await),
+                    (Ok(true), Ok(true))
+                );
+                backend.sleep(Duration::from_secs(2)).await;
+            }
+        }
+        assert!(stale.recorder.disconnects.get() > 0);
+        assert!(link(&backend, stale, two).await.unwrap_err().contains("peer-secret"));
     });
 }

@@ -6,12 +6,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-pub(super) const CA: &str = "ca.pem";
+pub(crate) const CA: &str = "ca.pem";
 pub(super) const CA_KEY: &str = "ca-key.pem";
-pub(super) const CERTIFICATE: &str = "cert.pem";
-pub(super) const KEY: &str = "key.pem";
-pub(super) const PEER_SECRET: &str = "peer-secret";
-pub(super) const ADMIN_VERIFIERS: &str = "admin-verifiers";
+pub(crate) const CERTIFICATE: &str = "cert.pem";
+pub(crate) const KEY: &str = "key.pem";
+pub(crate) const PEER_SECRET: &str = "peer-secret";
+/// The secrets that a node also accepts, one per line.
+pub(crate) const ACCEPTED_SECRETS: &str = "peer-secrets-accepted";
+pub(crate) const ADMIN_VERIFIERS: &str = "admin-verifiers";
 pub(super) const PASSWORD: &str = "password";
 /// The first super user, and its folder.
 pub(super) const ADMIN: &str = "admin";

@@ -1,29 +1,26 @@
-//! A node's certificate files, and the thread that reloads them. It compares their contents, because neither
+//! A node's certificate files, and their reloads. A reload compares their contents, because neither
 //! modification times nor file events are reliable where a renewal swaps symbolic links.
 
+use super::watcher::EXPIRY_WARNING_MS;
+use crate::commands::node_client::now;
+use crate::commands::security::folder::{CA, CERTIFICATE, KEY};
 use crate::config::Config;
 use arc_swap::ArcSwap;
 use flumen_access::ClientCertificates;
-use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_model::{Error, Result};
 use flumen_tls::{NodeFiles, NodeTls, Pem, format_time};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-const CA: &str = "ca.pem";
-pub(super) const CERTIFICATE: &str = "cert.pem";
-pub(super) const KEY: &str = "key.pem";
-/// cert-manager's names, which count where the files above are missing.
+/// cert-manager's names, which count where the folder lacks Flumen's.
 const MANAGED_CA: &str = "ca.crt";
 const MANAGED_CERTIFICATE: &str = "tls.crt";
 pub(super) const MANAGED_KEY: &str = "tls.key";
 
-const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
-const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The log warns daily from this long before a certificate expires.
-const EXPIRY_WARNING_MS: i64 = 30 * DAY.as_millis() as i64;
+/// Rejected files are tried again after this time, since a certificate may only be ahead of this machine's clock.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The certificates in use, and the outcome of their reloads.
 pub(crate) struct Certificates {
@@ -109,52 +106,47 @@ impl Certificates {
         self.is_reload_failing.load(Ordering::Relaxed)
     }
 
-    /// Reloads on a new thread, periodically and whenever `requested` is set, until the process exits.
-    pub(in crate::start) fn watch(self: &Arc<Self>, requested: Arc<AtomicBool>) -> Result<()> {
-        let mut reloader = Reloader { certificates: self.clone(), last_error: None };
-        self.warn_of_expiry();
-        let run = move || {
-            let (mut compared, mut warned) = (Instant::now(), Instant::now());
-            loop {
-                std::thread::sleep(SIGNAL_POLL_INTERVAL);
-                let is_requested = requested.swap(false, Ordering::AcqRel);
-                if is_requested || compared.elapsed() >= COMPARE_INTERVAL {
-                    reloader.reload(is_requested);
-                    compared = Instant::now();
-                }
-                if warned.elapsed() >= DAY {
-                    reloader.certificates.warn_of_expiry();
-                    warned = Instant::now();
-                }
-            }
-        };
-        std::thread::Builder::new().name("certificates".to_owned()).spawn(run).map(drop).map_err(|error| {
-            Error::new(
-                Code::LimitReached,
-                format!("failed to start the thread that reloads certificates: {error}"),
-            )
-        })
-    }
-
-    fn warn_of_expiry(&self) {
-        for (name, expiry) in [(CERTIFICATE, self.tls.certificate().not_after), (CA, self.tls.ca_expiry())] {
+    pub(super) fn warn_of_expiry(&self) {
+        let files = self.in_use.load();
+        for (file, expiry) in
+            [(&files.certificate, self.tls.certificate().not_after), (&files.ca, self.tls.ca_expiry())]
+        {
             if expiry.0.saturating_sub(now().0) < EXPIRY_WARNING_MS {
-                tracing::warn!(file = %self.source.folder.join(name).display(), expires = %format_time(expiry),
+                tracing::warn!(file = %file.name, expires = %format_time(expiry),
                     "a certificate is about to expire, or has; renew it, or clients and nodes cannot connect");
             }
         }
     }
 }
 
-struct Reloader {
+pub(super) struct Reloader {
     certificates: Arc<Certificates>,
+    last_attempt: Option<(Instant, Result<NodeFiles>)>,
     last_error: Option<Error>,
 }
 
 impl Reloader {
-    /// Rejected files are tried again each time, since a certificate may only be ahead of this machine's clock.
-    fn reload(&mut self, is_requested: bool) {
-        let result = self.replace_if_changed();
+    pub(super) fn new(certificates: Arc<Certificates>) -> Reloader {
+        Reloader { certificates, last_attempt: None, last_error: None }
+    }
+
+    /// Why the files in the folder are not in use.
+    pub(super) fn error(&self) -> Option<&Error> {
+        self.last_error.as_ref()
+    }
+
+    pub(super) fn reload(&mut self, is_requested: bool) {
+        let files = self.certificates.source.read();
+        if !is_requested
+            && self
+                .last_attempt
+                .as_ref()
+                .is_some_and(|(at, last)| *last == files && at.elapsed() < RETRY_INTERVAL)
+        {
+            return;
+        }
+        self.last_attempt = Some((Instant::now(), files.clone()));
+        let result = files.and_then(|files| self.replace_if_changed(files));
         let certificates = &self.certificates;
         match &result {
             Ok(true) => {
@@ -175,9 +167,8 @@ impl Reloader {
         self.last_error = result.err();
     }
 
-    fn replace_if_changed(&self) -> Result<bool> {
+    fn replace_if_changed(&self, files: NodeFiles) -> Result<bool> {
         let Certificates { source, tls, in_use, .. } = &*self.certificates;
-        let files = source.read()?;
         if files == **in_use.load() {
             return Ok(false);
         }
@@ -185,10 +176,6 @@ impl Reloader {
         in_use.store(Arc::new(files));
         Ok(true)
     }
-}
-
-fn now() -> UnixMillis {
-    UnixMillis(jiff::Timestamp::now().as_millisecond())
 }
 
 #[cfg(test)]
@@ -219,7 +206,7 @@ mod tests {
             let (folder, advertised_hosts) = (mount.folder.path().to_owned(), vec![HOST.to_owned()]);
             let certificates =
                 Certificates::load(Source { folder, advertised_hosts, ..Source::default() }).unwrap();
-            (mount, Reloader { certificates, last_error: None })
+            (mount, Reloader::new(certificates))
         }
 
         fn issue(&self, names: &[&str]) -> Issued {
@@ -249,7 +236,7 @@ mod tests {
             reloader.reload(false);
             assert!(serves(&reloader, name));
         }
-        assert_eq!(reloader.replace_if_changed(), Ok(false));
+        assert_eq!(reloader.replace_if_changed(reloader.certificates.source.read().unwrap()), Ok(false));
     }
 
     #[test]

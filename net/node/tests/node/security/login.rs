@@ -261,8 +261,9 @@ fn the_local_token_works_only_from_the_nodes_machine_and_the_probe_token_only_re
     run(10, Setup { is_started: false, ..Setup::default() }, |s| async move {
         for local_addresses in [vec![], vec![s.cluster.outside().ip()]] {
             let is_local = !local_addresses.is_empty();
-            let (local_token, probe_token) = (Some("local".to_owned()), Some("probe".to_owned()));
-            let login = LoginConfig { local_token, probe_token, local_addresses, ..LoginConfig::default() };
+            let (local_token, probe_tokens) =
+                (Some("local".to_owned()), std::sync::Arc::new(vec!["probe".to_owned()]).into());
+            let login = LoginConfig { local_token, probe_tokens, local_addresses, ..LoginConfig::default() };
             s.start_with(1, |config| config.security = Some(simulated::security(login)));
             s.wait_ready().await;
             let login = async |token| {
