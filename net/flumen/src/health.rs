@@ -3,6 +3,7 @@
 
 pub(crate) mod limits;
 pub(crate) mod partitions;
+pub(crate) mod security;
 pub(crate) mod snapshot;
 pub(crate) mod warnings;
 
@@ -83,15 +84,19 @@ impl Cluster {
             Check::Restart(named) => Some(self.member(named)?),
         };
         let problems = self.problems();
+        let restarted = self.nodes.iter().filter(|one| Some(one.node) == node).flat_map(|one| &one.shards);
+        let blockers = Vec::from_iter(restarted.flat_map(security::restart_blockers));
         let mut warnings = self.warnings();
+        warnings.retain(|warning| !blockers.contains(warning));
         warnings.extend(node.into_iter().flat_map(|node| warnings::of_restart(self, node)));
         Ok(Verdict {
-            ok: problems
-                .iter()
-                .all(|problem| node.is_some() && (problem.node == node || problem.allows_restarts)),
+            ok: blockers.is_empty()
+                && problems
+                    .iter()
+                    .all(|problem| node.is_some() && (problem.node == node || problem.allows_restarts)),
             healthy: problems.is_empty(),
             node,
-            problems: problems.into_iter().map(|problem| problem.text).collect(),
+            problems: problems.into_iter().map(|problem| problem.text).chain(blockers).collect(),
             warnings,
         })
     }
@@ -109,7 +114,9 @@ impl Cluster {
 
     /// Everything that makes the cluster unhealthy.
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let unavailable = self.unavailable.max(self.stopped);
+        // A node that refuses this client may well serve its partitions.
+        let is_complete = self.nodes.iter().all(|node| node.refusal.is_none());
+        let unavailable = if is_complete { self.unavailable.max(self.stopped) } else { self.stopped };
         let general = [
             self.controller.is_none().then(|| {
                 "no controller is known: a majority of the voting nodes must run and reach each other"
@@ -127,7 +134,8 @@ impl Cluster {
         let members = self.nodes.iter().filter(|node| node.state != "lost");
         let of_nodes = members.flat_map(|node| {
             let problem = |text| Problem {
-                node: Some(node.node),
+                // Without its status, it is unknown whether it would start again.
+                node: node.refusal.is_none().then_some(node.node),
                 text: format!("node {} {text}", node.node),
                 allows_restarts: false,
             };
@@ -187,6 +195,10 @@ impl Node {
     fn problems(&self, has_controller: bool) -> Vec<String> {
         if self.shards.is_empty() {
             return vec![match &self.native {
+                Some(address) if let Some(error) = &self.refusal => match error.code {
+                    Code::Tls => format!("fails the TLS handshake at {address}: {error}"),
+                    _ => format!("refuses this login at {address}, so its state is unknown: {error}"),
+                },
                 Some(address) if !self.offline => format!("does not respond at {address}"),
                 _ => "is offline: start it, or remove it with `flumen cluster remove`".to_owned(),
             }];
@@ -205,7 +217,7 @@ impl Node {
             self.full.then(|| format!("has {}", full_disk(&self.shards))),
             (corrupt > 0).then(|| format!("has {}: see its log", counted(corrupt, "corrupt replica"))),
         ];
-        problems.into_iter().flatten().collect()
+        problems.into_iter().flatten().chain(strings(&self.shards[0]["security"]["problems"])).collect()
     }
 }
 

@@ -225,13 +225,15 @@ impl HttpState {
     }
 
     fn security_report(&self) -> Option<SecurityReport<'_>> {
-        let Security { config, certificates, .. } = &*self.access.as_ref()?.security;
+        let Security { config, certificates, oauth, .. } = &*self.access.as_ref()?.security;
         Some(SecurityReport {
             mode: self.security_mode()?,
             certificate_expiry: certificates.tls().certificate().not_after,
             ca_expiry: certificates.tls().ca_expiry(),
             reload_failures: certificates.reload_failures(),
             is_reload_failing: certificates.is_reload_failing(),
+            crl_expiry: certificates.tls().crl_expiry(),
+            oauth_keys: oauth.as_ref().map(|keys| keys.status()),
             counters: &config.node.counters,
         })
     }

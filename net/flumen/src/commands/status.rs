@@ -70,6 +70,7 @@ fn problems(shards: &[Value]) -> Vec<String> {
         .into_iter()
         .chain(counts)
         .chain(shards.iter().flat_map(limits::problems))
+        .chain(shards.iter().flat_map(health::security::problems))
         .chain(full)
         .chain(replication)
         .collect()

@@ -1,12 +1,13 @@
 //! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing
 //! is cached. Nodes of earlier releases contribute the keys that they report.
 
+use crate::commands::credentials::is_denied;
 use crate::commands::node_client::settings;
 use crate::commands::status::parse;
 use crate::print::json_keys;
 use flumen_client::Settings;
 use flumen_client::blocking::RawConnection;
-use flumen_model::{Result, ShardId};
+use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::StatusRequest;
 use serde::Serialize;
 use serde_json::Value;
@@ -86,6 +87,9 @@ pub(crate) struct Node {
     pub(crate) full: bool,
     /// How far its clock is ahead of the cluster's median, if known.
     pub(crate) clock_skew_ms: Option<i64>,
+    /// The TLS error or the refusal that hides its status.
+    #[serde(skip)]
+    pub(crate) refusal: Option<Error>,
     /// The status of each of its shards; empty if it did not respond.
     #[serde(skip)]
     pub(crate) shards: Vec<Value>,
@@ -150,13 +154,23 @@ impl Cluster {
         // Without a controller, this node's record of the offline nodes may be stale.
         let others = known.nodes.iter().filter(|node| !node.offline || known.controller.is_none());
         let others = others.filter(|node| Some(node.node) != node_id(local));
-        let responses = std::thread::scope(|scope| {
+        let results: BTreeMap<_, _> = std::thread::scope(|scope| {
             let polls: Vec<_> = others
-                .map(|node| (node.node, scope.spawn(|| poll(node.native.as_deref()?, connect).ok())))
+                .map(|node| (node.node, scope.spawn(|| Some(poll(node.native.as_deref()?, connect)))))
                 .collect();
             polls.into_iter().filter_map(|(node, poll)| Some((node, poll.join().ok()??))).collect()
         });
-        Some(Cluster::merge(local, responses))
+        let responses = results.iter().filter_map(|(node, result)| Some((*node, result.clone().ok()?)));
+        let mut cluster = Cluster::merge(local, responses.collect());
+        for node in &mut cluster.nodes {
+            let error = results.get(&node.node).and_then(|result| result.as_ref().err());
+            node.refusal = error
+                .filter(|error| {
+                    matches!(error.code, Code::Tls | Code::AuthenticationFailed) || is_denied(error)
+                })
+                .cloned();
+        }
+        Some(cluster)
     }
 
     /// Merges the status of the node that was contacted first with the responses from the members' addresses.

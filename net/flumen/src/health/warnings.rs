@@ -56,7 +56,16 @@ pub(crate) fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         });
     let clocks = shards().filter_map(clock_skew);
     let limits = shards().flat_map(super::limits::warnings);
-    mismatches.chain(limits).chain(clocks).chain(held).chain(compaction).chain(future).chain(capped).collect()
+    let security = shards().flat_map(super::security::warnings);
+    security
+        .chain(mismatches)
+        .chain(limits)
+        .chain(clocks)
+        .chain(held)
+        .chain(compaction)
+        .chain(future)
+        .chain(capped)
+        .collect()
 }
 
 fn clock_skew(shard: &Value) -> Option<String> {

@@ -2,15 +2,18 @@
 
 use crate::commands::credentials;
 use crate::commands::node_client::{NodeClient, settings};
+use crate::commands::status;
+use crate::health::security;
 use crate::print::table::{Align, Table};
 use crate::print::{escape, units};
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Security, Settings};
 use flumen_model::security::SecurityMode;
-use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
-use flumen_wire::HelloReply;
+use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::node::{FEATURE_SECURITY, SecurityStatusReply, SecurityStatusRequest};
+use flumen_wire::{HelloReply, StatusRequest};
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -44,6 +47,11 @@ struct NodeRow {
     mode: Option<Mode>,
     certificate_expiry_ms: Option<i64>,
     ca_expiry_ms: Option<i64>,
+    issuer: Option<String>,
+    trusted_cas: Option<u64>,
+    secret_rotation: Option<String>,
+    /// Its problems and warnings.
+    findings: Vec<String>,
     error: Option<String>,
 }
 
@@ -74,18 +82,25 @@ impl Report {
                 report.add(*node, address, poll.join().expect("polling a node does not panic"));
             }
         });
-        report.add(first.node, node_client.server(), Ok(Some(first)));
+        let shard = status::of_shard(node_client, ShardId(0))?;
+        report.add(first.node, node_client.server(), Ok(Some((first, shard))));
         report.nodes.sort_by_key(|row| row.node);
         report.clients.sort_by_key(|row| (!row.connected, row.node));
         Ok(report)
     }
 
-    /// Adds a node's status, which is `None` if its release has no security.
-    fn add(&mut self, NodeId(node): NodeId, address: &str, status: Result<Option<SecurityStatusReply>>) {
+    /// Adds a node's security status with that of its first shard; `None` if its release has no security.
+    fn add(
+        &mut self,
+        NodeId(node): NodeId,
+        address: &str,
+        status: Result<Option<(SecurityStatusReply, Value)>>,
+    ) {
         let row = NodeRow { node, address: address.to_owned(), ..NodeRow::default() };
         self.nodes.push(match status {
             Err(error) => NodeRow { error: Some(error.message), ..row },
-            Ok(Some(status)) if status.is_secured => {
+            Ok(Some((status, shard))) if status.is_secured => {
+                let text = |key| shard["security"][key].as_str().map(str::to_owned);
                 self.clients.extend(status.observed.into_iter().map(|client| ClientRow {
                     node,
                     address: client.address,
@@ -97,6 +112,10 @@ impl Report {
                 }));
                 NodeRow {
                     secured: Some(true),
+                    issuer: text("issuer"),
+                    trusted_cas: shard["security"]["trusted_cas"].as_u64(),
+                    secret_rotation: text("secret_rotation"),
+                    findings: [security::problems(&shard), security::warnings(&shard)].concat(),
                     mode: Some(Mode(status.mode)),
                     certificate_expiry_ms: status.certificate_expiry.map(|time| time.0),
                     ca_expiry_ms: status.ca_expiry.map(|time| time.0),
@@ -152,7 +171,23 @@ impl Report {
             let (certificate, ca) = (time(row.certificate_expiry_ms), time(row.ca_expiry_ms));
             nodes.row([row.node.to_string(), row.address.clone(), certificate, ca, security]);
         }
-        format!("security mode: {}\n{nodes}{}", self.mode(), self.clients_text())
+        format!("security mode: {}\n{nodes}{}{}", self.mode(), self.details_text(), self.clients_text())
+    }
+
+    /// The findings, and the progress of rotations.
+    fn details_text(&self) -> String {
+        let lines = self.nodes.iter().flat_map(|row| {
+            let cas = row.trusted_cas.filter(|count| *count > 1).zip(row.issuer.as_ref());
+            let cas = cas.map(|(count, issuer)| {
+                format!("node {} trusts {count} CAs, and its certificate is from {issuer}", row.node)
+            });
+            let secret = row
+                .secret_rotation
+                .iter()
+                .map(|step| format!("node {} has loaded the step `{step}` of rotate-secret", row.node));
+            cas.into_iter().chain(secret).chain(row.findings.iter().map(|text| format!("warning: {text}")))
+        });
+        lines.map(|line| escape::line(&line).to_string() + "\n").collect()
     }
 
     fn clients_text(&self) -> String {
@@ -178,7 +213,7 @@ impl Report {
 
 /// A node without `--security` cannot complete a TLS handshake or a login, so after a failure it is polled again
 /// without credentials.
-fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<SecurityStatusReply>> {
+fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<(SecurityStatusReply, Value)>> {
     if address.is_empty() {
         return Err(Error::new(Code::NotReady, "the node has not announced its address yet"));
     }
@@ -195,10 +230,11 @@ fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<Secu
                 "another node responds at this address; check what it advertises",
             ));
         }
-        Ok(status)
+        let shard = status::parse(ShardId(0), &connection.call(&StatusRequest {})?.json)?;
+        Ok(status.map(|status| (status, shard)))
     };
     request(&credentials::security()).or_else(|error| match request(&Security::plaintext()) {
-        Ok(status) if status.as_ref().is_none_or(|status| !status.is_secured) => Ok(status),
+        Ok(status) if status.as_ref().is_none_or(|(status, _)| !status.is_secured) => Ok(status),
         _ => Err(error),
     })
 }

@@ -2,6 +2,7 @@
 //! security has none of them.
 
 use super::{Family, Labels, Value};
+use crate::oauth::KeyStatus;
 use flumen_access::{Counter, Counters};
 use flumen_model::UnixMillis;
 use flumen_model::security::SecurityMode;
@@ -14,6 +15,8 @@ pub(in crate::http) struct SecurityReport<'a> {
     pub(in crate::http) ca_expiry: UnixMillis,
     pub(in crate::http) reload_failures: u64,
     pub(in crate::http) is_reload_failing: bool,
+    pub(in crate::http) crl_expiry: Option<UnixMillis>,
+    pub(in crate::http) oauth_keys: Option<KeyStatus>,
     pub(in crate::http) counters: &'a Counters,
 }
 
@@ -27,7 +30,7 @@ pub(super) fn families(report: &SecurityReport<'_>) -> Vec<Family> {
         (vec![("certificate", name.to_owned())], Value::Seconds(expiry.0 as f64 / 1e3))
     });
     let counters = report.counters;
-    vec![
+    let mut families = vec![
         Family {
             name: "security_mode",
             unit: None,
@@ -68,5 +71,16 @@ pub(super) fn families(report: &SecurityReport<'_>) -> Vec<Family> {
             "The total throttle time of those requests",
             Value::SecondsCounter(counters.throttle_ms.get() as f64 / 1e3),
         ),
-    ]
+    ];
+    let time = |name, help, time: UnixMillis| {
+        one(name, Some(Unit::Seconds), help, Value::Seconds(time.0 as f64 / 1e3))
+    };
+    families.extend(report.crl_expiry.map(|expiry| {
+        time("crl_next_update_timestamp", "When a revocation list is due for an update", expiry)
+    }));
+    families.extend(report.oauth_keys.as_ref().map(|keys| {
+        let help = "When the identity provider's keys were last loaded; 0 without keys";
+        time("oauth_keys_loaded_timestamp", help, keys.loaded.unwrap_or_default())
+    }));
+    families
 }

@@ -164,6 +164,8 @@ fn example() -> String {
         ca_expiry: UnixMillis(1_900_000_000_000),
         reload_failures: 2,
         is_reload_failing: true,
+        crl_expiry: Some(UnixMillis(1_900_000_000_000)),
+        oauth_keys: Some(Default::default()),
         counters: &counters,
     };
     text(BUILD, &usage, &[core(0), core(1)], &[lag], Some(&security))
