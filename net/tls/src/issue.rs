@@ -1,6 +1,10 @@
 //! A certificate authority that issues the certificates of nodes and clients. New keys are ECDSA P-256 in PKCS#8,
 //! which every Kafka client reads.
 
+mod bundle;
+
+pub use bundle::CaBundle;
+
 use crate::certificate::{Certificate, format_time};
 use crate::identity::{issuers_of, match_key};
 use crate::pem::Pem;

@@ -2,7 +2,7 @@
 
 use super::security_mode::ModeCommand;
 use crate::config::units::path;
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 /// `flumen security …`
@@ -12,6 +12,10 @@ pub(crate) enum SecurityCommand {
     Init(InitArgs),
     /// Issue or renew the certificate of a node or a client.
     Cert(CertArgs),
+    /// Replace the CA of a running cluster, in three steps.
+    RotateCa(RotateCaArgs),
+    /// Replace the peer secret of a running cluster, in three steps.
+    RotateSecret(RotateArgs),
     #[command(flatten)]
     Mode(ModeCommand),
 }
@@ -74,6 +78,48 @@ pub(crate) struct CertArgs {
     #[arg(long, value_delimiter = ',', value_name = "NAMES", conflicts_with = "client")]
     pub(crate) alt_names: Vec<String>,
     /// The validity in days [default: 3650 for a node, 730 for a client].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) days: Option<u32>,
+}
+
+/// A step of a rotation. An interrupted one can be repeated.
+#[derive(ValueEnum, serde::Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RotationStep {
+    /// Accept the new one beside the old one.
+    Begin,
+    /// Use the new one.
+    Switch,
+    /// Stop accepting the old one.
+    Finish,
+}
+
+/// `flumen security rotate-secret`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RotateArgs {
+    /// The directory that `flumen security init` wrote.
+    #[arg(value_name = "DIR", value_parser = path)]
+    pub(crate) directory: PathBuf,
+    /// The step. Copy the folders that it changes to their machines before you run the next.
+    pub(crate) step: RotationStep,
+}
+
+/// `flumen security rotate-ca`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RotateCaArgs {
+    #[command(flatten)]
+    pub(crate) rotation: RotateArgs,
+    /// With begin: change to the CAs in this PEM file instead of creating one. Without --ca-key, you replace the
+    /// certificates yourself after switch.
+    #[arg(long, value_name = "FILE", value_parser = path)]
+    pub(crate) ca: Option<PathBuf>,
+    /// With begin: the private key of a CA in --ca. It is copied to DIR.
+    #[arg(long, value_name = "FILE", value_parser = path, requires = "ca")]
+    pub(crate) ca_key: Option<PathBuf>,
+    /// Also update this client folder, which is outside DIR. Repeat it with each step.
+    #[arg(long = "client-folder", value_name = "FOLDER", value_parser = path)]
+    pub(crate) client_folders: Vec<PathBuf>,
+    /// With switch: the validity of the new certificates in days [default: 3650 for a node, 730 for a client].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) days: Option<u32>,
 }

@@ -8,6 +8,7 @@ mod mode;
 pub(crate) mod names;
 mod node_files;
 mod report;
+mod rotation;
 
 use crate::cli::security::SecurityCommand;
 use crate::print::OutputFormat;
@@ -24,6 +25,8 @@ pub(crate) fn run(
     match command {
         SecurityCommand::Init(args) => init::run(args, now, output),
         SecurityCommand::Cert(args) => cert::run(args, now, output),
+        SecurityCommand::RotateCa(args) => rotation::ca::run(args, now).map(|report| report.print(output)),
+        SecurityCommand::RotateSecret(args) => rotation::secret::run(args).map(|report| report.print(output)),
         SecurityCommand::Mode(command) => mode::run(*command, &servers()?, output),
     }
 }

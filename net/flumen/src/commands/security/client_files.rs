@@ -13,6 +13,9 @@ const JAVA: &str = "java.properties";
 const LIBRDKAFKA: &str = "librdkafka.properties";
 /// The files of a client that logs in with a password.
 pub(crate) const PASSWORD_FILES: [&str; 5] = [PASSWORD, PROFILE, JAVA, LIBRDKAFKA, CA];
+const JAVA_CA: &str = "ssl.truststore.certificates";
+const JAVA_KEY: &str = "ssl.keystore.key";
+const JAVA_CHAIN: &str = "ssl.keystore.certificate.chain";
 const MECHANISM: &str = "SCRAM-SHA-256";
 
 /// How a client connects.
@@ -67,6 +70,30 @@ pub(crate) fn write(path: &Path, profile: &ClientProfile<'_>) -> Result<()> {
     folder::replace(path, &entries)
 }
 
+/// Replaces the CAs of a folder, also where its Java settings embed them.
+pub(super) fn replace_ca(path: &Path, ca: &str) -> Result<()> {
+    replace_embedded(path, &[(CA, JAVA_CA, ca)])
+}
+
+/// Replaces the certificate of a folder, also where its Java settings embed it.
+pub(super) fn replace_certificate(path: &Path, issued: &Issued) -> Result<()> {
+    replace_embedded(path, &[(KEY, JAVA_KEY, &issued.key), (CERTIFICATE, JAVA_CHAIN, &issued.certificate)])
+}
+
+/// Each file has its name, its Java property and its text. Other lines of the settings may be the user's, and stay.
+fn replace_embedded(path: &Path, files: &[(&'static str, &str, &str)]) -> Result<()> {
+    let update = |line: &str| match files
+        .iter()
+        .find(|(_, key, _)| line.split('=').next().map(str::trim) == Some(key))
+    {
+        Some((_, key, text)) => format!("{key}={}\n", escape_property(text)),
+        None => line.to_owned(),
+    };
+    let java = folder::read(path, JAVA)?.map(|text| (JAVA, text.split_inclusive('\n').map(update).collect()));
+    let entries = files.iter().map(|(name, _, text)| (*name, (*text).to_owned()));
+    folder::replace(path, &Vec::from_iter(java.into_iter().chain(entries)))
+}
+
 fn flumen_settings(profile: &ClientProfile<'_>) -> String {
     let servers = profile.servers.join(",");
     let login: &[(&str, &str)] = match profile.login {
@@ -104,13 +131,13 @@ fn java_settings(login: Login<'_>, ca: Option<&str>, folder: &str) -> String {
         Login::Certificate(issued) => {
             set("security.protocol", "SSL");
             set("ssl.keystore.type", "PEM");
-            set("ssl.keystore.certificate.chain", &issued.certificate);
-            set("ssl.keystore.key", &issued.key);
+            set(JAVA_CHAIN, &issued.certificate);
+            set(JAVA_KEY, &issued.key);
         }
     }
     set("ssl.truststore.type", "PEM");
     match ca {
-        Some(ca) => set("ssl.truststore.certificates", ca),
+        Some(ca) => set(JAVA_CA, ca),
         None => set("ssl.truststore.location", &format!("{folder}/{CA}")),
     }
     text

@@ -38,7 +38,9 @@ pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
         .collect();
     let write_all = || {
         for ((temporary, target), entry) in paths.iter().zip(entries) {
-            write_new(temporary, entry, fs::metadata(target).ok().filter(|_| is_private))
+            // The node's user must be able to read this file from its creation on.
+            let model = if entry.0 == ACCEPTED_SECRETS { &folder.join(PEER_SECRET) } else { target };
+            write_new(temporary, entry, fs::metadata(model).ok().filter(|_| is_private))
                 .map_err(|error| failed(target, &error))?;
         }
         for (temporary, target) in &paths {
@@ -47,6 +49,27 @@ pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
         sync_directory(folder)
     };
     write_all().inspect_err(|_| paths.iter().for_each(|(temporary, _)| drop(fs::remove_file(temporary))))
+}
+
+/// The text of a file without a byte order mark; `None` if it does not exist.
+pub(super) fn read(folder: &Path, name: &str) -> Result<Option<String>> {
+    let path = folder.join(name);
+    match fs::read_to_string(&path) {
+        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Error::new(
+            Code::InvalidRequest,
+            format!("failed to read {}: {error}; check the file", path.display()),
+        )),
+    }
+}
+
+/// Removes those of these files that exist.
+pub(super) fn remove(folder: &Path, names: &[&str]) -> Result<()> {
+    for path in names.iter().map(|name| folder.join(name)).filter(|path| path.exists()) {
+        fs::remove_file(&path).map_err(|error| failed(&path, &error))?;
+    }
+    sync_directory(folder)
 }
 
 /// Writes a file that must not exist yet.

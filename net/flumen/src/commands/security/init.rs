@@ -73,7 +73,7 @@ fn write(
 ) -> Result<Vec<NodeReport>> {
     let directory = &args.directory;
     let password = client_files::generate_password();
-    let (ca, authority) = certificate_authority(args, now)?;
+    let (ca, authority) = certificate_authority(args.ca.as_deref(), args.ca_key.as_deref(), now)?;
     let cluster = ClusterFiles {
         ca,
         authority: authority.map(|authority| authority.with_validity_days(args.days)),
@@ -107,13 +107,17 @@ fn write(
 }
 
 /// The contents of `ca.pem`, and the CA that issues certificates if its key is available.
-fn certificate_authority(args: &InitArgs, now: UnixMillis) -> Result<(String, Option<Authority>)> {
-    let Some(path) = &args.ca else {
+pub(super) fn certificate_authority(
+    ca: Option<&Path>,
+    key: Option<&Path>,
+    now: UnixMillis,
+) -> Result<(String, Option<Authority>)> {
+    let Some(path) = ca else {
         let authority = Authority::generate(now)?;
         return Ok((authority.certificate_pem(), Some(authority)));
     };
     let ca = Pem::read(path)?;
-    let authority = args.ca_key.as_ref().map(|key| Authority::load(&ca, &Pem::read(key)?)).transpose()?;
+    let authority = key.map(|key| Authority::load(&ca, &Pem::read(key)?)).transpose()?;
     Ok((ca.certificates_only()?, authority))
 }
 

@@ -1,6 +1,6 @@
 //! A node's folder, which `flumen start --security` reads.
 
-use super::folder::{self, ADMIN_VERIFIERS, CA, CERTIFICATE, Entry, KEY, PEER_SECRET};
+use super::folder::{self, ACCEPTED_SECRETS, ADMIN_VERIFIERS, CA, CERTIFICATE, Entry, KEY, PEER_SECRET};
 use super::names;
 use flumen_model::{Result, UnixMillis};
 use flumen_tls::issue::Authority;
@@ -52,6 +52,9 @@ impl ClusterFiles {
                 .chain([(CA, &self.ca)])
                 .map(|(name, text)| (name, text.clone()))
                 .collect();
+        if !folder::is_node_folder(&path) {
+            entries.extend(folder::read(directory, ACCEPTED_SECRETS)?.map(|text| (ACCEPTED_SECRETS, text)));
+        }
         let mut expires_ms = None;
         if let Some(authority) = &self.authority {
             let issued = authority.node(&names, now)?;
