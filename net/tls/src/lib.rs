@@ -25,7 +25,7 @@ pub use node::{ClientCertificate, NodeFiles, NodeTls};
 pub use pem::Pem;
 pub use provider::{provider, random_bytes};
 pub use rustls;
-pub use subject::subject_of;
+pub use subject::{subject_of, subjects_spelled};
 
 fn tls_error(message: impl Into<String>) -> flumen_model::Error {
     flumen_model::Error::new(flumen_model::Code::Tls, message)

@@ -1,6 +1,10 @@
 //! Distinguished names in RFC 2253 form, as Java's `X500Principal.getName` prints them, so that ACLs written for
 //! Kafka match.
 
+mod spellings;
+
+pub use spellings::subjects_spelled;
+
 use crate::tls_error;
 use flumen_model::Result;
 use rustls::pki_types::CertificateDer;

@@ -1,6 +1,7 @@
 //! Arguments of `flumen acl`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use flumen_engine::security::principals::GROUP_PREFIX;
 use flumen_model::node::topic::check_name;
 use flumen_model::security::{Operation, PatternType, WILDCARD, name_of, principal_of};
 use std::net::IpAddr;
@@ -65,9 +66,12 @@ Examples:
 #[command(group = ArgGroup::new("rights").required(true).multiple(true).args(["operations", "produce", "consume"]))]
 #[command(group = ArgGroup::new("resources").multiple(true).args(["topics", "groups", "transactional_ids", "cluster"]))]
 pub(crate) struct AddAclArgs {
-    /// A user, a certificate's subject such as CN=app, or '*' for all users.
-    #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = principal, required = true)]
+    /// A user, a certificate's subject such as CN=app, Group:NAME, or '*' for all users.
+    #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = user_or_group, required_unless_present = "certificates")]
     pub(crate) principals: Vec<String>,
+    /// The user of the certificate in this PEM file.
+    #[arg(long = "certificate", value_name = "FILE", value_parser = crate::config::units::path)]
+    pub(crate) certificates: Vec<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) grants: GrantArgs,
     /// A topic or queue.
@@ -101,7 +105,7 @@ pub(crate) struct AddAclArgs {
 #[command(group = ArgGroup::new("resource").args(["topic", "group", "transactional_id", "cluster"]))]
 pub(crate) struct AclFilterArgs {
     /// Only this user's. '*' selects the ACLs that were added for '*'.
-    #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = principal)]
+    #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = user_or_group)]
     pub(crate) principal: Option<String>,
     /// Only for this topic.
     #[arg(long, value_parser = name_pattern)]
@@ -170,6 +174,13 @@ pub(super) fn principal(text: &str) -> Result<String, String> {
             Err("must not be empty, start or end with a space, or contain control characters".to_owned())
         }
         name => Ok(principal_of(name)),
+    }
+}
+
+fn user_or_group(text: &str) -> Result<String, String> {
+    match text.strip_prefix(GROUP_PREFIX) {
+        Some(group) => principal(group).map(|_| text.to_owned()),
+        None => principal(text),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `flumen acl`: adds, lists and deletes ACLs.
 
 pub(super) mod grants;
+mod subjects;
 
 use super::node_client::NodeClient;
 use crate::cli::acl::{AclCommand, AclFilterArgs, AddAclArgs, NamePattern};
@@ -31,21 +32,16 @@ struct AclList {
 
 pub(super) fn run(command: &AclCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let (acls, action) = match command {
-        AclCommand::Add(args) => {
-            let request = CreateAclsRequest { acls: new_acls(args)? };
-            NodeClient::connect(servers)?.call_node(&request)?;
-            (request.acls, Some("added"))
-        }
+        AclCommand::Add(args) => (add(args, servers)?, Some("added")),
         AclCommand::List(args) => {
             let mut filter = filter(args);
             if filter.pattern == PatternFilter::Exact(PatternType::Literal) {
                 filter.pattern = PatternFilter::Match;
             }
-            (NodeClient::connect(servers)?.call_node(&ListAclsRequest { filter })?.acls, None)
+            (list(filter, servers)?, None)
         }
         AclCommand::Delete { filter: args, dry_run: true, .. } => {
-            let request = ListAclsRequest { filter: filter(args) };
-            (NodeClient::connect(servers)?.call_node(&request)?.acls, Some("would delete"))
+            (list(filter(args), servers)?, Some("would delete"))
         }
         AclCommand::Delete { filter: args, .. } => (delete(args, servers)?, Some("deleted")),
     };
@@ -56,10 +52,28 @@ pub(super) fn run(command: &AclCommand, servers: &Servers, output: OutputFormat)
     Ok(())
 }
 
-fn new_acls(args: &AddAclArgs) -> Result<Vec<Acl>> {
+fn add(args: &AddAclArgs, servers: &Servers) -> Result<Vec<Acl>> {
     if args.operations.is_empty() && args.grants.consume.is_empty() && !args.groups.is_empty() {
         return Err(Error::new(Code::InvalidRequest, "--group needs --operation or --consume"));
     }
+    let (mut node_client, mut principals) = (NodeClient::connect(servers)?, args.principals.clone());
+    for other in args.principals.iter().flat_map(|typed| subjects::alternatives(&mut node_client, typed)) {
+        // An allow must not reach a principal that the operator did not name.
+        match args.deny {
+            true => principals.push(other),
+            false => print::note(&format!(
+                "note: ACLs match exactly, and a certificate with this subject may be {other}"
+            )),
+        }
+    }
+    for path in &args.certificates {
+        principals.push(subjects::of_certificate(&mut node_client, path)?);
+    }
+    let request = CreateAclsRequest { acls: new_acls(args, &principals) };
+    node_client.call_node(&request).map(|_| request.acls)
+}
+
+fn new_acls(args: &AddAclArgs, principals: &[String]) -> Vec<Acl> {
     let cluster: Vec<_> = args.cluster.then(|| NamePattern::literal(CLUSTER_NAME)).into_iter().collect();
     let resources = [
         (ResourceType::Topic, &args.topics),
@@ -68,19 +82,36 @@ fn new_acls(args: &AddAclArgs) -> Result<Vec<Acl>> {
         (ResourceType::Cluster, &cluster),
     ];
     let mut acls = Vec::new();
-    for principal in &args.principals {
+    for principal in principals {
         acls.extend(grants::acls(principal, &args.grants, &args.groups));
         for (resource_type, names) in resources {
             acls.extend(grants::allow(principal, &args.operations, resource_type, names));
         }
     }
     let permission = if args.deny { Permission::Deny } else { Permission::Allow };
-    Ok(acls.into_iter().map(|acl| Acl { permission, host: args.host.clone(), ..acl }).collect())
+    acls.into_iter().map(|acl| Acl { permission, host: args.host.clone(), ..acl }).collect()
+}
+
+fn list(filter: AclFilter, servers: &Servers) -> Result<Vec<Acl>> {
+    Ok(NodeClient::connect(servers)?.call_node(&ListAclsRequest { filter })?.acls)
 }
 
 fn delete(args: &AclFilterArgs, servers: &Servers) -> Result<Vec<Acl>> {
     let (mut node_client, filter) = (NodeClient::connect(servers)?, filter(args));
     let deleted = node_client.call_node(&DeleteAclsRequest { filter: filter.clone() })?.acls;
+    for other in filter
+        .principal
+        .iter()
+        .flat_map(|typed| subjects::alternatives(&mut node_client, typed))
+        .collect::<Vec<_>>()
+    {
+        let filter = AclFilter { principal: Some(other.clone()), ..filter.clone() };
+        if node_client.call_node(&ListAclsRequest { filter }).is_ok_and(|reply| !reply.acls.is_empty()) {
+            print::note(&format!(
+                "note: the ACLs of {other}, which may be the same certificate, were not deleted"
+            ));
+        }
+    }
     if filter.resource_name.is_some() {
         // A revocation that a wildcard or prefix defeats must not look complete. The caller may have deleted its
         // own right to list.

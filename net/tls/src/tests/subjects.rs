@@ -40,3 +40,32 @@ fn an_empty_or_undecodable_subject_cannot_pass_as_another() {
         assert_eq!(subject_of(&der.into()).unwrap(), expected);
     }
 }
+
+#[test]
+fn the_spellings_of_openssl_and_keytool_lead_to_the_subject() {
+    let pki = Pki::new();
+    for (subject, keytool) in [
+        ("/C=DE/O=Example, Inc./CN=Zoë", r#"Owner: CN=Zoë, O="Example, Inc.", C=DE"#),
+        ("/CN=a/emailAddress=a@example.com", "EMAILADDRESS=a@example.com, CN=a"),
+        (
+            "/DC=x/serialNumber=7/postalCode=1/GN=Jo/CN=b+UID=c",
+            "CN=b + UID=c, GIVENNAME=Jo, OID.2.5.4.17=1, SERIALNUMBER=7, DC=x",
+        ),
+    ] {
+        pki.root("a", subject, 1);
+        let expected = crate::CertificateInfo::from_pem(&pki.read("a.pem")).unwrap().subject;
+        let printed = pki.shell(
+            "for option in '' '-nameopt '{oneline,RFC2253,compat,sep_comma_plus_space\\,use_quote\\,esc_2253\\,utf8}; do
+               openssl x509 -in a.pem -noout -subject $option
+             done",
+        );
+        let bare = printed.lines().map(|line| line.trim_start_matches("subject="));
+        for text in printed.lines().chain(bare).chain([keytool, &expected]) {
+            assert!(crate::subjects_spelled(text).contains(&expected), "{text} is not {expected}");
+        }
+    }
+    assert_eq!(
+        ["CN=a,O=b", "app", "a=b", "spiffe://a/b"].map(|text| crate::subjects_spelled(text).len()),
+        [1, 0, 0, 0]
+    );
+}
