@@ -132,6 +132,17 @@ impl SecurityTables {
             || self.acls.allows_any(client, operation, resource_type)
     }
 
+    /// Whether the ACLs allow the operation on every possible name of this type.
+    pub fn allows_all(
+        &self,
+        principals: &str,
+        host: IpAddr,
+        operation: Operation,
+        resource_type: ResourceType,
+    ) -> bool {
+        self.acls.allows_all(Client { principals, host: self.host_in_acls(host) }, operation, resource_type)
+    }
+
     /// The canonical form of an address, if any ACL names it. A principal has the same rights from all other
     /// addresses.
     pub(crate) fn host_in_acls(&self, host: IpAddr) -> Option<IpAddr> {

@@ -115,6 +115,17 @@ impl<B: IoBackend> Access<B> {
         is_granted.unwrap_or(!self.has_migrated.get())
     }
 
+    /// Like [`Access::allows`], for every possible name of a type.
+    pub fn allows_all(&self, operation: Operation, resource_type: ResourceType) -> bool {
+        let is_allowed = self.with_session(|session, tables| {
+            session.node.mode(tables) != SecurityMode::Enforce
+                || session.is_super_user(tables)
+                || (session.is_authenticated(tables)
+                    && tables.allows_all(session.principals(), session.host(), operation, resource_type))
+        });
+        is_allowed.unwrap_or(!self.has_migrated.get())
+    }
+
     /// The permitted operations on a resource, as Kafka's bit field.
     pub fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
         let permitted = resource.operations().iter().filter(|operation| self.allows(**operation, resource));

@@ -9,7 +9,7 @@ use flumen_model::node::topic::{DEAD_LETTER_PREFIX, TopicSettings};
 use flumen_model::security::Operation::{self, *};
 use flumen_model::security::ResourceType;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_wire::node::AnyRequest;
+use flumen_wire::node::{AnyRequest, CheckRightRequest};
 use flumen_wire::{CommitAsMemberRequest, OffsetCommit};
 
 impl<B: IoBackend> Connection<B> {
@@ -30,7 +30,7 @@ impl<B: IoBackend> Connection<B> {
             | R::DescribeQueues(_)
             | R::ListSubscriptions(_)
             | R::ListTransactions(_) => Ok(()),
-
+            R::CheckRight(request) => self.check_right(request),
             R::Produce(request) => self.authorize_produce(request.group),
             R::InitProducer(_) if access.allows_any(Write, ResourceType::Topic) => Ok(()),
             R::InitProducer(_) => access.authorize(IdempotentWrite, Cluster),
@@ -94,6 +94,24 @@ impl<B: IoBackend> Connection<B> {
             R::ListQuotas(_) => access.authorize_security_admin(DescribeConfigs),
             R::AlterQuota(_) => access.authorize_security_admin(AlterConfigs),
         }
+    }
+
+    fn check_right(&self, request: &CheckRightRequest) -> Result<()> {
+        let (access, operation, name) =
+            (&self.access, request.operation, request.name.as_deref().unwrap_or_default());
+        let resource = match request.resource_type {
+            ResourceType::Topic => Topic(name),
+            ResourceType::Group => Group(name),
+            ResourceType::TransactionalId => TransactionalId(name),
+            _ => Cluster,
+        };
+        let is_allowed = match request.name {
+            _ if operation == All => access.authorize_super_user().map(|()| access.is_super_user())?,
+            None => access.allows_all(operation, request.resource_type),
+            Some(_) if request.is_required => return access.authorize(operation, resource),
+            Some(_) => access.allows(operation, resource),
+        };
+        if is_allowed { Ok(()) } else { Err(resource.denied(operation)) }
     }
 
     /// The rule of Produce, which the hot path calls without decoding a request.
@@ -169,7 +187,7 @@ impl<B: IoBackend> Connection<B> {
         }
         self.access.authorize(Write, Topic(&format!("{DEAD_LETTER_PREFIX}{topic}"))).map_err(|error| {
             let message = format!(
-                "a queue also needs Write on its dead-letter topic {DEAD_LETTER_PREFIX}NAME; grant it with `flumen acl add`"
+                "a queue also needs Write on its dead-letter topic {DEAD_LETTER_PREFIX}{topic:.249}; grant it with `flumen acl add`"
             );
             Error::new(error.code, message)
         })

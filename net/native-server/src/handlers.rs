@@ -117,6 +117,8 @@ impl<B: IoBackend> Connection<B> {
         Some(match request {
             AnyRequest::Hello(_) | AnyRequest::Authenticate(_) => Err(unexpected(request.kind())),
             AnyRequest::Ping(_) => Ok(reply::<PingRequest>(correlation, &Empty)),
+            // The authorization is all that it does.
+            AnyRequest::CheckRight(_) => Ok(reply::<node::CheckRightRequest>(correlation, &Empty)),
             AnyRequest::Metadata(request) => {
                 Ok(reply::<MetadataRequest>(correlation, &self.metadata(request)))
             }

@@ -28,6 +28,7 @@ mod positions;
 mod produce;
 mod queue;
 mod reply;
+mod rights;
 mod routes;
 mod security;
 mod subscribe;

@@ -13,6 +13,7 @@ pub use crate::compaction::*;
 pub use crate::conditional::*;
 pub use crate::health::*;
 pub use crate::operations::*;
+pub use crate::rights::*;
 pub use crate::security::*;
 pub use crate::transactions::*;
 
@@ -33,6 +34,8 @@ pub const FEATURE_CONDITIONAL_APPEND: u64 = 32;
 pub const FEATURE_HEALTH: u64 = 64;
 /// The feature bit of a node that knows CopySnapshots and HoldRecords.
 pub const FEATURE_BACKUP: u64 = 128;
+/// The feature bit of a node that knows CheckRight.
+pub const FEATURE_RIGHTS: u64 = 256;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -42,7 +45,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_OPERATIONS
     | FEATURE_HEALTH
     | FEATURE_CONDITIONAL_APPEND
-    | FEATURE_BACKUP;
+    | FEATURE_BACKUP
+    | FEATURE_RIGHTS;
 
 kinds! {
     requests {
@@ -104,6 +108,8 @@ kinds! {
         CopySnapshots = 63, CopySnapshotsRequest => CopyReply, Answered, First, since 4;
         /// Defers the deletion and compaction of records for a backup.
         HoldRecords = 64, HoldRecordsRequest => HoldRecordsReply, Answered, First, since 4;
+        /// Checks a right of the connection's user.
+        CheckRight = 65, CheckRightRequest => Empty, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -173,9 +173,26 @@ impl AclIndex {
                 && acl.operation.covers(acl.permission, operation)
                 && !self.verdict(client, operation, resource_type, pattern).is_denied
         };
+        self.any_of(client, resource_type, is_effective)
+    }
+
+    /// Whether the client has an allow for all names, and no deny for any.
+    pub(super) fn allows_all(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        resource_type: ResourceType,
+    ) -> bool {
+        let denies =
+            |acl: &Acl| acl.permission == Permission::Deny && acl.operation.covers(acl.permission, operation);
+        self.verdict(client, operation, resource_type, (PatternType::Prefixed, "")).is_allowed
+            && !self.any_of(client, resource_type, denies)
+    }
+
+    fn any_of(&self, client: Client<'_>, resource_type: ResourceType, holds: impl Fn(&Acl) -> bool) -> bool {
         client.scopes(resource_type).any(|scope| {
             let rows = self.rows.iter_from(|row| row.key().scope < scope).map(|(row, ())| row);
-            rows.take_while(|row| row.key().scope == scope).any(|row| is_effective(&row.acl))
+            rows.take_while(|row| row.key().scope == scope).any(|row| holds(&row.acl))
         })
     }
 

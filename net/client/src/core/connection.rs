@@ -127,7 +127,8 @@ impl Connection {
                 | FEATURE_TRANSACTIONS
                 | node::FEATURE_OPERATIONS
                 | node::FEATURE_HEALTH
-                | node::FEATURE_BACKUP,
+                | node::FEATURE_BACKUP
+                | node::FEATURE_RIGHTS,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

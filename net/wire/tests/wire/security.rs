@@ -96,6 +96,7 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "0900000000000000 01000000 1000000000000000 0200000000000000",
         "0000 01000000 0300000000000000 0400000000000000",
     ),
+    (FrameKind::CheckRight, "03 02 01 01000000 74 01", "0000"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -318,4 +319,6 @@ fn the_messages_for_backups_have_these_bytes() {
         HoldRecordsRequest { run: 9, partitions: vec![(RaftGroupId(16), Offset(2))] },
         HoldRecordsReply { low_disks: vec![(3, 4)] },
     );
+    let (operation, resource_type) = (Operation::Read, ResourceType::Topic);
+    check(CheckRightRequest { operation, resource_type, name: Some("t".into()), is_required: true }, Empty);
 }

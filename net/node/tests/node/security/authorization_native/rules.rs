@@ -36,6 +36,18 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip | K::Compacted => {
             Vec::new()
         }
+        K::CheckRight => {
+            let (resource_type, name) = (ResourceType::Topic, Some(text("t")));
+            on_topic(
+                R::CheckRight(node::CheckRightRequest {
+                    operation: Alter,
+                    resource_type,
+                    name,
+                    is_required: true,
+                }),
+                Alter,
+            )
+        }
         K::Ping => needs(R::Ping(PingRequest {}), &[]),
         K::Unsubscribe => needs(R::Unsubscribe(UnsubscribeRequest { handle: 1 }), &[]),
         K::Metadata => on_topic(R::Metadata(MetadataRequest { topics: vec![text("t")] }), Describe),
