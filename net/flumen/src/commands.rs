@@ -21,6 +21,7 @@ mod produce;
 mod queue;
 mod quota;
 mod recover;
+mod rights;
 pub(crate) mod security;
 pub(crate) mod status;
 mod top;
@@ -43,7 +44,9 @@ pub(crate) fn run(cli: &Cli) -> Exit {
 
 fn dispatch(cli: &Cli) -> Result<Exit> {
     // Lazy, so that invalid servers or credentials only affect subcommands that connect to a node.
-    let (servers, output) = (|| credentials::load(cli), OutputFormat::of(cli.json));
+    let servers =
+        || credentials::load(cli).and_then(|servers| rights::check(&cli.command, &servers).map(|()| servers));
+    let output = OutputFormat::of(cli.json);
     match &cli.command {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
         Command::Queue(command) => return queue::run(command, &servers()?, output),

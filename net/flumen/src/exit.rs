@@ -62,6 +62,7 @@ impl Exit {
             Code::AuthenticationFailed
             | Code::TopicAuthorizationFailed
             | Code::GroupAuthorizationFailed
+            | Code::TransactionalIdAuthorizationFailed
             | Code::ClusterAuthorizationFailed => Exit::Limit,
             Code::Tls | Code::SecurityDisabled => Exit::Config,
             Code::DiskFull | Code::LogFailed => Exit::Io,

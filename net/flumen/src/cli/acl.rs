@@ -50,6 +50,9 @@ pub(crate) struct GrantArgs {
     /// Allow consuming from this topic: alone, in a consumer group, or as a queue worker.
     #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
     pub(crate) consume: Vec<NamePattern>,
+    /// Allow listing this queue's dead letters, and moving them back to it.
+    #[arg(long, value_name = "QUEUE", value_parser = topic_pattern, value_delimiter = ',')]
+    pub(crate) redrive: Vec<NamePattern>,
 }
 
 /// `flumen acl add`
@@ -63,7 +66,7 @@ Examples:
   flumen acl add --user ops --topic 'orders-*' --operation Create,Delete,Alter
   flumen acl add --user monitor --cluster --operation Describe
   flumen acl add --user app --topic payroll --operation All --deny")]
-#[command(group = ArgGroup::new("rights").required(true).multiple(true).args(["operations", "produce", "consume"]))]
+#[command(group = ArgGroup::new("rights").required(true).multiple(true).args(["operations", "produce", "consume", "redrive"]))]
 #[command(group = ArgGroup::new("resources").multiple(true).args(["topics", "groups", "transactional_ids", "cluster"]))]
 pub(crate) struct AddAclArgs {
     /// A user, a certificate's subject such as CN=app, Group:NAME, or '*' for all users.
@@ -76,24 +79,24 @@ pub(crate) struct AddAclArgs {
     pub(crate) grants: GrantArgs,
     /// A topic or queue.
     #[arg(long = "topic", value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
-    #[arg(conflicts_with_all = ["produce", "consume"])]
+    #[arg(conflicts_with_all = ["produce", "consume", "redrive"])]
     pub(crate) topics: Vec<NamePattern>,
     /// A consumer group, share group or subscription. With --consume, the default is any.
     #[arg(long = "group", value_name = "GROUP", value_parser = name_pattern)]
     pub(crate) groups: Vec<NamePattern>,
     /// A transactional id.
     #[arg(long = "transactional-id", value_name = "ID", value_parser = name_pattern)]
-    #[arg(conflicts_with_all = ["produce", "consume"])]
+    #[arg(conflicts_with_all = ["produce", "consume", "redrive"])]
     pub(crate) transactional_ids: Vec<NamePattern>,
     /// The cluster.
-    #[arg(long, conflicts_with_all = ["produce", "consume"])]
+    #[arg(long, conflicts_with_all = ["produce", "consume", "redrive"])]
     pub(crate) cluster: bool,
     /// Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs, IdempotentWrite or All.
     #[arg(long = "operation", value_name = "OPERATION,...", value_delimiter = ',')]
-    #[arg(requires = "resources", conflicts_with_all = ["produce", "consume"])]
+    #[arg(requires = "resources", conflicts_with_all = ["produce", "consume", "redrive"])]
     pub(crate) operations: Vec<Operation>,
     /// Deny the operations instead of allowing them.
-    #[arg(long, conflicts_with_all = ["produce", "consume"])]
+    #[arg(long, conflicts_with_all = ["produce", "consume", "redrive"])]
     pub(crate) deny: bool,
     /// Only for clients at this IP address.
     #[arg(long, value_name = "IP", value_parser = host, default_value = WILDCARD)]

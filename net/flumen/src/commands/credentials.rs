@@ -54,6 +54,9 @@ pub(crate) fn hint(error: &Error) -> Option<&'static str> {
 pub(crate) fn is_denied(error: &Error) -> bool {
     matches!(
         error.code,
-        Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed | Code::ClusterAuthorizationFailed
+        Code::TopicAuthorizationFailed
+            | Code::GroupAuthorizationFailed
+            | Code::ClusterAuthorizationFailed
+            | Code::TransactionalIdAuthorizationFailed
     )
 }

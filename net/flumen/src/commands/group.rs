@@ -4,13 +4,16 @@
 use super::node_client::NodeClient;
 use super::oldest_unread::OldestUnread;
 use super::queue::is_queue;
+use super::rights::Rights;
 use super::topic::is_compacted;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, escape, json_keys, label, units};
+use flumen_access::Resource;
 use flumen_client::Servers;
 use flumen_engine::metrics::unread;
 use flumen_model::node::topic::check_name;
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId, UnixMillis};
 use flumen_wire::node::{AssignedTopicsRequest, FEATURE_HEALTH};
 use flumen_wire::{
@@ -449,6 +452,9 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
     if args.dry_run {
         print::note("note: dry run; no offsets were changed");
     } else {
+        Rights(node_client).require(&Vec::from_iter(
+            topics.iter().map(|topic| (Operation::Read, Resource::Topic(&topic.name))),
+        ))?;
         check_no_readers(node_client, &args.name)?;
         node_client
             .call(&CommitOffsetsRequest { subscription: args.name.clone(), positions: committed_offsets })?;

@@ -136,6 +136,11 @@ impl NodeClient {
         with_retries(timeout, || connection.call_node(request))
     }
 
+    /// Like [`NodeClient::call_node`], without a further connection and its login.
+    pub(crate) fn call_on_first<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
+        self.connections.get_mut(&ShardId(0)).expect("it was opened first").call_node(request)
+    }
+
     /// Fails if the node's release lacks a feature bit.
     pub(crate) fn require(&self, feature: u64) -> Result<()> {
         if self.hello.features & feature == 0 { Err(too_old(&self.server)) } else { Ok(()) }

@@ -1,10 +1,11 @@
 //! `flumen queue …`: the subcommands that apply only to queues.
 
-mod redrive;
+pub(super) mod redrive;
 mod shell;
 mod worker;
 
 use super::consume;
+use super::credentials::is_denied;
 use super::node_client::{NodeClient, client, now};
 use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
@@ -151,10 +152,12 @@ fn table(stats: &QueueStatsList) -> String {
 fn dead_letters(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let topic = format!("{DEAD_LETTER_PREFIX}{name}");
     let mut node_client = NodeClient::connect(servers)?;
-    let is_known = node_client.topics()?.iter().any(|known| known.name == topic);
-    if !is_known {
+    match node_client.topic(&topic) {
         // The topic does not exist until the queue has its first dead-letter record.
-        return node_client.topic(name).map(|_| Exit::Ok);
+        Err(error) if error.code == Code::UnknownTopic => {
+            return node_client.topic(name).err().filter(|error| !is_denied(error)).map_or(Ok(Exit::Ok), Err);
+        }
+        found => drop(found?),
     }
     let args =
         ConsumeArgs { topics: vec![topic], from: OffsetSpec::Start, to_end: true, ..ConsumeArgs::default() };

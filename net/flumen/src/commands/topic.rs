@@ -8,12 +8,14 @@ pub(super) use compaction_state::is_compacted;
 
 use super::admin_operations;
 use super::node_client::{self, NodeClient};
+use super::rights::Rights;
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
 use crate::health::partitions::{PartitionView, PartitionViews};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
 use compaction_state::{Replica, State};
+use flumen_access::Resource;
 use flumen_client::Servers;
 use flumen_engine::health::{PartitionStatus, StatusCounts};
 use flumen_model::cluster::AdminOperation;
@@ -21,6 +23,7 @@ use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
 use flumen_model::node::topic::{
     CLEANUP_POLICY, COMPACTION_KEYS, Effective, TopicSettings, includes_compact,
 };
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest, ListOffsetsRequest,
@@ -138,7 +141,8 @@ impl Placement {
 struct CreateResult {
     name: String,
     id: String,
-    partitions: u32,
+    /// `None` for the node's default, if the user may not describe the topic.
+    partitions: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -220,12 +224,17 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
         None => node_client.call_if_supported(&CreateTopicRequest { partitions: 0, ..request.clone() })?,
     };
     let (id, partitions) = match by_default {
-        Some(reply) => (reply.id.to_string(), node_client.topic(&args.name)?.partitions.len() as u32),
-        None => (node_client.call(&request)?.id.to_string(), request.partitions),
+        Some(reply) if !Rights(node_client).has(Operation::Describe, Resource::Topic(&args.name))? => {
+            (reply.id.to_string(), None)
+        }
+        Some(reply) => (reply.id.to_string(), Some(node_client.topic(&args.name)?.partitions.len() as u32)),
+        None => (node_client.call(&request)?.id.to_string(), Some(request.partitions)),
     };
     let created = CreateResult { name: args.name.clone(), id, partitions };
     output.print(&created, |topic| {
-        format!("created {} with {}\n", topic.name, units::counted(topic.partitions.into(), "partition"))
+        let partitions =
+            topic.partitions.map(|count| format!(" with {}", units::counted(count.into(), "partition")));
+        format!("created {}{}\n", topic.name, partitions.unwrap_or_default())
     });
     Ok(())
 }
@@ -234,8 +243,8 @@ fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) 
     let warnings = warnings::of_change(node_client, args)?;
     let warn =
         |warning: Option<String>| warning.iter().for_each(|text| print::note(&format!("warning: {text}")));
-    // Adding partitions needs another right than changing settings.
-    if !args.changes().is_empty() || args.partitions.is_none() {
+    // Adding partitions or replicas needs another right than changing settings.
+    if !args.changes().is_empty() {
         node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
     }
     warn(warnings.settings);
@@ -326,6 +335,14 @@ fn describe(node_client: &mut NodeClient, name: Option<&String>, output: OutputF
         Some(name) => node_client.matching(std::slice::from_ref(name), false)?,
         None => node_client.topics()?,
     };
+    for topic in &topics {
+        if !Rights(node_client).has(Operation::DescribeConfigs, Resource::Topic(&topic.name))? {
+            print::note(&format!(
+                "note: the user lacks DescribeConfigs on {}, so this shows defaults in place of its settings",
+                topic.name
+            ));
+        }
+    }
     let all = List { topics: topics.iter().map(|topic| details(node_client, topic)).collect::<Result<_>>()? };
     match &all.topics[..] {
         [only] if Some(&only.name) == name => output.print(only, TopicDetails::text),

@@ -1,7 +1,9 @@
-//! The ACLs that `--produce` and `--consume` stand for.
+//! The ACLs that `--produce`, `--consume` and `--redrive` stand for.
 
 use crate::cli::acl::{GrantArgs, NamePattern};
-use flumen_model::security::{Acl, Operation, ResourceType, WILDCARD};
+use crate::commands::queue::redrive::GROUP_PREFIX;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
+use flumen_model::security::{Acl, Operation, PatternType, ResourceType, WILDCARD};
 use std::collections::BTreeSet;
 
 /// Write on any topic also allows an idempotent producer. Create is for producers that rely on auto-creation, as
@@ -20,8 +22,27 @@ pub(crate) fn acls(principal: &str, grants: &GrantArgs, groups: &[NamePattern]) 
     };
     let all = allow(principal, PRODUCER, ResourceType::Topic, &grants.produce)
         .chain(allow(principal, CONSUMER, ResourceType::Topic, &grants.consume))
-        .chain(allow(principal, &[Operation::Read], ResourceType::Group, &groups));
+        .chain(allow(principal, &[Operation::Read], ResourceType::Group, &groups))
+        .chain(grants.redrive.iter().flat_map(|queue| redrive(principal, queue)));
     all.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn redrive(principal: &str, queue: &NamePattern) -> Vec<Acl> {
+    let prefix = |name: &str| NamePattern { name: name.to_owned(), pattern_type: PatternType::Prefixed };
+    let dead_letters = match queue.name.as_str() {
+        WILDCARD => prefix(DEAD_LETTER_PREFIX),
+        name => NamePattern { name: format!("{DEAD_LETTER_PREFIX}{name}"), ..*queue },
+    };
+    let read_and_delete = [Operation::Read, Operation::Delete];
+    allow(
+        principal,
+        &[Operation::Write, Operation::DescribeConfigs],
+        ResourceType::Topic,
+        std::slice::from_ref(queue),
+    )
+    .chain(allow(principal, &read_and_delete, ResourceType::Topic, &[dead_letters]))
+    .chain(allow(principal, &read_and_delete, ResourceType::Group, &[prefix(GROUP_PREFIX)]))
+    .collect()
 }
 
 /// The ACLs of a transactional producer.
@@ -53,7 +74,8 @@ mod tests {
         let groups = |produce: &[&str], consume: &[&str], groups: &[&str]| -> Vec<String> {
             let [produce, consume, groups]: [Vec<_>; 3] = [produce, consume, groups]
                 .map(|names| names.iter().map(|name| NamePattern::literal(name)).collect());
-            let acls = acls("User:app", &GrantArgs { produce, consume }, &groups).into_iter();
+            let acls =
+                acls("User:app", &GrantArgs { produce, consume, redrive: Vec::new() }, &groups).into_iter();
             acls.filter(|acl| acl.resource_type == ResourceType::Group).map(|acl| acl.resource_name).collect()
         };
         assert!(groups(&["orders"], &[], &[]).is_empty());

@@ -6,8 +6,10 @@
 //! batch.
 
 use crate::commands::node_client::{NodeClient, connect, connect_for, now, settings};
+use crate::commands::rights::Rights;
 use crate::print::{self, OutputFormat, units};
 use bytes::Bytes;
+use flumen_access::Resource;
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;
@@ -15,6 +17,7 @@ use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::{DECOMPRESSED_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::records::{self, Record};
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
 use flumen_wire::{
     Acks, CommitOffsetsRequest, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest, FrameKind,
@@ -25,6 +28,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
 
+/// The start of the name of the group that stores a transfer.
+pub(crate) const GROUP_PREFIX: &str = "flumen-redrive.";
 /// Every worker receives the whole batch that contains its job, so batches are kept small.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// How long a request is retried, and how long another run is waited for.
@@ -97,7 +102,11 @@ impl Redrive {
         queue: TopicMetadata,
         dead_letters: &TopicMetadata,
     ) -> Result<Redrive> {
-        let subscription = format!("flumen-redrive.{}", dead_letters.id.0.simple());
+        let subscription = format!("{GROUP_PREFIX}{}", dead_letters.id.0.simple());
+        Rights(&mut node_client).require(
+            &[Operation::Read, Operation::Delete]
+                .map(|operation| (operation, Resource::Group(&subscription))),
+        )?;
         let lock = retrying(|| {
             let mut lock = connect_for(FrameKind::Readers, node_client.server(), &settings())?;
             if lock.call(&ReadersRequest { subscription: subscription.clone(), is_reader: true })?.readers > 0

@@ -143,7 +143,7 @@ fn an_application_needs_only_rights_on_its_topic_and_group() {
     assert!(!output_text(&run(&["topic", "list"])).contains("secrets"));
     assert_fails(&run(&["consume", "secrets"]), 77, "secrets");
     assert_fails(&run(&["produce", "absent"]), 77, "absent");
-    assert_fails(&run(&["consume", "orders", "--group", "other"]), 77, "Describe");
+    assert_fails(&run(&["consume", "orders", "--group", "other"]), 77, "Read on group other");
     assert_fails(&run(&["topic", "delete", "orders"]), 77, "Delete");
     assert_fails(&run(&["status"]), 77, "cluster");
 }
