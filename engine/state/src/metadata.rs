@@ -54,6 +54,8 @@ pub const FEATURE_REASSIGNMENTS: u64 = 128;
 /// The finalized feature for the security tables. Initializing them finalizes it, also on a standalone node, so
 /// that a cluster which grows from that node admits no release without them.
 pub const FEATURE_SECURITY: u64 = 2048;
+/// The feature bit of a quota that precedes the initialization of security. The first one sets it.
+pub const FEATURE_QUOTAS_WITHOUT_SECURITY: u64 = 131072;
 /// The feature bit of live settings. The first override sets it, also on a standalone node.
 pub const FEATURE_LIVE_SETTINGS: u64 = 16384;
 /// The feature bit of [`ShardsChange`]. The first one sets it, also on a standalone node.

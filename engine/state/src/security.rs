@@ -15,6 +15,7 @@ pub use change::SecurityChange;
 pub(crate) use codec::COMMAND_KINDS;
 
 use crate::metadata::paged::Paged;
+use crate::metadata::{FEATURE_QUOTAS_WITHOUT_SECURITY, FEATURE_SECURITY};
 use acls::{AclIndex, Client};
 use flumen_model::security::{
     ANY_PRINCIPAL, Acl, AclFilter, Operation, QuotaEntity, QuotaKind, ResourceType, ScramCredential,
@@ -43,7 +44,7 @@ impl User {
     }
 }
 
-/// One immutable version of the security tables. They are empty until [`SecurityChange::Init`].
+/// One immutable version of the security tables. They hold only quotas until [`SecurityChange::Init`].
 #[derive(Clone, Default)]
 pub struct SecurityTables {
     version: u64,
@@ -66,6 +67,21 @@ impl SecurityTables {
     /// The mode; `None` until security is initialized.
     pub fn mode(&self) -> Option<SecurityMode> {
         self.mode
+    }
+
+    /// The feature bit that a release needs to read these tables; 0 if they were never changed.
+    pub fn feature(&self) -> u64 {
+        match (self.mode, self.version) {
+            (Some(_), _) => FEATURE_SECURITY,
+            (None, 0) => 0,
+            (None, _) => FEATURE_QUOTAS_WITHOUT_SECURITY,
+        }
+    }
+
+    /// Whether any quota is set.
+    #[inline]
+    pub fn has_quotas(&self) -> bool {
+        self.quotas.len() > 0
     }
 
     /// Random bytes that all nodes share and no client knows; zeros until security is initialized.

@@ -2,6 +2,7 @@
 
 use crate::node::NodeSecurity;
 use crate::observed::Refusal;
+use crate::quota::{ClientQuotas, QuotaBuckets};
 use crate::session::{Session, not_admitted, user_deleted};
 use flumen_engine::Shard;
 use flumen_engine::security::SecurityTables;
@@ -14,18 +15,31 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Decides what one connection may do. On a node without security it allows everything.
+/// Decides what one connection may do. On a node without security it allows everything, within the quotas.
 pub struct Access<B: IoBackend> {
     pub(crate) shard: Rc<Shard<B>>,
     pub(crate) session: RefCell<Option<Box<Session>>>,
     /// The session has left for another core, so whatever still runs here is denied.
     pub(crate) has_migrated: Cell<bool>,
+    pub(crate) quotas: ClientQuotas,
 }
 
 impl<B: IoBackend> Access<B> {
     /// `shard` is any shard of this core. `session` is `None` on a node without security.
-    pub fn new(shard: Rc<Shard<B>>, session: Option<Box<Session>>) -> Access<B> {
-        Access { shard, session: RefCell::new(session), has_migrated: Cell::new(false) }
+    pub fn new(
+        shard: Rc<Shard<B>>,
+        session: Option<Box<Session>>,
+        buckets: Arc<QuotaBuckets>,
+        client_id: &str,
+    ) -> Access<B> {
+        let access = Access {
+            shard,
+            session: RefCell::new(session),
+            has_migrated: Cell::new(false),
+            quotas: ClientQuotas::new(buckets),
+        };
+        access.set_client_id(client_id);
+        access
     }
 
     /// Takes the session of a connection that migrates to another core.
@@ -66,12 +80,10 @@ impl<B: IoBackend> Access<B> {
 
     /// Records the client id, for quotas and the audit log.
     pub fn set_client_id(&self, client_id: &str) {
+        let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
+        self.quotas.set_client_id(client_id);
         if let Some(session) = self.session.borrow_mut().as_mut() {
-            let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
-            if session.client_id != client_id {
-                client_id.clone_into(&mut session.client_id);
-                session.cache.quotas = None;
-            }
+            client_id.clone_into(&mut session.client_id);
         }
     }
 

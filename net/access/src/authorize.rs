@@ -164,6 +164,12 @@ impl<B: IoBackend> Access<B> {
         })
     }
 
+    /// Whether any client may manage quotas, because neither this node nor its cluster uses security.
+    pub fn has_open_quotas(&self) -> bool {
+        !self.is_enabled()
+            && self.shard.with_view(|view| matches!(view.security().mode(), None | Some(SecurityMode::Off)))
+    }
+
     /// Checks an operation that bypasses the ACLs, such as a backup.
     ///
     /// # Errors

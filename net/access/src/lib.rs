@@ -30,5 +30,6 @@ pub use login::{LoginConfig, LoginStep};
 pub use node::NodeSecurity;
 pub use observed::{ObservedClient, Refusal};
 pub use principal_rules::PrincipalRules;
+pub use quota::QuotaBuckets;
 pub use resource::Resource;
 pub use session::Session;

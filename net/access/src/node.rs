@@ -6,7 +6,6 @@ use crate::health::SecurityHealth;
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::login::{LoginConfig, Logins};
 use crate::observed::{Observations, ObservedClient};
-use crate::quota::QuotaBuckets;
 use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
@@ -31,7 +30,6 @@ pub struct NodeSecurity {
     pub(crate) audit: AuditLog,
     pub(crate) logins: Logins,
     pub(crate) observations: Observations,
-    pub(crate) buckets: QuotaBuckets,
 }
 
 impl NodeSecurity {
@@ -47,7 +45,6 @@ impl NodeSecurity {
             audit: AuditLog::default(),
             logins: Logins::default(),
             observations: Observations::default(),
-            buckets: QuotaBuckets::default(),
         }
     }
 

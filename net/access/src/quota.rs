@@ -2,11 +2,12 @@
 //! the time until which the bytes so far use up its rate. A client is throttled while that time is in the future.
 
 use crate::access::Access;
-use crate::session::Session;
 use flumen_engine::security::SecurityTables;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::security::{QuotaKind, name_of};
+use flumen_model::security::{ANONYMOUS, QuotaKind, name_of};
+use std::cell::{Cell, RefCell};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const PROBES: usize = 32;
 
 /// The quota that applies to a connection.
 #[derive(Clone, Copy)]
-pub(crate) struct Quota {
+struct Quota {
     /// Equal for all connections that share the rate.
     key: u64,
     bytes_per_second: u64,
@@ -33,7 +34,7 @@ struct Bucket {
 }
 
 /// A fixed hash table of buckets. A bucket that has refilled holds no information, so any quota may take it over.
-pub(crate) struct QuotaBuckets(Box<[Bucket]>);
+pub struct QuotaBuckets(Box<[Bucket]>);
 
 impl Default for QuotaBuckets {
     fn default() -> QuotaBuckets {
@@ -70,22 +71,28 @@ impl QuotaBuckets {
     }
 }
 
-impl Session {
-    fn quota(&mut self, tables: &SecurityTables, kind: QuotaKind) -> Option<Quota> {
-        self.refresh(tables);
-        let quotas = self.cache.quotas.unwrap_or_else(|| {
-            [QuotaKind::Produce, QuotaKind::Fetch].map(|kind| self.find_quota(tables, kind))
-        });
-        self.cache.quotas = Some(quotas);
-        quotas[usize::from(kind.number())]
+/// The quotas of one connection. Without security, its user is the anonymous one.
+pub(crate) struct ClientQuotas {
+    buckets: Arc<QuotaBuckets>,
+    client_id: RefCell<String>,
+    /// By [`QuotaKind`], with the version of the tables and the login for which they were looked up.
+    cached: Cell<Option<(u64, [Option<Quota>; 2])>>,
+}
+
+impl ClientQuotas {
+    pub(crate) fn new(buckets: Arc<QuotaBuckets>) -> ClientQuotas {
+        ClientQuotas { buckets, client_id: RefCell::default(), cached: Cell::new(None) }
     }
 
-    fn find_quota(&self, tables: &SecurityTables, kind: QuotaKind) -> Option<Quota> {
-        let user = name_of(self.principal());
-        let (entity, bytes_per_second) =
-            tables.quota(kind, user, &self.client_id).filter(|_| !self.has_local_token())?;
-        let sharers =
-            (entity.user.as_ref().map(|_| user), entity.client_id.as_ref().map(|_| &self.client_id));
+    pub(crate) fn set_client_id(&self, client_id: &str) {
+        client_id.clone_into(&mut self.client_id.borrow_mut());
+        self.cached.set(None);
+    }
+
+    fn find(&self, tables: &SecurityTables, user: &str, kind: QuotaKind) -> Option<Quota> {
+        let client_id = self.client_id.borrow();
+        let (entity, bytes_per_second) = tables.quota(kind, user, &client_id)?;
+        let sharers = (entity.user.as_ref().map(|_| user), entity.client_id.as_ref().map(|_| &*client_id));
         // The secret keeps a client from choosing an id that collides with another's. With the rate in the key, a
         // changed quota applies at once.
         let mut hasher = DefaultHasher::new();
@@ -95,19 +102,40 @@ impl Session {
 }
 
 impl<B: IoBackend> Access<B> {
+    #[inline]
+    fn quota(&self, kind: QuotaKind) -> Option<Quota> {
+        self.shard.with_view(|view| {
+            if view.security().has_quotas() { self.look_up(view.security(), kind) } else { None }
+        })
+    }
+
+    fn look_up(&self, tables: &SecurityTables, kind: QuotaKind) -> Option<Quota> {
+        let session = self.session.borrow();
+        if self.has_migrated.get() || session.as_ref().is_some_and(|session| session.has_local_token()) {
+            return None;
+        }
+        let version = tables.version() + session.as_ref().map_or(0, |session| session.logins);
+        let cached = self.quotas.cached.get().filter(|(cached, _)| *cached == version).unwrap_or_else(|| {
+            let user = name_of(session.as_ref().map_or(ANONYMOUS, |session| session.principal()));
+            (version, [QuotaKind::Produce, QuotaKind::Fetch].map(|kind| self.quotas.find(tables, user, kind)))
+        });
+        self.quotas.cached.set(Some(cached));
+        cached.1[usize::from(kind.number())]
+    }
+
     /// Counts bytes against the client's quota, and returns its throttle time.
     #[inline]
     pub fn charge(&self, kind: QuotaKind, bytes: usize) -> Duration {
-        let charge = |session: &mut Session, tables: &SecurityTables| {
-            let quota = session.quota(tables, kind)?;
-            let throttle_time = session.node.buckets.charge(quota, bytes, self.now());
-            if bytes > 0 && !throttle_time.is_zero() {
-                session.node.counters.throttled_requests.add(1);
-                session.node.counters.throttle_ms.add(throttle_time.as_millis() as u64);
-            }
-            Some(throttle_time)
-        };
-        self.with_session(charge).flatten().unwrap_or_default()
+        let Some(quota) = self.quota(kind) else { return Duration::ZERO };
+        let throttle_time = self.quotas.buckets.charge(quota, bytes, self.now());
+        if bytes > 0
+            && !throttle_time.is_zero()
+            && let Some(session) = &*self.session.borrow()
+        {
+            session.node.counters.throttled_requests.add(1);
+            session.node.counters.throttle_ms.add(throttle_time.as_millis() as u64);
+        }
+        throttle_time
     }
 
     /// How long the client must still pause. It is zero as soon as the quota is changed or deleted.
@@ -119,9 +147,7 @@ impl<B: IoBackend> Access<B> {
     /// The rate that applies to the client, in bytes per second.
     #[inline]
     pub fn quota_rate(&self, kind: QuotaKind) -> Option<u64> {
-        self.with_session(|session, tables| session.quota(tables, kind))
-            .flatten()
-            .map(|quota| quota.bytes_per_second)
+        self.quota(kind).map(|quota| quota.bytes_per_second)
     }
 }
 

@@ -5,7 +5,6 @@ use crate::login::LoginState;
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::node::NodeSecurity;
 use crate::observed::{Observation, Refusal};
-use crate::quota::Quota;
 use flumen_engine::security::SecurityTables;
 use flumen_engine::security::principals::user_of;
 use flumen_io::Mono;
@@ -66,8 +65,6 @@ pub(crate) struct Cache {
     version: Option<(u64, SecurityMode)>,
     is_admitted: bool,
     pub(crate) verdicts: Verdicts,
-    /// By [`QuotaKind`](flumen_model::security::QuotaKind); `None` until they are looked up.
-    pub(crate) quotas: Option<[Option<Quota>; 2]>,
 }
 
 impl Session {

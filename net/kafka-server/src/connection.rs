@@ -107,7 +107,12 @@ impl<B: IoBackend> Connection<B> {
         Connection {
             transport,
             setup,
-            access: Access::new(server.shard().clone(), security_session),
+            access: Access::new(
+                server.shard().clone(),
+                security_session,
+                server.quota_buckets.clone(),
+                &client_id,
+            ),
             software: RefCell::new(software),
             client_id: RefCell::new(client_id),
             traffic: traffic.map_or_else(|| ClientTraffic::new(server.backend().now()), |traffic| *traffic),

@@ -6,6 +6,7 @@ use crate::connection::{ClientState, Connection};
 use crate::fetch_session::FetchSession;
 use crate::handlers::ProduceState;
 use crate::spares::Spares;
+use flumen_access::QuotaBuckets;
 use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
@@ -15,6 +16,7 @@ use flumen_rpc::Router;
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between checks for timeouts while requests wait for memory that a stalled request may hold.
@@ -27,6 +29,7 @@ pub struct Server<B: IoBackend> {
     /// Sends a migrating connection to another core.
     send: Box<dyn Fn(usize, Arrival<B::Parts>)>,
     budgets: Budgets,
+    pub(crate) quota_buckets: Arc<QuotaBuckets>,
     pub(crate) spare_produces: Spares<ProduceState>,
     pub(crate) spare_fetches: Spares<Vec<FetchTopic>>,
     last_session_id: Cell<i32>,
@@ -38,6 +41,7 @@ impl<B: IoBackend> Server<B> {
     pub fn new(
         router: Rc<Router<B>>,
         shard: Rc<Shard<B>>,
+        quota_buckets: Arc<QuotaBuckets>,
         send: impl Fn(usize, Arrival<B::Parts>) + 'static,
     ) -> Rc<Server<B>> {
         let budgets = Budgets::new(shard.limits());
@@ -46,6 +50,7 @@ impl<B: IoBackend> Server<B> {
             shard,
             send: Box::new(send),
             budgets,
+            quota_buckets,
             spare_produces: Spares::default(),
             spare_fetches: Spares::default(),
             last_session_id: Cell::new(0),

@@ -91,6 +91,7 @@ impl<B: IoBackend> Connection<B> {
             | R::SetSecurityMode(_)
             | R::CreateAcls(_)
             | R::DeleteAcls(_) => access.authorize_security_admin(Alter),
+            R::ListQuotas(_) | R::AlterQuota(_) if access.has_open_quotas() => Ok(()),
             R::ListQuotas(_) => access.authorize_security_admin(DescribeConfigs),
             R::AlterQuota(_) => access.authorize_security_admin(AlterConfigs),
         }

@@ -3,7 +3,7 @@
 use crate::acceptor::{Handoff, Handshake};
 use crate::connection::Connection;
 use bytes::BytesMut;
-use flumen_access::Access;
+use flumen_access::{Access, QuotaBuckets};
 use flumen_connection::{Connections, Transport};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
@@ -12,6 +12,7 @@ use flumen_rpc::Router;
 use flumen_wire::{HelloReply, HelloRequest, encode_reply};
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The node's details in a Hello response.
 #[derive(Clone, Debug)]
@@ -29,13 +30,19 @@ pub struct Server<B: IoBackend> {
     shard: Rc<Shard<B>>,
     router: Rc<Router<B>>,
     status: ServerStatus,
+    quota_buckets: Arc<QuotaBuckets>,
     connections: Connections<Connection<B>>,
 }
 
 impl<B: IoBackend> Server<B> {
     /// Creates a server without connections.
-    pub fn new(shard: Rc<Shard<B>>, router: Rc<Router<B>>, status: ServerStatus) -> Rc<Server<B>> {
-        Rc::new(Server { shard, router, status, connections: Connections::default() })
+    pub fn new(
+        shard: Rc<Shard<B>>,
+        router: Rc<Router<B>>,
+        status: ServerStatus,
+        quota_buckets: Arc<QuotaBuckets>,
+    ) -> Rc<Server<B>> {
+        Rc::new(Server { shard, router, status, quota_buckets, connections: Connections::default() })
     }
 
     /// Serves the connections that arrive, until `incoming` is closed.
@@ -72,8 +79,7 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
         let (version, _) = hello.negotiate().expect("the acceptor has validated the Hello");
         let features = hello.features & flumen_wire::node::FEATURES;
         let (shard, router) = (self.shard.clone(), self.router.clone());
-        let access = Access::new(shard.clone(), session);
-        access.set_client_id(&hello.client_id);
+        let access = Access::new(shard.clone(), session, self.quota_buckets.clone(), &hello.client_id);
         let connection =
             Connection::new(transport, shard, router, access, (version, features), hello.client_id);
         let reply = HelloReply {

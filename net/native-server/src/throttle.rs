@@ -60,9 +60,6 @@ impl<B: IoBackend> Connection<B> {
     /// Counts records that are about to be sent, and returns the throttle time.
     #[inline]
     pub(crate) fn charge_fetch(&self, records: &[Bytes]) -> Duration {
-        match self.access.is_enabled() {
-            true => self.access.charge(QuotaKind::Fetch, records.iter().map(Bytes::len).sum()),
-            false => Duration::ZERO,
-        }
+        self.access.charge(QuotaKind::Fetch, records.iter().map(Bytes::len).sum())
     }
 }

@@ -15,6 +15,7 @@ use crate::security::marker::Marker;
 use crate::security::{self, ModeFollower};
 use crate::shard_reporter::ShardReporter;
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
+use flumen_access::QuotaBuckets;
 use flumen_engine::Shard;
 use flumen_engine::compaction::CleanerSlots;
 use flumen_engine::controller::MetadataUpdate;
@@ -53,6 +54,7 @@ pub(crate) struct NodeContext {
     pub(crate) recovered: Arc<AtomicUsize>,
     /// Plaintext peers are refused.
     pub(crate) is_peer_tls_required: Arc<AtomicBool>,
+    pub(crate) quota_buckets: Arc<QuotaBuckets>,
     pub(crate) cleaner_slots: CleanerSlots,
     /// One for each data directory.
     pub(crate) devices: Vec<Arc<DeviceLoad>>,
@@ -93,6 +95,7 @@ pub fn mains<M: Machine>(
         open_connections: Arc::default(),
         recovered: Arc::default(),
         is_peer_tls_required: Arc::default(),
+        quota_buckets: Arc::default(),
         cleaner_slots: CleanerSlots::default(),
     };
     let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {

@@ -78,7 +78,7 @@ impl<B: IoBackend> CoreShards<B> {
         }
         if context.config.kafka.is_some() {
             let own = opened.shards.values().next().expect("a core has a shard");
-            opened.kafka = Some(KafkaFrontend::start(&own.shard, &opened.router, channels));
+            opened.kafka = Some(KafkaFrontend::start(context, &own.shard, &opened.router, channels));
         }
         Ok(opened)
     }
@@ -207,7 +207,7 @@ async fn open_shard<B: IoBackend>(
         shards: superblock.shards,
         version: context.config.version,
     };
-    let server = Server::new(shard.clone(), router.clone(), status);
+    let server = Server::new(shard.clone(), router.clone(), status, context.quota_buckets.clone());
     let (incoming, inbox) = (LocalQueue::bounded(INCOMING_MAX), LocalQueue::unbounded());
     drop(backend.spawn(server.clone().run(incoming.clone())));
     drop(backend.spawn(server.clone().run_sweeper()));

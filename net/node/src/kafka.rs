@@ -28,13 +28,14 @@ pub(crate) struct KafkaFrontend<B: IoBackend> {
 impl<B: IoBackend> KafkaFrontend<B> {
     /// Starts the server on the core that owns `shard`.
     pub(crate) fn start(
+        context: &NodeContext,
         shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
     ) -> KafkaFrontend<B> {
         let (backend, channels) = (shard.backend(), channels.clone());
         let migrate = move |core, arrival| channels.send(core, CoreMessage::ServeKafka(arrival));
-        let server = Server::new(router.clone(), shard.clone(), migrate);
+        let server = Server::new(router.clone(), shard.clone(), context.quota_buckets.clone(), migrate);
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
         drop(backend.spawn(server.clone().run(incoming.clone())));
         drop(backend.spawn(server.clone().run_sweeper()));

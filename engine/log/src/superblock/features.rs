@@ -49,6 +49,8 @@ pub enum Feature {
     ShardLayout = 32768,
     /// Topics with `durability=replicated-memory`, and the receipts between their replicas. Finalized like queues.
     ReplicatedMemory = 65536,
+    /// Quotas in security tables that were never initialized. Finalized like queues.
+    QuotasWithoutSecurity = 131072,
 }
 
 /// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
@@ -76,7 +78,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::Transactions as u64
     | Feature::LiveSettings as u64
     | Feature::ShardLayout as u64
-    | Feature::ReplicatedMemory as u64;
+    | Feature::ReplicatedMemory as u64
+    | Feature::QuotasWithoutSecurity as u64;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -98,6 +101,7 @@ impl Feature {
             Feature::LiveSettings,
             Feature::ShardLayout,
             Feature::ReplicatedMemory,
+            Feature::QuotasWithoutSecurity,
         ]
         .into_iter()
         .filter(move |feature| bits & *feature as u64 != 0)
@@ -123,6 +127,7 @@ impl Feature {
             Feature::LiveSettings => "live settings",
             Feature::ShardLayout => "added shards and data directories",
             Feature::ReplicatedMemory => "durability=replicated-memory",
+            Feature::QuotasWithoutSecurity => "quotas without security",
         }
     }
 }

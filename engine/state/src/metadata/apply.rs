@@ -11,7 +11,7 @@ use super::factor::ReplicationFactor;
 use super::placement::PlacementRequest;
 use super::topic::{InitialReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
-use super::{FEATURE_LIVE_SETTINGS, FEATURE_SECURITY, Metadata, Outcome, SettingsChange};
+use super::{FEATURE_LIVE_SETTINGS, Metadata, Outcome, SettingsChange};
 use crate::security::SecurityChange;
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Error, NodeId, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId};
@@ -60,7 +60,7 @@ impl Metadata {
         };
         let tables = self.tables_mut();
         tables.security = Arc::new(security);
-        tables.features |= FEATURE_SECURITY;
+        tables.features |= tables.security.feature();
         Ok(Outcome::SecurityChanged { deleted_acls })
     }
 

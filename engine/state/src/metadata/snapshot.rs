@@ -15,7 +15,7 @@ use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version that is written once security is initialized: one of the earlier versions, which the features
+/// The version that is written once the security tables are used: one of the earlier versions, which the features
 /// select, followed by the security tables.
 const WITH_SECURITY: u16 = 4;
 /// The version that is written while a live setting is overridden or a shard is low on space. Both lists precede
@@ -83,7 +83,7 @@ impl Metadata {
                     out.put_u16_le(shard.0);
                 }
             }
-            out.put_u8(tables.security.mode().is_some().into());
+            out.put_u8((tables.security.feature() != 0).into());
         }
         tables.security.put(&mut out);
         out.freeze()
@@ -147,10 +147,10 @@ impl Metadata {
     }
 
     fn format(&self) -> u16 {
-        match self.tables.security.mode() {
+        match self.tables.security.feature() {
             _ if !self.tables.settings.is_empty() || !self.tables.low_on_space.is_empty() => VERSION,
-            Some(_) => WITH_SECURITY,
-            None => layout(self.tables.features),
+            1.. => WITH_SECURITY,
+            0 => layout(self.tables.features),
         }
     }
 

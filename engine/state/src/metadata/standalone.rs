@@ -3,7 +3,7 @@
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
-use super::{FEATURE_LIVE_SETTINGS, FEATURE_SECURITY, Metadata, ReplicationFactor};
+use super::{FEATURE_LIVE_SETTINGS, Metadata, ReplicationFactor};
 use flumen_model::{NodeId, ShardId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Metadata {
                 shards,
                 batch_bytes_max: 0,
             })]),
-            features: self.tables.security.mode().map_or(0, |_| FEATURE_SECURITY)
+            features: self.tables.security.feature()
                 | if settings.is_empty() { 0 } else { FEATURE_LIVE_SETTINGS },
             settings: Arc::new(settings),
             security: self.tables.security.clone(),

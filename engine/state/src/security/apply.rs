@@ -21,7 +21,7 @@ impl SecurityTables {
     pub(crate) fn changed(&self, change: &SecurityChange) -> Result<Option<(SecurityTables, Vec<Acl>)>> {
         match (self.mode, matches!(change, SecurityChange::Init { .. })) {
             (Some(_), true) => return Ok(None),
-            (None, false) => {
+            (None, false) if !matches!(change, SecurityChange::AlterQuota { .. }) => {
                 let message = "security is not initialized yet; it is initialized once all nodes run this \
                      release and one of them has started with --security";
                 return Err(Error::new(Code::NotReady, message));
@@ -86,6 +86,10 @@ impl SecurityTables {
         if let Some((_, max, what)) = limits.into_iter().find(|(count, max, _)| count > max) {
             let message = format!("a cluster stores at most {max} {what}; delete unused ones first");
             return Err(Error::new(Code::LimitReached, message));
+        }
+        if self.mode.is_none() {
+            let has_only_quotas = self.users.len() + self.super_users.len() + self.acls.len() == 0;
+            return if has_only_quotas { Ok(()) } else { Err(invalid("security is not initialized")) };
         }
         match self.super_users().any(|principal| self.user(name_of(principal)).is_some()) {
             true => Ok(()),

@@ -101,13 +101,18 @@ impl SecurityChange {
     }
 }
 
+/// The mode of tables that hold only quotas.
+const UNINITIALIZED: u8 = 255;
+
 impl SecurityTables {
-    /// Appends the tables to a snapshot, if security is initialized.
+    /// Appends the tables to a snapshot, if they were ever changed.
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        let Some(mode) = self.mode else { return };
+        if self.feature() == 0 {
+            return;
+        }
         out.reserve(self.bytes);
         out.put_u64_le(self.version);
-        out.put_u8(mode.number());
+        out.put_u8(self.mode.map_or(UNINITIALIZED, SecurityMode::number));
         out.put_slice(&self.secret);
         put_count(out, self.users.len());
         for user in self.users() {
@@ -130,7 +135,9 @@ impl SecurityTables {
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<SecurityTables> {
         let mut tables = SecurityTables {
             version: reader.u64()?,
-            mode: Some(read_enum(reader, SecurityMode::from_number)?),
+            mode: read_enum(reader, |number| {
+                if number == UNINITIALIZED { Some(None) } else { SecurityMode::from_number(number).map(Some) }
+            })?,
             secret: *reader.fixed::<[u8; 32]>()?,
             ..SecurityTables::default()
         };

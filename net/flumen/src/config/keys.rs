@@ -224,7 +224,7 @@ fn node() -> Vec<Key> {
 fn security() -> Vec<Key> {
     vec![
         key!("" "security", PathOrOff, security,
-            "This node's folder from `flumen security init`. It enables TLS, logins, ACLs and quotas \
+            "This node's folder from `flumen security init`. It enables TLS, logins and ACLs \
              on all ports. The certificates in it are reloaded when they change."),
         key!("" "console", OneOf, console,
             "Whether the http address serves the web console, which shows records. auto serves it with \

@@ -107,7 +107,11 @@ impl<B: IoBackend> Connection<B> {
     fn authorize_quota_admin(&self, header: Header) -> Result<()> {
         match self.access.is_enabled() {
             true => self.authorize_cluster(header.api),
-            false => Err(Error::new(Code::Unsupported, "quotas are not enabled")),
+            false if self.access.has_open_quotas() => Ok(()),
+            false => Err(Error::new(
+                Code::Unsupported,
+                "the cluster has security, but this node does not; manage quotas on another node",
+            )),
         }
     }
 }

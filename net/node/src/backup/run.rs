@@ -178,6 +178,6 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
         )
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(committed.transactions().is_used().then_some(Feature::Transactions))
-        .chain(view.security().mode().map(|_| Feature::Security))
+        .chain(Feature::finalized(view.security().feature()))
         .chain((!view.settings().is_empty()).then_some(Feature::LiveSettings))
 }

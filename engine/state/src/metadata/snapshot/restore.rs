@@ -5,9 +5,7 @@ use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
-use crate::metadata::{
-    FEATURE_LIVE_SETTINGS, FEATURE_REASSIGNMENTS, FEATURE_SECURITY, Metadata, SettingOverrides,
-};
+use crate::metadata::{FEATURE_LIVE_SETTINGS, FEATURE_REASSIGNMENTS, Metadata, SettingOverrides};
 use crate::security::SecurityTables;
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
@@ -154,7 +152,7 @@ impl Restorer {
     }
 
     pub(super) fn security(&mut self, security: SecurityTables) -> Checked<()> {
-        if self.tables.features & FEATURE_SECURITY == 0 || security.version() >= self.tables.version {
+        if self.tables.features & security.feature() == 0 || security.version() >= self.tables.version {
             return Err("its security tables lack their feature, or are newer than the metadata");
         }
         self.tables.security = Arc::new(security);

@@ -64,7 +64,7 @@ fn config_resources_are_listed_by_type() {
 }
 
 #[test]
-fn acls_and_quotas_are_refused_entry_by_entry_on_a_connection_that_stays_open() {
+fn acls_and_invalid_quotas_are_refused_entry_by_entry_on_a_connection_that_stays_open() {
     on_three(53, |three| async move {
         let client = three.client(1).await;
         let described: DescribeAclsResponse =
@@ -81,6 +81,9 @@ fn acls_and_quotas_are_refused_entry_by_entry_on_a_connection_that_stays_open() 
             client.call(Api::DescribeClientQuotas, &DescribeClientQuotasRequest::default()).await;
         let request = AlterClientQuotasRequest::default().with_entries(vec![Default::default(); 2]);
         let altered: AlterClientQuotasResponse = client.call(Api::AlterClientQuotas, &request).await;
-        assert_eq!([described.error_code, altered.entries[1].error_code], [codes::UNSUPPORTED_VERSION; 2]);
+        assert_eq!(
+            [described.error_code, altered.entries[1].error_code],
+            [0, flumen_model::Code::InvalidRequest.kafka()]
+        );
     });
 }
