@@ -138,6 +138,11 @@ impl<B: IoBackend> Access<B> {
         throttle_time
     }
 
+    /// Keeps the session from expiring while the node does not read the connection.
+    pub fn note_pause(&self, until: Mono) {
+        self.with_session(|session, _| session.paused_until = Some(until));
+    }
+
     /// How long the client must still pause. It is zero as soon as the quota is changed or deleted.
     #[inline]
     pub fn throttle_time(&self, kind: QuotaKind) -> Duration {

@@ -13,6 +13,12 @@ use flumen_model::{Code, Error, Result};
 use flumen_tls::ClientCertificate;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The time after a pause in which the node reads the requests that have waited.
+const READ_AFTER_PAUSE: Duration = Duration::from_secs(2);
+/// A client that keeps itself throttled must not keep an expired session.
+const GRACE_MAX: Duration = Duration::from_secs(600);
 
 /// How a client has proven its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +55,8 @@ pub struct Session {
     pub(crate) is_in_use: bool,
     pub(crate) client_id: String,
     identity: Option<Identity>,
+    /// The end of the last pause for a quota, during which a re-authentication waits unread.
+    pub(crate) paused_until: Option<Mono>,
     /// The number of completed SASL logins.
     pub(crate) logins: u64,
     pub(crate) login: LoginState,
@@ -89,6 +97,7 @@ impl Session {
             is_in_use: false,
             client_id: String::new(),
             identity,
+            paused_until: None,
             logins: 0,
             login: LoginState::default(),
             cache: Cache::default(),
@@ -178,7 +187,11 @@ impl Session {
 
     /// `now` is called only if the session has a lifetime.
     pub(crate) fn check_expiry(&self, now: impl Fn() -> Mono) -> Result<()> {
-        match self.identity.as_ref().and_then(|identity| identity.expires) {
+        let extend = |expires: Mono| {
+            self.paused_until
+                .map_or(expires, |until| until.plus(READ_AFTER_PAUSE).clamp(expires, expires.plus(GRACE_MAX)))
+        };
+        match self.identity.as_ref().and_then(|identity| identity.expires).map(extend) {
             Some(expires) if now() >= expires => Err(session_expired()),
             _ => Ok(()),
         }

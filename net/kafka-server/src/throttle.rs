@@ -79,6 +79,7 @@ impl<B: IoBackend> Connection<B> {
     async fn pause(&self, kind: QuotaKind, time: Duration) {
         let backend = self.server.backend();
         let until = backend.now().plus(time);
+        self.access.note_pause(until);
         while backend.now() < until
             && !self.transport.is_closed()
             && !self.access.throttle_time(kind).is_zero()

@@ -83,6 +83,7 @@ impl<B: IoBackend> Connection<B> {
         let until = backend.now().plus(throttle_time);
         // The pause counts neither as idle time nor as append latency.
         self.transport.mark_active(until);
+        self.access.note_pause(until);
         self.pause(QuotaKind::Produce, until, acks != flumen_wire::Acks::None).await;
         self.transport.mark_active(backend.now());
     }

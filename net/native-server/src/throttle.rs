@@ -46,6 +46,7 @@ impl<B: IoBackend> Connection<B> {
             return 0;
         }
         let started = self.shard.backend().now();
+        self.access.note_pause(started.plus(throttle_time));
         Box::pin(self.pause(QuotaKind::Fetch, started.plus(throttle_time), true)).await;
         u32::try_from(self.shard.backend().now().since(started).as_millis()).unwrap_or(u32::MAX)
     }
