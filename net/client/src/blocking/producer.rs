@@ -43,6 +43,12 @@ impl Producer {
         }
     }
 
+    /// Lets records time out only after a whole delivery timeout without a success or a report of throttling. A bulk
+    /// load then survives a quota or a link that is too slow to empty the buffer in time.
+    pub fn time_out_only_without_progress(&mut self) {
+        self.driver.engine().time_out_only_without_progress();
+    }
+
     /// Sends one record and waits for its ack. On an established connection this takes one write and one
     /// read. Retriable errors are retried until the delivery timeout.
     pub fn send_and_wait(

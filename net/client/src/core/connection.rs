@@ -90,6 +90,8 @@ pub struct Connection {
     hello: Option<HelloReply>,
     /// Leader changes that have not been taken yet.
     led: Vec<Leader>,
+    /// The node has reported that it is delaying requests for a quota.
+    pub(crate) is_throttled: bool,
     /// Gap frames that the session has not taken yet, with their handles.
     gap_frames: Vec<(u32, GapFrame)>,
     /// Only with TLS or a login. The bytes in `outgoing` then pass through it.
@@ -210,6 +212,7 @@ impl Connection {
             last_correlation: HELLO_CORRELATION,
             hello: None,
             led: Vec::new(),
+            is_throttled: false,
             gap_frames: Vec::new(),
             channel: None,
             node_replies: Vec::new(),
@@ -418,7 +421,11 @@ impl Connection {
     fn handle_internal_frame(&mut self, header: &FrameHeader, body: Bytes) -> Result<Option<Event>> {
         let correlation = header.correlation();
         match node::FrameKind::of_number(header.kind()) {
-            Some((node::FrameKind::Led, Role::Push)) => self.led.extend(Led::get(&body)?.leaders),
+            Some((node::FrameKind::Led, Role::Push)) => {
+                let leaders = Led::get(&body)?.leaders;
+                self.is_throttled |= leaders.is_empty();
+                self.led.extend(leaders);
+            }
             Some((node::FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
                 self.gap_frames.push((correlation, GapFrame::Skip(Skip::get(&body)?.offset)));
             }

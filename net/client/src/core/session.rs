@@ -89,6 +89,8 @@ pub struct Session {
     /// The engine depends on the bootstrap node even while it awaits no response.
     probes_when_idle: bool,
     notices: VecDeque<Notice>,
+    /// A node has reported throttling since the engine last cleared this.
+    pub(crate) is_throttled: bool,
     node: Option<Uuid>,
     shards: u16,
 }
@@ -122,6 +124,7 @@ impl Session {
             standby: Standby::default(),
             probes_when_idle: false,
             notices: VecDeque::new(),
+            is_throttled: false,
             node: None,
             shards: 0,
         })
@@ -541,9 +544,11 @@ impl Session {
         let connection = live.connection.as_mut().expect("only a connection receives");
         let event = connection.next_event();
         let (led, gaps) = (connection.take_led(), connection.take_gap_frames());
+        let is_throttled = std::mem::take(&mut connection.is_throttled);
         for (correlation, body) in connection.take_node_replies() {
             self.reply(place, correlation, body, now);
         }
+        self.is_throttled |= is_throttled;
         self.notices.extend(gaps.into_iter().map(|(handle, frame)| Notice::Gap { handle, frame }));
         if self.routes.update_leaders(&led) {
             // Reported before the error that the leader change caused.

@@ -153,10 +153,11 @@ impl LineProducer {
         let client = client(servers);
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let defaults = producer_settings(args);
-        let producer = client.producer(ProducerSettings {
+        let mut producer = client.producer(ProducerSettings {
             batch_bytes: defaults.batch_bytes.min(safe_record_bytes),
             ..defaults
         })?;
+        producer.time_out_only_without_progress();
         let header_bytes = |header: &Header| {
             HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
         };

@@ -11,6 +11,7 @@ use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::producer::batch_pool::BatchPool;
 use crate::core::producer::flushes::Flushes;
+use crate::core::producer::progress::Progress;
 use crate::core::producer::send_queue::{Finished, Identity, SendQueue};
 use crate::core::producer::settings::ProducerSettings;
 use crate::core::producer::values::{Append, Done, RecordRef};
@@ -28,6 +29,7 @@ use flumen_wire::{Acks, InitProducerRequest, ProduceReply, decode_reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A connection with this many unsent bytes gets no more batches.
 const OUTGOING_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -74,6 +76,7 @@ pub struct ProducerEngine {
     congested: bool,
     pool: BatchPool,
     flushes: Flushes,
+    progress: Progress,
     /// The number of records accepted, and how many of those are enqueued or complete.
     accepted: u64,
     enqueued: u64,
@@ -108,6 +111,7 @@ impl ProducerEngine {
             buffered_bytes: 0,
             congested: false,
             flushes: Flushes::default(),
+            progress: Progress::default(),
             accepted: 0,
             enqueued: 0,
             done: VecDeque::new(),
@@ -125,6 +129,15 @@ impl ProducerEngine {
     /// their results.
     pub fn flush(&mut self, tag: u64) {
         self.flushes.begin(tag, self.accepted);
+    }
+
+    /// Lets records time out only after a whole delivery timeout without a success or a report of throttling.
+    pub fn time_out_only_without_progress(&mut self) {
+        self.progress.suspends_timeout = true;
+    }
+
+    fn delivery_timeout(&self) -> Duration {
+        self.progress.effective(self.session.settings().delivery_timeout)
     }
 
     /// Whether another record would be enqueued immediately. Callers that wait for this keep the buffer
@@ -362,6 +375,7 @@ impl ProducerEngine {
         if let Err(error) = &finished.result {
             self.fail_transaction(error);
         }
+        self.progress.was_made |= finished.result.is_ok();
         self.buffered_bytes -= finished.weight;
         self.flushes.batch_finished(finished.batch);
         for (place, tag) in finished.memory.tags.iter().enumerate() {
@@ -387,7 +401,7 @@ impl ProducerEngine {
     }
 
     fn run_queue(&mut self, raft_group: RaftGroupId, now: Moment) {
-        let timeout = self.session.settings().delivery_timeout;
+        let timeout = self.delivery_timeout();
         self.expire(raft_group, now);
         self.renew(raft_group, now);
         if self.transaction.as_mut().is_none_or(|transaction| transaction.admits(raft_group)) {
@@ -399,7 +413,7 @@ impl ProducerEngine {
     }
 
     fn expire(&mut self, raft_group: RaftGroupId, now: Moment) {
-        let timeout = self.session.settings().delivery_timeout;
+        let timeout = self.delivery_timeout();
         let place = self.session.routes().endpoint(raft_group).unwrap_or(Endpoint::bootstrap(ShardId(0)));
         let why = self.session.timeout_cause(place);
         let queue = self.queues.get_mut(&raft_group).expect("a scheduled queue exists");
@@ -483,7 +497,9 @@ impl Engine for ProducerEngine {
         while let Some(notice) = self.session.next_notice(now) {
             self.handle_notice(notice, now);
         }
-        if std::mem::take(&mut self.congested) {
+        self.progress.was_made |= std::mem::take(&mut self.session.is_throttled);
+        let has_stalled = self.progress.update(self.session.settings().delivery_timeout, now);
+        if std::mem::take(&mut self.congested) || has_stalled {
             self.schedule_all(now);
         }
         loop {
@@ -511,8 +527,8 @@ impl Engine for ProducerEngine {
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        let queues = self.schedule.first();
-        let timeout = self.session.settings().delivery_timeout;
+        let queues = earlier(self.schedule.first(), self.progress.until);
+        let timeout = self.delivery_timeout();
         let waiting = self.waiting.front().map(|first| first.since.plus(timeout));
         earlier(earlier(queues, waiting), self.session.deadline(now))
     }

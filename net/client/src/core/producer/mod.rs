@@ -4,6 +4,7 @@
 mod batch_pool;
 mod engine;
 mod flushes;
+mod progress;
 mod send_queue;
 mod settings;
 mod stamp;

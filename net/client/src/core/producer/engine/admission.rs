@@ -90,7 +90,7 @@ impl ProducerEngine {
 
     pub(super) fn enqueue_waiting(&mut self, now: Moment) {
         self.drain_waiting(|engine, append, since| {
-            if now < since.plus(engine.session.settings().delivery_timeout) {
+            if now < since.plus(engine.delivery_timeout()) {
                 return engine.enqueue(append, now);
             }
             let why = engine.session.timeout_cause(Endpoint::bootstrap(ShardId(0)));
