@@ -1,5 +1,7 @@
 //! The state of a node's certificates, secrets and keys, as its status reports it.
 
+use std::collections::BTreeMap;
+
 /// Each finding gives its cause and its remedy.
 #[derive(Debug, Default)]
 pub struct SecurityHealth {
@@ -9,6 +11,8 @@ pub struct SecurityHealth {
     pub restart_blockers: Vec<String>,
     /// What will become a problem.
     pub warnings: Vec<String>,
+    /// The settings for logins that all nodes should share, by key.
+    pub settings: BTreeMap<&'static str, String>,
     /// The last step of an unfinished rotation of the peer secret.
     pub secret_rotation: Option<&'static str>,
 }

@@ -57,8 +57,7 @@ pub(crate) fn status_json<B: IoBackend>(
             "secret_rotation": health.secret_rotation,
             "issuer": security.tls().map(|tls| tls.certificate().issuer.clone()),
             "trusted_cas": security.tls().map(|tls| tls.ca_count()),
-            "principal_rules": security.login.policy.principal_rules.to_string(),
-            "principal_from_uri": security.login.policy.principal_source == flumen_access::PrincipalSource::Uri,
+            "settings": health.settings,
         });
     }
     crate::health::add_to(&mut status, shard, router);

@@ -7,6 +7,7 @@ use crate::oauth::OAuthSettings;
 use flumen_access::{CERTIFICATE_LOGIN, ClientCertificates, LoginPolicy, PrincipalRules, PrincipalSource};
 use flumen_node::Advertised;
 use flumen_sasl::Mechanism;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -121,6 +122,24 @@ impl Config {
             proxy: ureq::Proxy::try_from_env(),
             data: self.data.to_path_buf(),
         })
+    }
+
+    /// The settings for logins that all nodes should share. Of a path, only its use counts.
+    pub(crate) fn login_settings(&self) -> BTreeMap<&'static str, String> {
+        let methods = Vec::from_iter(LoginPolicy::all_methods().filter(|method| self.login.allows(method)));
+        BTreeMap::from([
+            ("login_methods", methods.join(",")),
+            ("tls_client_certificates", format!("{:?}", self.login.client_certificates).to_lowercase()),
+            ("tls_client_ca", self.tls_client_ca.is_some().to_string()),
+            ("tls_crl", self.tls_crl.is_some().to_string()),
+            ("tls_principal_source", format!("{:?}", self.login.principal_source).to_lowercase()),
+            ("tls_principal_rules", self.login.principal_rules.to_string()),
+            ("oauth_issuer", self.oauth_issuer.clone()),
+            ("oauth_audience", self.oauth_audience.clone()),
+            ("oauth_principal_claim", self.oauth_principal_claim.clone()),
+            ("oauth_principal_prefix", self.oauth_principal_prefix.clone()),
+            ("oauth_groups_claim", self.oauth_groups_claim.clone()),
+        ])
     }
 
     /// The hosts that clients are told to connect to, and therefore expect in the node's certificate.

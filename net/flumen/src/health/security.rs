@@ -18,6 +18,21 @@ pub(crate) fn warnings(shard: &Value) -> Vec<String> {
     [restart_blockers(shard), findings(shard, "warnings")].concat()
 }
 
+/// The settings for logins in which nodes differ from the first. A client can choose the most lenient node.
+pub(super) fn mismatches<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<String> {
+    let mut nodes =
+        shards.filter_map(|shard| Some((&shard["node_id"], shard["security"]["settings"].as_object()?)));
+    let Some((first, expected)) = nodes.next() else { return Vec::new() };
+    let differences = nodes.flat_map(|(node, settings)| {
+        let differing =
+            settings.iter().filter(|(key, value)| expected.get(*key).is_some_and(|other| other != *value));
+        differing.map(move |(key, _)| {
+            format!("{key} differs between nodes {first} and {node}: give all nodes the same value")
+        })
+    });
+    differences.collect()
+}
+
 fn findings(shard: &Value, kind: &str) -> Vec<String> {
     strings(&shard["security"][kind]).iter().map(|text| format!("node {} {text}", shard["node_id"])).collect()
 }

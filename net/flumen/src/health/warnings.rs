@@ -56,7 +56,7 @@ pub(crate) fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         });
     let clocks = shards().filter_map(clock_skew);
     let limits = shards().flat_map(super::limits::warnings);
-    let security = shards().flat_map(super::security::warnings);
+    let security = shards().flat_map(super::security::warnings).chain(super::security::mismatches(shards()));
     security
         .chain(mismatches)
         .chain(limits)

@@ -18,6 +18,7 @@ use flumen_model::{Code, Error, Result, hex};
 use flumen_node::{PeerSecrets, SecurityConfig};
 use flumen_tls::random_bytes;
 use peer_secrets::SecretFiles;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -33,6 +34,7 @@ pub(crate) struct Security {
     /// A super user on this node, for as long as the process runs.
     pub(crate) local_token: String,
     folder: PathBuf,
+    settings: BTreeMap<&'static str, String>,
 }
 
 impl Security {
@@ -54,6 +56,7 @@ impl Security {
         }
         let local_token = hex::encode(&random_bytes::<32>());
         let oauth = config.oauth().as_ref().map(ProviderKeys::start).transpose()?;
+        let settings = config.login_settings();
         let login = LoginConfig {
             local_token: Some(local_token.clone()),
             probe_tokens: Default::default(),
@@ -72,7 +75,7 @@ impl Security {
             initial_secret: random_bytes(),
         };
         secrets.apply(&config);
-        Ok(Security { config, certificates, oauth, local_token, folder: folder.to_owned() })
+        Ok(Security { config, certificates, oauth, local_token, folder: folder.to_owned(), settings })
     }
 
     /// Writes `DATA/local-admin` and the identity provider's keys. The node must hold the directory's lock, or this

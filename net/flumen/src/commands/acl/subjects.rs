@@ -37,14 +37,14 @@ pub(super) fn alternatives(node_client: &mut NodeClient, typed: &str) -> BTreeSe
 
 /// A node that does not report its rules has none.
 fn policy(node_client: &mut NodeClient) -> LoginPolicy {
-    let status = &status::of_shard(node_client, ShardId(0)).unwrap_or_default()["security"];
+    let settings = &status::of_shard(node_client, ShardId(0)).unwrap_or_default()["security"]["settings"];
     LoginPolicy {
-        principal_source: if status["principal_from_uri"] == true {
+        principal_source: if settings["tls_principal_source"] == "uri" {
             PrincipalSource::Uri
         } else {
             PrincipalSource::Subject
         },
-        principal_rules: status["principal_rules"]
+        principal_rules: settings["tls_principal_rules"]
             .as_str()
             .and_then(|text| text.parse().ok())
             .unwrap_or_default(),

@@ -82,6 +82,7 @@ impl Watcher {
         let mut health = SecurityHealth {
             restart_blockers,
             secret_rotation: self.secret_rotation,
+            settings: self.security.settings.clone(),
             ..SecurityHealth::default()
         };
         let tls = self.security.certificates.tls();
