@@ -155,6 +155,18 @@ tests:
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenCertificateReloadFailing",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
   - interval: 1m
     input_series:
+      - {series: flumen_crl_next_update_timestamp_seconds, values: 3600x440}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenRevocationListOutdated"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenRevocationListOutdated",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: flumen_oauth_keys_loaded_timestamp_seconds, values: 3600x440}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenOAuthKeysOutdated"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenOAuthKeysOutdated",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
       - {series: 'flumen_security_mode{mode="enforce"}', values: 1x40 0x400}
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenSecurityNotEnforced"}'}

@@ -129,6 +129,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot use its new certificate files, and would not restart with them: journalctl -u flumen"}
+      - alert: FlumenRevocationListOutdated
+        expr: time() - flumen_crl_next_update_timestamp_seconds > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} may accept recently revoked certificates: flumen security status"}
+      - alert: FlumenOAuthKeysOutdated
+        expr: time() - flumen_oauth_keys_loaded_timestamp_seconds > 2 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot load the identity provider's keys: flumen security status"}
       - alert: FlumenSecurityNotEnforced
         expr: flumen_security_mode{mode="enforce"} == 0
         for: 1h
