@@ -64,6 +64,11 @@ fn security_commands() -> BTreeMap<String, BTreeSet<String>> {
         let args: Vec<&str> = line.split(' ').chain([directory.to_str().unwrap(), "--json"]).collect();
         see(line, serde_json::from_slice(&flumen(&args).stdout).unwrap());
     }
+    for line in ["security rotate-ca", "security rotate-secret"] {
+        let args: Vec<&str> =
+            line.split(' ').chain([directory.to_str().unwrap(), "begin", "--json"]).collect();
+        see(line, serde_json::from_slice(&flumen(&args).stdout).unwrap());
+    }
     node.ok(&["security", "observe"]);
     assert!(node.run_as(None, &["topic", "list"]).status.success(), "it is listed from now on");
     for line in [

@@ -3,5 +3,9 @@
 mod admin;
 mod certificates;
 mod clients;
+mod company;
 mod logins;
 mod nodes;
+mod quotas;
+mod rights;
+mod rotation;

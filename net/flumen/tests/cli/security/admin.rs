@@ -16,12 +16,12 @@ const RETRY: i32 = 75;
 const DENIED: i32 = 77;
 const CONFIG: i32 = 78;
 
-fn words(line: &str) -> Vec<&str> {
+pub(super) fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
 /// Runs a subcommand with a client folder, and one line of input.
-fn run_as(node: &Node, folder: &Path, line: &str) -> Output {
+pub(super) fn run_as(node: &Node, folder: &Path, line: &str) -> Output {
     feed(node.command_as(Some(folder), &words(line)), b"record\n")
 }
 

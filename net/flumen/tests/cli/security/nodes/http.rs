@@ -196,3 +196,51 @@ fn the_console_shows_only_what_its_user_may_see_in_every_mode() {
     until("the user sees the cluster", || get("clients").0 == 200);
     assert_eq!(get("records?name=secret&from=0").0, 403);
 }
+
+#[test]
+fn the_audit_log_names_the_consoles_users_at_any_log_level_and_a_token_brings_its_groups() {
+    let jwks = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&jwks, TestIssuer::new(1).jwks()).unwrap();
+    let keys = format!("oauth_jwks={}", jwks.path().display());
+    let oauth = [
+        HTTP,
+        &keys,
+        "oauth_issuer=i",
+        "oauth_audience=[\"a\", \"b\"]",
+        "oauth_principal_prefix=sso:",
+        "oauth_groups_claim=groups",
+    ];
+    let secured = SecuredNode::start_with(&oauth);
+    for line in [
+        "config set log_level=error",
+        "topic create orders",
+        "acl add --principal Group:ops --consume orders",
+    ] {
+        secured.node.ok(&Vec::from_iter(line.split(' ')));
+    }
+    let (https, new) = (Https::of(&secured), TestIssuer::new(2));
+    std::fs::write(&jwks, new.jwks()).unwrap();
+    let token =
+        new.sign(r#"{"alg":"EdDSA"}"#, r#"{"iss":"i","aud":"b","sub":"admin","exp":9e9,"groups":["ops"]}"#);
+    let read = |topic| {
+        https
+            .get(
+                None,
+                &format!("/console/api/records?from=start&name={topic}"),
+                &format!("Authorization: Bearer {token}\r\n"),
+            )
+            .0
+    };
+    assert_ne!(read("orders"), 401, "a new key is not refused");
+    until("the group may read", || read("orders") == 200);
+    assert_eq!([read("payroll"), https.get(None, "/console/", &basic("admin", "wrong")).0], [403, 401]);
+    let log = secured.node.terminate().2;
+    for words in [
+        ["accepted login", "\"User:sso:admin\"", "HTTP Bearer"],
+        ["read records in the console", "\"User:sso:admin\"", "orders"],
+        ["denied an HTTP request", "\"User:sso:admin\"", "payroll"],
+        ["refused login", "user=\"admin\"", "HTTP Basic"],
+    ] {
+        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {log}");
+    }
+}

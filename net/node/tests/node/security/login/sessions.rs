@@ -162,3 +162,76 @@ fn a_token_of_a_new_key_waits_for_the_refresh_and_a_node_without_keys_lets_clien
         assert_eq!(login(3).await, Err(Code::Closed), "without a refresh, the key may be new");
     });
 }
+
+#[test]
+fn a_tokens_groups_allow_and_deny_until_a_reauthentication_changes_them() {
+    use flumen_kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+    use flumen_model::security::{Acl, Permission};
+    let login = || LoginConfig {
+        oauth: Some(Arc::new(TestIssuer::new(1).verifier().with_groups_claim("g"))),
+        ..LoginConfig::default()
+    };
+    run(21, Setup { login, ..with_default_deadline() }, |s| async move {
+        let partition = s.create_topic("t", 1).await[0];
+        s.create_topic("hidden", 1).await;
+        let all = |group, kind| Acl::allow(group, Operation::All, kind, "t");
+        let deny = Acl { permission: Permission::Deny, ..all("Group:left", ResourceType::Topic) };
+        s.create_acls(vec![
+            all("Group:ops", ResourceType::Topic),
+            all("Group:ops", ResourceType::Group),
+            deny,
+        ])
+        .await;
+        let member_of = |groups: &[&str]| {
+            let claims = format!(
+                r#"{{"iss":"{}","aud":"flumen","sub":"ann","exp":9e9,"g":{groups:?}}}"#,
+                TestIssuer::ISSUER
+            );
+            Credentials::bearer(TestIssuer::new(1).sign(r#"{"alg":"EdDSA"}"#, &claims))
+        };
+        let native = s.native_anonymous(1, 0).await;
+        for (groups, may_write) in
+            [(&["a", "ops"][..], true), (&["ops", "left"], false), (&["ops"], true), (&["admin"], false)]
+        {
+            native.login(&member_of(groups)).await.unwrap();
+            assert_eq!(native.produce(partition, &["record"]).await.is_ok(), may_write, "{groups:?}");
+        }
+        // The coordinator matches a pattern with the rights of the groups.
+        let kafka = s.kafka_anonymous(1).await;
+        kafka.login(&member_of(&["a", "ops"])).await.unwrap();
+        let join = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(name("t").0.into())
+            .with_member_id("m".into())
+            .with_rebalance_timeout_ms(10_000)
+            .with_subscribed_topic_regex(Some(".*".into()))
+            .with_topic_partitions(Some(Vec::new()));
+        let assigned = async || {
+            let response: ConsumerGroupHeartbeatResponse =
+                kafka.call(Api::ConsumerGroupHeartbeat, &join).await;
+            Some(response.assignment?.topic_partitions.len()).filter(|topics| *topics > 0)
+        };
+        assert_eq!(s.wait("an assignment", assigned).await, 1);
+    });
+}
+
+#[test]
+fn a_session_outlasts_the_pauses_of_its_quota_but_not_for_ever() {
+    use flumen_model::security::{QuotaEntity, QuotaKind, QuotaName};
+    run(22, with_lifetime(), |s| async move {
+        let partition = s.create_topic("t", 1).await[0];
+        s.set_quota(
+            QuotaEntity { user: Some(QuotaName::Default), client_id: None },
+            QuotaKind::Produce,
+            Some(100),
+        )
+        .await;
+        let (client, value) = (s.native(1, 0, ADMIN).await, "x".repeat(1_500));
+        client.produce(partition, &[&value]).await.unwrap();
+        client.login(&credentials_of(ADMIN)).await.unwrap();
+        let (began, mut served) = (s.backend.now(), 0);
+        while served < 100 && client.produce(partition, &[&value]).await.is_ok() {
+            served += 1;
+        }
+        assert!((600..630).contains(&s.backend.now().since(began).as_secs()), "{served}");
+    });
+}
