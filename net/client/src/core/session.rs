@@ -270,6 +270,11 @@ impl Session {
         connection.check_has(R::KIND).and_then(|()| connection.send(request)).ok()
     }
 
+    pub(crate) fn awaits_reauthentication(&self) -> bool {
+        let mut connections = self.links.range(..STANDBY).filter_map(|(_, link)| link.connection());
+        connections.any(|connection| connection.is_logging_in() && connection.has_served())
+    }
+
     pub(crate) fn has_unsent_bytes(&self) -> bool {
         self.links.values().filter_map(Link::connection).any(|connection| connection.unsent_bytes() > 0)
     }

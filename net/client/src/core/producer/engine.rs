@@ -179,7 +179,8 @@ impl ProducerEngine {
 
     /// A response that arrives at a closed socket resets it, which discards the records that the kernel has yet to send.
     fn may_close(&self) -> bool {
-        self.settings.acks != Acks::None || !self.session.awaits_bootstrap_node()
+        self.settings.acks != Acks::None
+            || !(self.session.awaits_bootstrap_node() || self.session.awaits_reauthentication())
     }
 
     /// Chooses the partition for a record, creates its send queue if needed, and returns its Raft group.

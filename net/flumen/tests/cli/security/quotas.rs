@@ -2,7 +2,7 @@
 
 use super::admin::words;
 use crate::common::security::SecuredNode;
-use crate::common::{Node, node};
+use crate::common::{Node, node, until};
 use flumen_client::blocking::Client;
 use flumen_client::{NewRecord, ProducerSettings, Security, Settings};
 use std::time::Duration;
@@ -52,4 +52,29 @@ fn a_throttled_bulk_load_outlasts_its_timeout_and_its_session() {
     node.ok(&words("topic create t"));
     node.ok(&words("quota set --client-id bulk --produce 10KB"));
     assert_eq!(failures(&node, Security::from_file(files.admin()).unwrap(), true), 0);
+}
+
+#[test]
+fn a_producer_without_acks_does_not_exit_during_a_delayed_reauthentication() {
+    let SecuredNode { node, files } = &SecuredNode::start_with(&["session_lifetime_ms=2s"]);
+    node.ok(&words("topic create t --partitions 2"));
+    node.ok(&words("quota set --user admin --produce 100KB"));
+    let client = Client::with_bootstrap_servers(node.addr.into(), Settings::default())
+        .with_security(Security::from_file(files.admin()).unwrap());
+    let settings =
+        ProducerSettings { acks: flumen_wire::Acks::None, idempotence: false, ..ProducerSettings::default() };
+    let mut producer = client.producer(settings).unwrap();
+    // The second half follows the re-authentication.
+    for pause in [0, 2] {
+        std::thread::sleep(Duration::from_secs(pause));
+        for _ in 0..500 {
+            let partition = Some(flumen_model::PartitionNumber(1));
+            producer
+                .send(&NewRecord { partition, value: Some(vec![7; 1000].into()), ..NewRecord::to("t") })
+                .unwrap();
+        }
+        producer.flush();
+    }
+    drop(producer);
+    until("all records have arrived", || node.json(&["topic", "list"])["topics"][0]["records"] == 1000);
 }
