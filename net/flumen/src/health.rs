@@ -54,10 +54,17 @@ impl Verdict {
     }
 }
 
-/// Runs a check through the node at a native address. Blocks until every node has responded or timed out.
-pub(crate) fn check(address: &str, check_kind: Check, connect: &Connect<'_>) -> Result<Verdict> {
+/// Runs a check through the node at a native address. Blocks until every node has responded or timed out. A public
+/// verdict is for a client without a login.
+pub(crate) fn check(
+    address: &str,
+    check_kind: Check,
+    connect: &Connect<'_>,
+    is_public: bool,
+) -> Result<Verdict> {
     let local = snapshot::poll(address, connect)?;
-    Cluster::gather(&local, connect).unwrap_or_else(|| standalone_node(local)).verdict(check_kind)
+    let cluster = Cluster::gather(&local, connect).unwrap_or_else(|| standalone_node(local));
+    if is_public { cluster.public_verdict(check_kind) } else { cluster.verdict(check_kind) }
 }
 
 /// A standalone node as a cluster of one.
@@ -99,6 +106,16 @@ impl Cluster {
             problems: problems.into_iter().map(|problem| problem.text).chain(blockers).collect(),
             warnings,
         })
+    }
+
+    /// The verdict without warnings and without the names of topics.
+    fn public_verdict(mut self, check_kind: Check) -> Result<Verdict> {
+        self.without_leader.clear();
+        self.nodes
+            .iter_mut()
+            .flat_map(|node| &mut node.shards)
+            .for_each(|shard| snapshot::hide_names(shard, &|_| false));
+        Ok(Verdict { warnings: Vec::new(), ..self.verdict(check_kind)? })
     }
 
     fn member(&self, named: Option<NodeId>) -> Result<u64> {

@@ -199,10 +199,8 @@ impl HttpState {
             }
             path @ ("/clusterz" | "/restartz") => {
                 let check_kind = if path == "/clusterz" { Check::Healthy } else { Check::Restart(None) };
-                let mut verdict = self.check(check_kind).await.unwrap_or_else(Verdict::failed);
-                if !verdict.warnings.is_empty() && !self.may_see_names(request, client).await {
-                    verdict.warnings.clear();
-                }
+                let is_public = !self.may_see_names(request, client).await;
+                let verdict = self.check(check_kind, is_public).await.unwrap_or_else(Verdict::failed);
                 probe_response(verdict.ok, &serde_json::json!(verdict))
             }
             path if matches!(path, "/" | "/console") || path.starts_with(console::PREFIX) => {
@@ -247,7 +245,7 @@ impl HttpState {
         access.authorize(self.security_tables(), client, request.headers().get(AUTHORIZATION)).await
     }
 
-    /// Whether a health check may include its warnings, which name topics. A simple probe is not logged as denied.
+    /// Whether a health check may name topics. A simple probe is not logged as denied.
     async fn may_see_names(&self, request: &Request<Incoming>, client: &Client) -> bool {
         let has_credentials = client.certificate.is_some() || request.headers().contains_key(AUTHORIZATION);
         self.security_mode() != Some(SecurityMode::Enforce)
@@ -255,13 +253,13 @@ impl HttpState {
     }
 
     /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
-    async fn check(&self, check_kind: Check) -> std::result::Result<Verdict, String> {
+    async fn check(&self, check_kind: Check, is_public: bool) -> std::result::Result<Verdict, String> {
         let probe = self.probe.get().ok_or("the node is starting")?.clone();
         let guard = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
             // Held until the check ends, even if its client has disconnected.
             let _guard = guard;
-            crate::health::check(&probe.address.to_string(), check_kind, &probe.connector())
+            crate::health::check(&probe.address.to_string(), check_kind, &probe.connector(), is_public)
                 .map_err(|error| error.message.to_string())
         });
         checked.await.map_err(|error| format!("failed to run the check: {error}"))?

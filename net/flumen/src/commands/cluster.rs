@@ -40,7 +40,7 @@ pub(crate) fn check(args: ClusterCheckArgs, servers: &Servers, output: OutputFor
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let kind = args.restart.map_or(Check::Healthy, Check::Restart);
-    let verdict = health::check(NodeClient::connect(servers)?.server(), kind, &connect)?;
+    let verdict = health::check(NodeClient::connect(servers)?.server(), kind, &connect, false)?;
     output.print(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
         let head = match (node, ok) {
             (None, true) => "the cluster is healthy".to_owned(),

@@ -34,6 +34,10 @@ pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     let topics = node_client.topics()?;
     let mut shards = of_shards(&mut node_client)?;
     shards.iter_mut().for_each(json_keys::add_to_shard_status);
+    if super::credentials::security().is_enabled() {
+        let is_visible = |name: &str| topics.binary_search_by_key(&name, |topic| &topic.name).is_ok();
+        shards.iter_mut().for_each(|shard| snapshot::hide_names(shard, &is_visible));
+    }
     let status = Status {
         server: node_client.server().to_owned(),
         cluster_id: node_client.hello().node.to_string(),

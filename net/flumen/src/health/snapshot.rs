@@ -127,6 +127,20 @@ pub(crate) fn strings(value: &Value) -> Vec<String> {
     items(value).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
+/// Removes the names of hidden topics and of their partitions from a status. The counts stay.
+pub(crate) fn hide_names(status: &mut Value, is_visible: &dyn Fn(&str) -> bool) {
+    for (key, value) in status.as_object_mut().into_iter().flatten() {
+        match (key.as_str(), value) {
+            ("topics" | "partitions" | "without_leader" | "topics_with_one_replica", Value::Array(names)) => {
+                names.retain(|name| {
+                    name.as_str().and_then(|name| name.split('/').next()).is_some_and(is_visible)
+                });
+            }
+            (_, value) => hide_names(value, is_visible),
+        }
+    }
+}
+
 /// The bytes that retention holds back on some shards, by reason.
 pub(crate) fn held_bytes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeMap<String, u64> {
     let mut held = BTreeMap::new();

@@ -23,6 +23,7 @@ pub(crate) fn names(first: &[String], total: u64) -> String {
     let shown = &first[..first.len().min(SHOWN_MAX)];
     match total.max(first.len() as u64) - shown.len() as u64 {
         0 => shown.join(", "),
+        more if shown.is_empty() => format!("{} not shown", count(more)),
         more => format!("{} and {} more", shown.join(", "), count(more)),
     }
 }

@@ -1,8 +1,8 @@
 //! Tests of the HTTP port of a node with security, and of certificate renewal, which its metrics show.
 
 use super::migration::Load;
-use crate::common::security::{SecuredNode, SecurityFiles};
-use crate::common::{numbers, send_signal, sorted, until};
+use crate::common::security::{SecuredCluster, SecuredNode, SecurityFiles};
+use crate::common::{numbers, output_text, send_signal, sorted, until};
 use base64::Engine;
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Security, Settings};
@@ -242,5 +242,30 @@ fn the_audit_log_names_the_consoles_users_at_any_log_level_and_a_token_brings_it
         ["refused login", "user=\"admin\"", "HTTP Basic"],
     ] {
         assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {log}");
+    }
+}
+
+#[test]
+fn a_public_health_check_and_the_status_name_no_hidden_topic() {
+    let SecuredCluster { cluster, files } = &mut SecuredCluster::start(&[HTTP]);
+    for line in [
+        "topic create secret-a --partitions 3",
+        "topic create secret-b --partitions 3 --replicas 1",
+        "user add monitor",
+        "acl add --user monitor --cluster --operation Describe",
+    ] {
+        cluster.node(1).ok(&Vec::from_iter(line.split(' ')));
+    }
+    cluster.take(3).kill();
+    let node = cluster.node(1);
+    let address = node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap();
+    until("the admin sees both topics in the problems", || {
+        let (_, verdict) =
+            Https { address, files }.get(None, "/clusterz", &basic("admin", &files.admin_password()));
+        verdict.contains("secret-a/") && verdict.contains("secret-b/")
+    });
+    let status = output_text(&node.run_as(Some(&files.client("monitor")), &["status", "--json"]));
+    for text in [get_plain(address, "/clusterz", "").1, status] {
+        assert!(text.contains("problems") && !text.contains("secret-"), "{text}");
     }
 }
