@@ -121,6 +121,8 @@ pub(super) struct Inner {
     pub(super) roll: Option<RollLimits>,
     /// The allocated size of the active segment's file; `None` until it is opened.
     pub(super) allocated: Option<u64>,
+    /// A crash or a failed flush may have left files of the segment that the next flush starts.
+    pub(super) may_have_next_files: bool,
     /// The files written since the last fsync.
     pub(super) dirty: Vec<(u64, FileKind)>,
     /// The directories with new entries since the last fsync.
@@ -191,6 +193,7 @@ impl<B: IoBackend> Segments<B> {
             recycles: false,
             roll: None,
             allocated: None,
+            may_have_next_files: false,
             dirty: Vec::new(),
             dirty_dirs: Vec::new(),
             dir_made: on_disk,

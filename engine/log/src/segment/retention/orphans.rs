@@ -27,6 +27,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let files = &self.spec.open_files;
         let entries = list(backend, files, &self.spec.dir).await?;
+        self.inner_mut().may_have_next_files |= !entries.is_empty();
         let orphans = self.orphans_among(&entries);
         if orphans.is_empty() {
             return Ok(());

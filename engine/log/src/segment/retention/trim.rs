@@ -85,8 +85,9 @@ impl Inner {
             self.sealed.drain(..gone);
         }
         if log_start >= self.end_offset && log_start > self.trimmed_below {
-            to_delete.extend(self.active.take().map(|active| active.base_offset));
-            self.allocated = None;
+            to_delete
+                .extend(self.unsealed_from().filter(|_| self.active.is_some() || self.may_have_next_files));
+            (self.active, self.allocated, self.may_have_next_files) = (None, None, false);
             // The end offset stays, since recovery may still replay batches below the log start offset.
             self.trimmed_below = log_start;
             self.cache.clear(self.end_offset);

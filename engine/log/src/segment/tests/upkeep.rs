@@ -238,6 +238,19 @@ fn orphans_that_outlast_a_backfill_are_deleted_after_it() {
 }
 
 #[test]
+fn a_trim_deletes_the_leftover_file_of_records_that_are_not_flushed_again_yet() {
+    let world = MemWorld::new();
+    run(&world, 1, move |backend| async move {
+        let (crashed, recovered) = (empty(), empty());
+        [&crashed, &recovered].into_iter().for_each(|segments| segments.push(batch(1, 0, 1, 9_000, 0)));
+        crashed.flush(&backend, true, roll(100_000)).await.expect("space");
+        recovered.remove_orphans(&backend).await.expect("deletes");
+        recovered.trim(&backend, Offset(1)).await.expect("deletes");
+    });
+    assert!(world.files().is_empty());
+}
+
+#[test]
 fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
     for stop_at in 1..40 {
         let world = MemWorld::new();

@@ -164,6 +164,7 @@ impl<B: IoBackend> Segments<B> {
             return Ok(None);
         }
         let base_offset = next.base_offset;
+        self.inner_mut().may_have_next_files = true;
         let file = match self.writer(backend, base_offset, position).await? {
             OpenOutcome::Open(file) => file,
             OpenOutcome::Broken(what) => {
