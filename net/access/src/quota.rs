@@ -74,10 +74,13 @@ impl QuotaBuckets {
 /// The quotas of one connection. Without security, its user is the anonymous one.
 pub(crate) struct ClientQuotas {
     buckets: Arc<QuotaBuckets>,
-    client_id: RefCell<String>,
-    /// By [`QuotaKind`], with the version of the tables and the login for which they were looked up.
-    cached: Cell<Option<(u64, [Option<Quota>; 2])>>,
+    client_id: RefCell<Box<str>>,
+    /// Boxed to keep connections small while the cluster has no quota.
+    cached: Cell<Option<Box<CachedQuotas>>>,
 }
+
+/// By [`QuotaKind`], with the version of the tables and the login for which they were looked up.
+type CachedQuotas = (u64, [Option<Quota>; 2]);
 
 impl ClientQuotas {
     pub(crate) fn new(buckets: Arc<QuotaBuckets>) -> ClientQuotas {
@@ -85,7 +88,7 @@ impl ClientQuotas {
     }
 
     pub(crate) fn set_client_id(&self, client_id: &str) {
-        client_id.clone_into(&mut self.client_id.borrow_mut());
+        self.client_id.replace(client_id.into());
         self.cached.set(None);
     }
 
@@ -115,12 +118,21 @@ impl<B: IoBackend> Access<B> {
             return None;
         }
         let version = tables.version() + session.as_ref().map_or(0, |session| session.logins);
-        let cached = self.quotas.cached.get().filter(|(cached, _)| *cached == version).unwrap_or_else(|| {
+        let cached = self.quotas.cached.take().filter(|cached| cached.0 == version).unwrap_or_else(|| {
             let user = name_of(session.as_ref().map_or(ANONYMOUS, |session| session.principal()));
-            (version, [QuotaKind::Produce, QuotaKind::Fetch].map(|kind| self.quotas.find(tables, user, kind)))
+            Box::new((
+                version,
+                [QuotaKind::Produce, QuotaKind::Fetch].map(|kind| self.quotas.find(tables, user, kind)),
+            ))
         });
+        let quota = cached.1[usize::from(kind.number())];
         self.quotas.cached.set(Some(cached));
-        cached.1[usize::from(kind.number())]
+        quota
+    }
+
+    /// The client id.
+    pub fn client_id(&self) -> String {
+        self.quotas.client_id.borrow().to_string()
     }
 
     /// Counts bytes against the client's quota, and returns its throttle time.

@@ -33,8 +33,6 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) version: u16,
     /// The feature bits that both sides support.
     pub(crate) features: u64,
-    /// The client id from the Hello.
-    pub(crate) client_id: String,
     pub(crate) traffic: ClientTraffic,
     pub(crate) subscriptions: RefCell<Subscriptions<B>>,
     /// The leaders that the client knows, once it has sent a Routes request.
@@ -68,7 +66,6 @@ impl<B: IoBackend> Connection<B> {
         router: Rc<Router<B>>,
         access: Access<B>,
         (version, features): (u16, u64),
-        client_id: String,
     ) -> Connection<B> {
         Connection {
             transport,
@@ -79,7 +76,6 @@ impl<B: IoBackend> Connection<B> {
             access,
             version,
             features,
-            client_id,
             subscriptions: RefCell::default(),
             followed: RefCell::default(),
             acquired_from: RefCell::default(),
@@ -236,7 +232,7 @@ impl<B: IoBackend> Watcher for Connection<B> {
 impl<B: IoBackend> Client for Connection<B> {
     fn activity(&self) -> Option<ClientActivity> {
         let identity = ClientIdentity {
-            client_id: self.client_id.clone(),
+            client_id: self.access.client_id(),
             principal: self.access.principal(),
             protocol: "native".to_owned(),
             software: crate::protocol::SOFTWARE.to_owned(),

@@ -34,7 +34,7 @@ impl<B: IoBackend> Connection<B> {
                 }
             }
             self.shard.warn_of_future_timestamp(raft_group, batch, || {
-                (self.client_id.clone(), self.transport.peer_addr())
+                (self.access.client_id(), self.transport.peer_addr())
             });
             if needs_validation(batch) {
                 // Boxed to keep its state out of every idle connection's task.

@@ -80,8 +80,7 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
         let features = hello.features & flumen_wire::node::FEATURES;
         let (shard, router) = (self.shard.clone(), self.router.clone());
         let access = Access::new(shard.clone(), session, self.quota_buckets.clone(), &hello.client_id);
-        let connection =
-            Connection::new(transport, shard, router, access, (version, features), hello.client_id);
+        let connection = Connection::new(transport, shard, router, access, (version, features));
         let reply = HelloReply {
             version,
             features,

@@ -64,7 +64,13 @@ impl<B: IoBackend> Connection<B> {
         self.shard.require_controller()?;
         self.router.call_controller(request).await?;
         let principal = self.access.is_enabled().then(|| self.access.principal());
-        log_topic_change(topic, change, principal.as_deref(), &self.client_id, self.transport.peer_addr());
+        log_topic_change(
+            topic,
+            change,
+            principal.as_deref(),
+            &self.access.client_id(),
+            self.transport.peer_addr(),
+        );
         self.router.catch_up(&self.shard).await;
         Ok(MetadataVersion { metadata_version: self.shard.view().version() })
     }
