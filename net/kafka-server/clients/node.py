@@ -18,7 +18,7 @@ FLUMEN = os.environ["FLUMEN"]
 HOST = "127.0.0.2"
 SERVES_WITHIN_SECONDS = 120
 # Small enough to be written in a moment. And groups shall not wait for seconds whether more members come.
-SETTINGS = ["journal_bytes=64MiB", "limits.group_first_delay_ms=300ms"]
+SETTINGS = ["journal_bytes=64MiB", "limits.disk_reserve_bytes=16MiB", "limits.group_first_delay_ms=300ms"]
 
 
 class Node:

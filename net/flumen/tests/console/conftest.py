@@ -34,6 +34,7 @@ class Cluster:
             flags = f"--native {HOST}:964{n} --kafka {HOST}:909{n} --peer {HOST}:930{n} --http {HOST}:965{n} --shards 2"
             flags += f" --initial-cluster {members} --log-level error --set journal_bytes=64MiB --set spin_us=0"
             flags += " --set limits.disk_reserve_bytes=16MiB"
+            flags += " --set limits.disk_reserve_bytes=16MiB"
             flags += " --set console_history=true" * (n == 2)
             self.nodes[n] = self.spawn(FLUMEN, "start", "--data", f"{data}/{n}", *flags.split(), stdout=subprocess.PIPE)
         assert all(node.stdout.readline().startswith(b"ready") for node in self.nodes.values())

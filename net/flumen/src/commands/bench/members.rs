@@ -41,6 +41,8 @@ impl Members for Processes {
         command.arg("--set").arg(format!("journal_bytes={}MiB", self.journal_mib));
         // The nodes share the machine with the load generator, so they must not spin.
         command.args(["--set", "spin_us=0"]);
+        // They also share its disk, on which each would reserve 1 GiB.
+        command.arg("--set").arg(format!("limits.disk_reserve_bytes={}", Limits::small().disk_reserve_bytes));
         // The catch-up benchmark must be able to exceed the cache.
         command.arg("--set").arg(format!("cache_bytes={}", Limits::production().cache_bytes));
         // The released flag names, because `bench cluster --previous` passes these arguments to an older binary.
