@@ -231,7 +231,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     fn now(&self) -> Now {
-        Now { mono: self.shard().backend.now(), wall: self.shard().timestamp() }
+        Now { mono: self.shard().backend.now(), wall: self.shard().time().timestamp() }
     }
 
     fn bounds(&self) -> Bounds {

@@ -11,6 +11,7 @@ pub mod compaction;
 pub mod controller;
 pub mod group_coordinator;
 pub mod health;
+pub mod jobs;
 mod leadership;
 pub mod metrics;
 pub mod oneshot;
@@ -38,7 +39,8 @@ pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
 pub use partition_name::PartitionName;
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
+pub use retention::{HoldReason, RetentionStatus};
 pub use shard::{
-    AcquireLimits, AcquireResult, DeadLetterRange, HoldReason, Inspected, ReplicaLag, RetentionStatus, Shard,
-    ShardConfig, ShardStatus, StableRead, batch_bytes_max, inspect,
+    AcquireLimits, AcquireResult, DeadLetterRange, Inspected, ReplicaLag, Shard, ShardConfig, ShardStatus,
+    StableRead, batch_bytes_max, inspect,
 };

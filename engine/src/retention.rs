@@ -1,12 +1,15 @@
-//! The rules that limit deletion by retention. A node's own configuration and clock are not enough to delete
-//! records: both may be wrong, and a deletion reaches every replica. Pure; the node gathers the inputs, and
-//! each shard applies the resulting [`RetentionPolicy`].
+//! Deletion by retention. A node's own configuration and clock are not enough to delete records: both may be wrong, and
+//! a deletion reaches every replica. The [`RetentionCoordinator`] derives a [`RetentionPolicy`] from those of all nodes,
+//! and each shard's [`RetentionEnforcer`] applies it.
 
 mod announcements;
 mod append_times;
 mod clocks;
 mod coordinator;
+mod enforcer;
+mod future_timestamps;
 mod policy;
+mod shard_time;
 #[cfg(test)]
 mod tests;
 
@@ -14,4 +17,6 @@ pub use announcements::{Announcement, Mismatch};
 pub(crate) use append_times::AppendTimes;
 pub use clocks::ClusterTime;
 pub use coordinator::{DefaultsRequest, DefaultsResponse, RetentionCoordinator};
+pub use enforcer::{HoldReason, RetentionEnforcer, RetentionStatus};
 pub use policy::{Hold, Retention, RetentionPolicy};
+pub use shard_time::ShardTime;

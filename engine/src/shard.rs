@@ -15,9 +15,9 @@ mod compaction;
 mod compressed;
 mod disk_health;
 mod epoch;
-mod event_summary;
+pub(crate) mod event_summary;
 mod features;
-mod future_timestamps;
+mod handle;
 mod housekeeping;
 mod large_batches;
 mod leader_events;
@@ -32,7 +32,6 @@ mod read;
 mod replace;
 mod replica_report;
 mod replicate;
-mod retention;
 mod retire;
 mod roles;
 mod scrub;
@@ -53,10 +52,9 @@ pub use committed_records::CommittedRecords;
 use compaction::Compaction;
 use disk_health::DiskHealth;
 use event_summary::EventSummaries;
+pub(crate) use handle::ShardHandle;
 use liveness::PeerLiveness;
 use membership::Reconfiguration;
-use retention::RetentionState;
-pub use retention::{HoldReason, RetentionStatus};
 use roles::Roles;
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
@@ -67,11 +65,13 @@ pub use transactions::StableRead;
 use crate::PartitionName;
 use crate::ack::{Ack, Acks};
 use crate::controller::MetadataUpdate;
+use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{MetadataView, Topic};
 use crate::metrics::ConnectionMetrics;
 use crate::partition::{Partition, move_log_start_command};
 use crate::raft_replica::{Peers, is_sole_replica};
+use crate::retention::ShardTime;
 use crate::table::{RaftGroupTable, sorted_keys};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
@@ -162,7 +162,8 @@ pub struct Shard<B: IoBackend> {
     /// Partitions whose share groups need background work.
     share_maintenance: ShareMaintenance,
     disk_health: DiskHealth,
-    retention: RetentionState,
+    time: Rc<ShardTime<B>>,
+    jobs: Jobs<B>,
     compaction: Compaction<B>,
     /// The largest batch that this directory's journal accepts.
     batch_bytes_max: usize,
@@ -192,6 +193,16 @@ impl<B: IoBackend> Shard<B> {
     /// The shard's log, for metrics.
     pub fn log(&self) -> &ShardLog<B> {
         &self.log
+    }
+
+    /// Its background jobs.
+    pub fn jobs(&self) -> &Jobs<B> {
+        &self.jobs
+    }
+
+    /// The time for timestamps and expiry.
+    pub fn time(&self) -> &ShardTime<B> {
+        &self.time
     }
 
     /// The metrics of its connections.
@@ -349,7 +360,7 @@ impl<B: IoBackend> Shard<B> {
         }
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
-        let now = self.timestamp();
+        let now = self.time.timestamp();
         let full = self.prepare_append(&partition).then(|| self.log.data_dir());
         let traffic = Traffic::produced(&batch);
         if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {

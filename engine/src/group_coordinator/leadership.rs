@@ -145,7 +145,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
     /// Deletes groups that have been unused for the offsets retention, and a group's offsets in topics that
     /// it no longer subscribes to.
     async fn expire_groups(&self, uptime: Duration) {
-        let Some((now, retention_ms)) = self.shard().offsets_expiry() else { return };
+        let Some((now, retention_ms)) = self.shard().time().offsets_expiry() else { return };
         // Groups could not be used while the node was down or stored in a backup.
         let unused_ms = if uptime < Duration::from_millis(retention_ms / GRACE_DIVISOR) {
             u64::MAX

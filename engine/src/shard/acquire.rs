@@ -108,7 +108,7 @@ impl<B: IoBackend> Shard<B> {
             Start::Earliest => partition.log_start(),
             Start::Latest => end,
             Start::Ago(ms) => {
-                let time = self.corrected_time().0.saturating_sub_unsigned(ms).max(0);
+                let time = self.time.corrected_time().0.saturating_sub_unsigned(ms).max(0);
                 Box::pin(self.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
             }
         };

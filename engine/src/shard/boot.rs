@@ -7,19 +7,20 @@ use super::compaction::Compaction;
 use super::disk_health::DiskHealth;
 use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
-use super::retention::RetentionState;
 use super::roles::Roles;
 use super::share_maintenance::ShareMaintenance;
 use super::snapshot::CatchUpState;
-use super::{Shard, UNFLUSHED_BYTES_MAX};
+use super::{Shard, ShardHandle, UNFLUSHED_BYTES_MAX};
 use crate::compaction::CompactionOrder;
 use crate::controller::Controller;
 use crate::group_coordinator::GroupCoordinator;
+use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
 use crate::partition::{Partition, PartitionCommand, PartitionState};
+use crate::retention::ShardTime;
 use crate::state_machine::ReplicatedStateMachine;
 use crate::state_machine::StateMachine;
 use crate::table::RaftGroupTable;
@@ -33,7 +34,7 @@ use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
@@ -169,6 +170,17 @@ impl<B: IoBackend> Shard<B> {
             // member's directory anyway.
             recovered.log.journal().allow_large_appends();
         }
+        let handle = Rc::new(ShardHandle {
+            owner: OnceCell::new(),
+            backend: backend.clone(),
+            node: config.node,
+            id,
+            limits: limits.clone(),
+            topic_defaults: config.topic_defaults.clone(),
+            log: recovered.log.clone(),
+            events: Rc::new(EventSummaries::new(id)),
+            time: Rc::new(ShardTime::new(backend.clone(), &limits)),
+        });
         let shard = Shard {
             settings: super::settings::LiveSettings::new(&limits),
             activity: super::activity::ActivityState::new(backend.now(), backend.wall_ms()),
@@ -207,14 +219,16 @@ impl<B: IoBackend> Shard<B> {
             closing: Cell::new(false),
             ended: Cell::new(false),
             metrics: ConnectionMetrics::default(),
-            events: Rc::new(EventSummaries::new(id)),
+            events: handle.events.clone(),
             share_maintenance: ShareMaintenance::default(),
-            retention: RetentionState::default(),
+            time: handle.time.clone(),
+            jobs: Jobs::new(&handle),
             compaction: Compaction::default(),
             disk_health: DiskHealth::default(),
             batch_bytes_max,
         };
         let shard = shard.adopt_all(recovered.raft_groups, machines, own, &config.members)?;
+        handle.owner.get_or_init(|| Rc::downgrade(&shard));
         shard.resume();
         Ok((shard, recovered.report))
     }

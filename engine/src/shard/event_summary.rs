@@ -17,14 +17,14 @@ const EXAMPLES_MAX: usize = 3;
 
 /// The level of a summary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Severity {
+pub(crate) enum Severity {
     Info,
     Warn,
     Error,
 }
 
 impl Severity {
-    pub(super) const fn level(self) -> Level {
+    pub(crate) const fn level(self) -> Level {
         match self {
             Severity::Info => Level::INFO,
             Severity::Warn => Level::WARN,
@@ -35,20 +35,20 @@ impl Severity {
 
 /// A kind of event. Events that are equal share a summary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Event {
-    pub(super) message: &'static str,
-    pub(super) cause: Option<&'static str>,
-    pub(super) severity: Severity,
+pub(crate) struct Event {
+    pub(crate) message: &'static str,
+    pub(crate) cause: Option<&'static str>,
+    pub(crate) severity: Severity,
 }
 
 /// The events of one kind since the last flush.
-pub(super) struct Summary {
-    pub(super) shard: ShardId,
-    pub(super) event: Event,
-    pub(super) count: u64,
-    pub(super) examples: Vec<PartitionName>,
+pub(crate) struct Summary {
+    pub(crate) shard: ShardId,
+    pub(crate) event: Event,
+    pub(crate) count: u64,
+    pub(crate) examples: Vec<PartitionName>,
     /// The error of the first example.
-    pub(super) error: Option<Error>,
+    pub(crate) error: Option<Error>,
     log: Box<dyn Fn(&Summary)>,
 }
 
@@ -77,10 +77,10 @@ macro_rules! log_summary {
         )
     }};
 }
-pub(super) use log_summary;
+pub(crate) use log_summary;
 
 /// The events of one shard that have not been summarized yet.
-pub(super) struct EventSummaries {
+pub(crate) struct EventSummaries {
     shard: ShardId,
     pending: RefCell<BTreeMap<Event, Summary>>,
     /// The first tick that found pending events.
@@ -88,12 +88,12 @@ pub(super) struct EventSummaries {
 }
 
 impl EventSummaries {
-    pub(super) fn new(shard: ShardId) -> EventSummaries {
+    pub(crate) fn new(shard: ShardId) -> EventSummaries {
         EventSummaries { shard, pending: RefCell::default(), pending_since: Cell::new(None) }
     }
 
     /// Counts one partition's event, for a summary with this module's log target.
-    pub(super) fn record(&self, event: Event, partition: &PartitionName, error: Option<&Error>) {
+    pub(crate) fn record(&self, event: Event, partition: &PartitionName, error: Option<&Error>) {
         self.record_with(event, partition, error, |summary| match summary.event.severity {
             Severity::Info => log_summary!(Info, summary),
             Severity::Warn => log_summary!(Warn, summary),
@@ -102,7 +102,7 @@ impl EventSummaries {
     }
 
     /// Counts one partition's event, for a summary that the latest event's `log` writes.
-    pub(super) fn record_with(
+    pub(crate) fn record_with(
         &self,
         event: Event,
         partition: &PartitionName,
@@ -126,7 +126,7 @@ impl EventSummaries {
     }
 
     /// Writes the summaries once the oldest event has waited for the interval.
-    pub(super) fn tick(&self, now_ticks: u64) {
+    pub(crate) fn tick(&self, now_ticks: u64) {
         if self.pending.borrow().is_empty() {
             return;
         }
@@ -138,7 +138,7 @@ impl EventSummaries {
     }
 
     /// Writes the summaries now.
-    pub(super) fn flush(&self) {
+    pub(crate) fn flush(&self) {
         self.pending_since.set(None);
         for summary in self.pending.take().values() {
             (summary.log)(summary);
@@ -167,4 +167,4 @@ macro_rules! summarize {
         summarize!(@record $summaries, $severity, $name, $message, None, [$($key)*], $($key = $key,)*)
     }};
 }
-pub(super) use summarize;
+pub(crate) use summarize;

@@ -39,8 +39,7 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move { shard.watch_space().await }));
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.watch_core().await }));
-        let shard = self.clone();
-        drop(self.backend.spawn(async move { shard.run_retention().await }));
+        self.jobs.retention.start();
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_clock().await }));
         let shard = self.clone();

@@ -59,7 +59,7 @@ impl<B: IoBackend> Shard<B> {
     /// The time for delays and retries. A retry time from a clock that is ahead would be stored, and the next
     /// leader would hold the job back until it expires.
     pub(super) fn delivery_time(&self) -> Now {
-        Now { mono: self.backend.now(), wall: self.corrected_time() }
+        Now { mono: self.backend.now(), wall: self.time.corrected_time() }
     }
 
     pub(super) async fn await_commit(

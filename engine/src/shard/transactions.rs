@@ -36,7 +36,7 @@ impl<B: IoBackend> Shard<B> {
         decision: Decision,
         partitions: &[RaftGroupId],
     ) -> Vec<Result<()>> {
-        let (now, mut commits) = (self.timestamp(), Vec::with_capacity(partitions.len()));
+        let (now, mut commits) = (self.time.timestamp(), Vec::with_capacity(partitions.len()));
         for some in partitions.chunks(MARKERS_PER_FLUSH) {
             self.wait_to_acknowledge().await;
             commits.extend(some.iter().map(|raft_group| {

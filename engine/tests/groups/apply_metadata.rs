@@ -126,12 +126,12 @@ fn a_partition_unknown_to_the_metadata_is_kept_and_a_deleted_one_is_removed() {
         shard.apply_metadata(view).await.unwrap();
         shard.clean_up().await;
         let defaults = Retention::of(&TopicSettings::default());
-        shard.set_retention_policy(RetentionPolicy {
+        shard.time().set_retention_policy(RetentionPolicy {
             defaults,
             time: ClusterTime::Local,
             ..Default::default()
         });
-        shard.retain_once().await;
+        shard.jobs().retention.retain_once().await;
         shard.apply_metadata(older.0.view()).await.unwrap();
         backend.sleep(Duration::from_secs(1)).await;
         let still = shard.partition(raft_group).unwrap();

@@ -70,7 +70,7 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
         };
         let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
         let offsets_retention_ms = shard.limits().group_retention_ms;
-        shard.set_retention_policy(RetentionPolicy {
+        shard.time().set_retention_policy(RetentionPolicy {
             offsets_retention_ms,
             time: ClusterTime::Local,
             ..Default::default()

@@ -21,7 +21,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
     status["node_id"] = shard.node().0.into();
     status["partitions_damaged"] =
         shard.partitions().iter().filter(|one| one.corruption().is_some()).count().into();
-    let retention = shard.retention_status();
+    let retention = shard.jobs().retention.status();
     status["retention_held_bytes"] =
         Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));
     status["partitions_with_future_timestamps"] = retention.future_timestamp_partitions.into();

@@ -33,7 +33,7 @@ impl<B: IoBackend> Connection<B> {
                     return Ok(());
                 }
             }
-            self.shard.warn_of_future_timestamp(raft_group, batch, || {
+            self.shard.jobs().retention.warn_of_future_timestamp(raft_group, batch, || {
                 (self.access.client_id(), self.transport.peer_addr())
             });
             if needs_validation(batch) {

@@ -105,7 +105,7 @@ impl<B: IoBackend> CoreShards<B> {
             CoreMessage::Retention(policy) => {
                 self.shards
                     .values()
-                    .for_each(|running| running.shard.set_retention_policy((*policy).clone()));
+                    .for_each(|running| running.shard.time().set_retention_policy((*policy).clone()));
             }
             CoreMessage::Serve(shard, handoff) => drop(self.shards[&shard].incoming.try_push(handoff)),
             CoreMessage::ServeKafka(arrival) => {

@@ -166,7 +166,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
         journal: journal.stats(),
         journal_files_live: journal.live_files(),
         journal_files_free: journal.free_files(),
-        retention: shard.retention_status(),
+        retention: shard.jobs().retention.status(),
         compaction: shard.compaction_metrics(),
         stalls: shard.stall_counts(),
         log: log.stats(),

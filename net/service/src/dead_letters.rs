@@ -127,7 +127,7 @@ impl<B: IoBackend> ShardService<B> {
         batch: &BatchView<'_>,
         record: &Record<'_>,
     ) -> Result<()> {
-        let time = timestamp_for(&topic.settings, record.timestamp, self.shard.timestamp());
+        let time = timestamp_for(&topic.settings, record.timestamp, self.shard.time().timestamp());
         let bytes_max = topic.settings.batch_bytes_max(self.shard.limits());
         let plain = BatchBuilder::new(bytes_max.min(ORDINARY_BATCH_BYTES_MAX), Compression::None)?;
         let dead_letter = match dead_letter(dead, record, time, plain) {

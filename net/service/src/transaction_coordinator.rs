@@ -111,7 +111,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         }
         let (term, bounds) = (self.groups().check_active()?, self.groups().transaction_bounds());
         let finished = self.state_of(id).map(|state| self.writes.finished(&state)).unwrap_or_default();
-        let time = self.shard.corrected_time();
+        let time = self.shard.time().corrected_time();
         let change = |commit| TransactionChange {
             id: id.into(),
             term,

@@ -191,7 +191,7 @@ impl<B: IoBackend> Shard<B> {
             Plan::Idle => None,
             Plan::OpenTransaction => Some(CompactionHoldReason::Transaction),
             Plan::TooYoung => Some(CompactionHoldReason::MinLag),
-            Plan::Order(_) if self.expiry_time().is_none() => Some(CompactionHoldReason::Clock),
+            Plan::Order(_) if self.time.expiry_time().is_none() => Some(CompactionHoldReason::Clock),
             Plan::Order(_) if self.is_backup_reading(partition.raft_group()) => {
                 Some(CompactionHoldReason::Backup)
             }
@@ -218,11 +218,11 @@ impl<B: IoBackend> Shard<B> {
             settings: settings.compaction()?,
             segment_bytes: settings.segment_bytes(&self.limits),
             segment_ms: settings.segment_ms(),
-            grace_ms: self.retention_grace_ms(),
+            grace_ms: self.time.retention_grace_ms(),
             layout,
             orders,
             mono: self.backend.now(),
-            now: self.expiry_time().unwrap_or_else(|| UnixMillis(self.backend.wall_ms())),
+            now: self.time.expiry_time().unwrap_or_else(|| UnixMillis(self.backend.wall_ms())),
             first_dirty_timestamp: state
                 .first_dirty
                 .filter(|(offset, _)| *offset == from)

@@ -156,7 +156,7 @@ impl<B: IoBackend> Shard<B> {
             );
         }
         state.bad_batch = bad_batch.or(earlier.filter(|_| is_held));
-        state.last_pass = Some(PassSummary { finished: self.timestamp(), ..totals });
+        state.last_pass = Some(PassSummary { finished: self.time.timestamp(), ..totals });
         self.compaction.metrics.borrow_mut().passes += 1;
         summarize!(
             self.events,

@@ -141,7 +141,7 @@ impl<B: IoBackend> Connection<B> {
                     }
                     Ok((shard, raft_group)) => {
                         let client = || (self.client_id.borrow().clone(), self.transport.peer_addr());
-                        self.shard().warn_of_future_timestamp(raft_group, records, client);
+                        self.shard().jobs().retention.warn_of_future_timestamp(raft_group, records, client);
                         routes.push(Route { shard, raft_group, topic: at, partition: parts.len() });
                         ProducePartitionResult { number, ..refusal(codes::NONE, String::new()) }
                     }

@@ -63,7 +63,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
             producer: state.producer,
             timeout_ms: state.timeout_ms,
             started: oldest.map(|oldest| oldest.started),
-            age_ms: oldest.map_or(0, |oldest| oldest.age_ms(self.shard.corrected_time())),
+            age_ms: oldest.map_or(0, |oldest| oldest.age_ms(self.shard.time().corrected_time())),
         }
     }
 

@@ -73,7 +73,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
                 |age_ms| now.plus(Duration::from_millis(u64::from(state.timeout_ms).saturating_sub(age_ms)));
             let mut deadline = earlier.get(&transaction.number).copied().unwrap_or((after(0), false));
             if let (latest, false) = deadline
-                && let Some(time) = self.shard.expiry_time()
+                && let Some(time) = self.shard.time().expiry_time()
             {
                 deadline = (latest.min(after(transaction.age_ms(time))), true);
             }
@@ -92,7 +92,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
     }
 
     async fn expire_ids(self: Rc<Self>) {
-        let Some(now) = self.shard.expiry_time() else { return };
+        let Some(now) = self.shard.time().expiry_time() else { return };
         let (all, retention_ms) =
             (self.with_state(Transactions::clone), self.shard.limits().transactional_id_retention_ms);
         let mut ids = all.after("").peekable();

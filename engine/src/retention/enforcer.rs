@@ -1,11 +1,11 @@
 //! A shard's retention pass: it moves the log start of each partition that it leads, as far as the node's
 //! [`RetentionPolicy`] allows, and reports what the policy holds back.
 
-use super::Shard;
-use super::event_summary::summarize;
 use crate::metadata::Topic;
 use crate::partition::{Partition, move_log_start_command};
-use crate::retention::{AppendTimes, ClusterTime, Retention, RetentionPolicy};
+use crate::retention::{AppendTimes, Retention, RetentionPolicy};
+use crate::shard::ShardHandle;
+use crate::shard::event_summary::summarize;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
@@ -55,19 +55,6 @@ pub struct RetentionStatus {
     pub future_timestamp_partitions: usize,
 }
 
-/// A shard's state between retention passes.
-#[derive(Default)]
-pub(super) struct RetentionState {
-    policy: RefCell<Rc<RetentionPolicy>>,
-    replicas: RefCell<BTreeMap<(RaftGroupId, ReplicaId), ReplicaState>>,
-    status: RefCell<RetentionStatus>,
-    /// Topics whose held records were logged, while their hold lasts.
-    warned: RefCell<BTreeSet<TopicId>>,
-    /// The last result of [`Shard::timestamp`].
-    pub(super) last_timestamp: Cell<UnixMillis>,
-    pub(super) future_timestamp_warned_at: Cell<Option<Mono>>,
-}
-
 #[derive(Default)]
 struct ReplicaState {
     appends: AppendTimes,
@@ -85,88 +72,69 @@ struct Pass {
     lowered: BTreeMap<TopicId, (u64, Retention)>,
 }
 
-impl<B: IoBackend> Shard<B> {
-    /// Replaces the policy. Until the first call, only a topic's own `retention.bytes` deletes records.
-    pub fn set_retention_policy(&self, policy: RetentionPolicy) {
-        *self.retention.policy.borrow_mut() = Rc::new(policy);
+/// Deletes expired records.
+pub struct RetentionEnforcer<B: IoBackend> {
+    pub(super) shard: Rc<ShardHandle<B>>,
+    replicas: RefCell<BTreeMap<(RaftGroupId, ReplicaId), ReplicaState>>,
+    status: RefCell<RetentionStatus>,
+    /// Topics whose held records were logged, while their hold lasts.
+    warned: RefCell<BTreeSet<TopicId>>,
+    pub(super) future_timestamp_warned_at: Cell<Option<Mono>>,
+}
+
+impl<B: IoBackend> RetentionEnforcer<B> {
+    pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Self {
+        RetentionEnforcer {
+            shard: shard.clone(),
+            replicas: RefCell::default(),
+            status: RefCell::default(),
+            warned: RefCell::default(),
+            future_timestamp_warned_at: Cell::default(),
+        }
     }
 
     /// The result of the last retention pass.
-    pub fn retention_status(&self) -> RetentionStatus {
-        self.retention.status.borrow().clone()
+    pub fn status(&self) -> RetentionStatus {
+        self.status.borrow().clone()
     }
 
-    /// The time to store with records and committed offsets; see [`ClusterTime::for_timestamps`].
-    pub fn timestamp(&self) -> UnixMillis {
-        let local = UnixMillis(self.backend.wall_ms());
-        let timestamp = match self.retention.policy.borrow().time {
-            time @ ClusterTime::Majority(_) => time.for_timestamps(self.backend.now(), local),
-            ClusterTime::Local | ClusterTime::Unknown => local,
-        };
-        self.retention.last_timestamp.set(timestamp);
-        timestamp
-    }
-
-    /// The local clock, or the majority's if the local one is far from it in either direction.
-    pub fn corrected_time(&self) -> UnixMillis {
-        let local = UnixMillis(self.backend.wall_ms());
-        let majority = self.retention.policy.borrow().time.for_expiry(self.backend.now(), local);
-        majority
-            .filter(|time| time.0.saturating_sub(local.0).saturating_abs() > CLOCK_SKEW_MS_MAX)
-            .unwrap_or(local)
-    }
-
-    /// The time by which committed offsets expire, and their retention; `None` if none may expire now.
-    pub(crate) fn offsets_expiry(&self) -> Option<(UnixMillis, u64)> {
-        Some((self.expiry_time()?, self.retention.policy.borrow().offsets_retention_ms))
-    }
-
-    /// The time by which records expire; `None` while the clocks of a majority are unknown.
-    pub fn expiry_time(&self) -> Option<UnixMillis> {
-        self.retention.policy.borrow().time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))
-    }
-
-    /// The longest `limits.retention_grace_ms` of all nodes.
-    pub(super) fn retention_grace_ms(&self) -> u64 {
-        self.retention.policy.borrow().grace_ms.max(self.limits.retention_grace_ms)
-    }
-
-    pub(super) async fn run_retention(&self) {
-        while !self.closing.get() {
-            self.backend.sleep(PASS_EVERY).await;
-            self.retain_once().await;
-        }
+    pub(crate) fn start(self: &Rc<Self>) {
+        let this = self.clone();
+        self.shard.spawn(async move {
+            while !this.shard.is_closing() {
+                this.shard.backend.sleep(PASS_EVERY).await;
+                this.retain_once().await;
+            }
+        });
     }
 
     /// Runs one retention pass. It does nothing before the first metadata view, which has the topics' settings.
     pub async fn retain_once(&self) {
-        if !self.has_view.get() {
+        if !self.shard.has_view() {
             return;
         }
-        let (mut before, mut pass) = (self.retention.replicas.take(), Pass::default());
-        for slice in self.partitions().chunks(SLICE) {
+        let (mut before, mut pass) = (self.replicas.take(), Pass::default());
+        for slice in self.shard.partitions().chunks(SLICE) {
             for partition in slice {
-                self.schedule_share_maintenance(partition);
-                // A replica can get an order after its topic's policy has changed back.
-                self.watch_compacted(partition);
+                self.shard.revisit(partition);
                 let key = (partition.raft_group(), partition.log.state().replica);
                 let mut state = before.remove(&key).unwrap_or_default();
                 self.retain(partition, &mut state, &mut pass).await;
                 pass.replicas.insert(key, state);
             }
-            self.flush();
-            self.backend.yield_now().await;
+            self.shard.flush();
+            self.shard.backend.yield_now().await;
         }
         self.warn_of_lowered_defaults(&pass.lowered);
-        *self.retention.replicas.borrow_mut() = pass.replicas;
-        *self.retention.status.borrow_mut() = pass.status;
+        *self.replicas.borrow_mut() = pass.replicas;
+        *self.status.borrow_mut() = pass.status;
     }
 
     async fn retain(&self, partition: &Partition<B>, state: &mut ReplicaState, pass: &mut Pass) {
-        let (policy, view) = (self.retention.policy.borrow().clone(), self.view());
-        let (mono, local) = (self.backend.now(), UnixMillis(self.backend.wall_ms()));
+        let (policy, view) = (self.shard.time.policy.borrow().clone(), self.shard.view());
+        let (mono, local) = (self.shard.backend.now(), UnixMillis(self.shard.backend.wall_ms()));
         // Followers sample too, so that a failover does not restart the grace period.
-        let window = Duration::from_millis(self.retention_grace_ms());
+        let window = Duration::from_millis(self.shard.time.retention_grace_ms());
         state.appends.record(mono, partition.high_watermark(), window);
         // A corrupt partition is read-only: the operator may want what is left.
         let is_writable = partition.is_serving() && partition.corruption().is_none();
@@ -187,24 +155,24 @@ impl<B: IoBackend> Shard<B> {
                         .await
                         .map(|end| end.min(past_grace)),
                 );
-                if self.view().version() != view.version() {
+                if self.shard.view().version() != view.version() {
                     // The topic's retention may have been raised during the search.
                     return;
                 }
             }
         }
         if let Some(to) = to.map(|to| partition.deletable_to(to)).filter(|to| *to > partition.log_start())
-            && !(partition.is_compacted() && self.is_backup_reading(partition.raft_group()))
+            && !(partition.is_compacted() && self.shard.is_backup_reading(partition.raft_group()))
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
             summarize!(
-                self.events,
+                self.shard.events,
                 Info,
                 partition.name(),
                 "retention moved the log start offset",
                 to = to.0
             );
-            self.mark_dirty(partition);
+            self.shard.mark_dirty(partition);
         }
     }
 
@@ -222,8 +190,10 @@ impl<B: IoBackend> Shard<B> {
             return None;
         }
         // A read that fails is tried again in the next pass; readers and the scrubber report corruption.
-        state.oldest =
-            segments.first_unexpired(&self.backend, self.log.budget(), start, cutoff).await.ok()?;
+        state.oldest = segments
+            .first_unexpired(&self.shard.backend, self.shard.log.budget(), start, cutoff)
+            .await
+            .ok()?;
         Some(state.oldest.map_or(end, |(offset, _)| offset))
     }
 
@@ -238,7 +208,7 @@ impl<B: IoBackend> Shard<B> {
         cluster_time: Option<UnixMillis>,
         pass: &mut Pass,
     ) {
-        let local = UnixMillis(self.backend.wall_ms());
+        let local = UnixMillis(self.shard.backend.wall_ms());
         let is_local_ahead = |time: &UnixMillis| local.0.saturating_sub(time.0) > CLOCK_SKEW_MS_MAX;
         let trusted = cluster_time.map(|time| if is_local_ahead(&time) { time } else { local });
         let held_defaults = policy.held_defaults(partition.raft_group());
@@ -250,7 +220,7 @@ impl<B: IoBackend> Shard<B> {
                 .and_then(|(now, ms)| segments.expired_by_age(cutoff(now, ms), Offset(u64::MAX)));
             by_size.max(by_age).map_or(0, |to| segments.bytes_below(to))
         };
-        let mut bytes = deletable(Retention::of(&self.topic_defaults), Some(local));
+        let mut bytes = deletable(Retention::of(&self.shard.topic_defaults), Some(local));
         let rules = [
             (HoldReason::DefaultsMismatch, policy.defaults, Some(local)),
             (HoldReason::DefaultLowered, held_defaults, Some(local)),
@@ -273,10 +243,10 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn warn_of_lowered_defaults(&self, lowered: &BTreeMap<TopicId, (u64, Retention)>) {
-        let (policy, view) = (self.retention.policy.borrow(), self.view());
-        let mut warned = self.retention.warned.borrow_mut();
+        let (policy, view) = (self.shard.time.policy.borrow(), self.shard.view());
+        let mut warned = self.warned.borrow_mut();
         let Some(until) = policy.holds.iter().map(|hold| hold.until).min() else { return warned.clear() };
-        let minutes = (until.0 - self.timestamp().0).max(0) / 60_000;
+        let minutes = (until.0 - self.shard.time.timestamp().0).max(0) / 60_000;
         for (topic, (bytes, keeps)) in lowered.iter().filter(|(topic, _)| warned.insert(**topic)) {
             let Some(topic) = view.topic_by_id(*topic) else { continue };
             let new = retention_of(topic, policy.defaults);

@@ -1,7 +1,7 @@
 //! The warning about producers whose timestamps lie far in the future. Such a record keeps its segment, and
 //! all later ones, from expiring.
 
-use super::Shard;
+use super::RetentionEnforcer;
 use flumen_io::IoBackend;
 use flumen_model::RaftGroupId;
 use flumen_model::batch::BatchView;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Each shard logs at most one warning in this time.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> RetentionEnforcer<B> {
     /// Logs a warning if a batch that a client produces is stamped more than an hour ahead and its topic
     /// accepts that. The partition may be on any shard or node. `client` returns the client's id and address.
     pub fn warn_of_future_timestamp(
@@ -25,20 +25,20 @@ impl<B: IoBackend> Shard<B> {
         let Ok(batch) = BatchView::parse(batch) else { return };
         let newest = batch.max_timestamp().0.max(batch.base_timestamp().0);
         // The previous append's clock reading clears nearly every batch, which saves reading the clock again.
-        if newest.saturating_sub(self.retention.last_timestamp.get().0) <= FUTURE_TIMESTAMP_MS {
+        if newest.saturating_sub(self.shard.time.last_timestamp.get().0) <= FUTURE_TIMESTAMP_MS {
             return;
         }
-        let ahead_ms = newest.saturating_sub(self.timestamp().0);
+        let ahead_ms = newest.saturating_sub(self.shard.time.timestamp().0);
         if ahead_ms <= FUTURE_TIMESTAMP_MS {
             return;
         }
         let (now, warned_at, view) =
-            (self.backend.now(), &self.retention.future_timestamp_warned_at, self.view());
+            (self.shard.backend.now(), &self.future_timestamp_warned_at, self.shard.view());
         if warned_at.get().is_some_and(|at| now.since(at) < WARN_EVERY) {
             return;
         }
         let Some((topic, partition)) = view.partition(partition) else { return };
-        let settings = self.settings_of(topic);
+        let settings = topic.settings.over(&self.shard.topic_defaults);
         if settings.timestamps() == Timestamps::CreateTime
             && ahead_ms as u64 <= settings.timestamp_after_ms_max()
         {
