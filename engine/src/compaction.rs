@@ -1,15 +1,17 @@
-//! The decisions of log compaction, without I/O. The leader commits a [`CompactionOrder`], and every replica
+//! Log compaction. The leader commits a [`CompactionOrder`], and every replica
 //! carries it out on its own segments in a *pass*. A pass has as many *rounds* as its keys need to fit into the
-//! key map. The I/O is in `shard/compaction`.
+//! key map. Only the [`Cleaner`] does I/O.
 
-pub(crate) mod layout;
-pub(crate) mod planner;
-pub(crate) mod progress;
+mod cleaner;
+mod layout;
+mod planner;
+mod progress;
 mod slots;
 mod status;
 #[cfg(test)]
 mod tests;
 
+pub use cleaner::Cleaner;
 pub use flumen_state::compaction::{CompactionOrder, CompactionOrders};
 pub use slots::CleanerSlots;
 pub use status::{

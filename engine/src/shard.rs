@@ -11,7 +11,6 @@ mod backup_holds;
 mod boot;
 mod clock;
 mod committed_records;
-mod compaction;
 mod compressed;
 mod disk_health;
 mod epoch;
@@ -49,7 +48,6 @@ pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
 pub use committed_records::CommittedRecords;
-use compaction::Compaction;
 use disk_health::DiskHealth;
 use event_summary::EventSummaries;
 pub(crate) use handle::ShardHandle;
@@ -164,7 +162,6 @@ pub struct Shard<B: IoBackend> {
     disk_health: DiskHealth,
     time: Rc<ShardTime<B>>,
     jobs: Jobs<B>,
-    compaction: Compaction<B>,
     /// The largest batch that this directory's journal accepts.
     batch_bytes_max: usize,
 }

@@ -143,7 +143,7 @@ impl<B: IoBackend> Shard<B> {
                     known.set_topic_name(topic.name.as_str());
                     known.set_settings(settings);
                     known.set_replicas(replicas);
-                    self.watch_compacted(known);
+                    self.jobs.cleaner.watch(known);
                 }
                 known => {
                     let start = match is_initial {
@@ -268,7 +268,7 @@ impl<B: IoBackend> Shard<B> {
         partition.set_topic_name(new_replica.name.topic());
         partition.set_replicas(new_replica.replicas.clone());
         self.partitions.borrow_mut().insert(new_replica.raft_group, partition.clone());
-        self.watch_compacted(&partition);
+        self.jobs.cleaner.watch(&partition);
         self.refresh_role(&*partition, false);
         self.mark_dirty(&*partition);
         partition

@@ -82,7 +82,7 @@ impl<B: IoBackend> Shard<B> {
         self.catch_up.lanes[lane as usize].set((next, true));
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            let pause = this.pause_cleaner(next).await;
+            let pause = this.jobs.cleaner.pause(next).await;
             let segments = partition.log.segments().expect("a partition has segments");
             if let Err(error) = this.backfill(&partition).await {
                 summarize!(

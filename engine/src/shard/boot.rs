@@ -3,7 +3,6 @@
 
 use super::apply_metadata::initial_point;
 use super::clock::RaftClock;
-use super::compaction::Compaction;
 use super::disk_health::DiskHealth;
 use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
@@ -223,7 +222,6 @@ impl<B: IoBackend> Shard<B> {
             share_maintenance: ShareMaintenance::default(),
             time: handle.time.clone(),
             jobs: Jobs::new(&handle),
-            compaction: Compaction::default(),
             disk_health: DiskHealth::default(),
             batch_bytes_max,
         };

@@ -8,10 +8,11 @@ use crate::partition::Partition;
 use crate::raft_replica::RaftReplica;
 use crate::retention::ShardTime;
 use flumen_io::IoBackend;
-use flumen_log::ShardLog;
+use flumen_log::{LogEvents, ShardLog};
 use flumen_model::node::limits::Limits;
+use flumen_model::node::live::NodeSettings;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{NodeId, RaftGroupId, ShardId};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};
 
@@ -56,12 +57,30 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn view(&self) -> MetadataView {
         self.shard().view()
     }
+
+    pub(crate) fn live(&self) -> Rc<NodeSettings> {
+        self.shard().live()
+    }
 }
 
 /// Partitions and their records.
 impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn partitions(&self) -> Vec<Rc<Partition<B>>> {
         self.shard().partitions()
+    }
+
+    pub(crate) fn partition(&self, raft_group: RaftGroupId) -> Result<Rc<Partition<B>>> {
+        self.shard().partition(raft_group)
+    }
+
+    /// The callbacks that the log needs for a checkpoint.
+    pub(crate) fn log_events(&self) -> Rc<dyn LogEvents> {
+        self.shard()
+    }
+
+    /// Starts the repair if a read has found corruption.
+    pub(crate) async fn check_read<T>(&self, partition: &Rc<Partition<B>>, read: Result<T>) -> Result<T> {
+        self.shard().check_read(partition, read).await
     }
 }
 
@@ -75,6 +94,10 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn flush(&self) {
         self.shard().flush();
     }
+
+    pub(crate) fn wake(&self, replica: &dyn RaftReplica<B>) {
+        self.shard().wake(replica);
+    }
 }
 
 /// Every dependency between two jobs.
@@ -83,10 +106,14 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn revisit(&self, partition: &Rc<Partition<B>>) {
         self.shard().schedule_share_maintenance(partition);
         // A replica can get an order after its topic's policy has changed back.
-        self.shard().watch_compacted(partition);
+        self.shard().jobs.cleaner.watch(partition);
     }
 
     pub(crate) fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
         self.shard().is_backup_reading(raft_group)
+    }
+
+    pub(crate) fn is_installing_snapshot(&self, raft_group: RaftGroupId) -> bool {
+        self.shard().catch_up.is_writing(raft_group)
     }
 }

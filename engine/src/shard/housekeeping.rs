@@ -67,7 +67,7 @@ impl<B: IoBackend> Shard<B> {
             seen.iter().for_each(|free| self.record_free_space(*free));
             self.update_free_space();
             self.release_backup_holds(seen.as_ref().ok().copied());
-            self.report_load_to_cleaners();
+            self.jobs.cleaner.report_load();
             self.log_stalls(&mut next_stall_log);
             let was_failing = std::mem::replace(&mut is_failing, seen.is_err());
             match seen {

@@ -25,8 +25,13 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
     status["retention_held_bytes"] =
         Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));
     status["partitions_with_future_timestamps"] = retention.future_timestamp_partitions.into();
-    let faults =
-        shard.compaction_metrics().held.into_iter().filter(|(reason, count)| reason.is_fault() && *count > 0);
+    let faults = shard
+        .jobs()
+        .cleaner
+        .metrics()
+        .held
+        .into_iter()
+        .filter(|(reason, count)| reason.is_fault() && *count > 0);
     status["compaction_held"] = Value::from_iter(faults.map(|(reason, count)| (reason.name(), count)));
     if shard.controller().is_some() {
         let min_insync = |topic: &Topic| shard.settings_of(topic).replicas_min();

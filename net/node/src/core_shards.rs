@@ -200,7 +200,7 @@ async fn open_shard<B: IoBackend>(
     observer.recovering(recovered, superblock.shards.into());
     shard.log().share_device(&context.devices[superblock.layout.directory_of(id)]);
     context.handle.exchange_settings(&shard);
-    shard.enable_cleaner(context.cleaner_slots.clone());
+    shard.jobs().cleaner.enable(context.cleaner_slots.clone());
     shard.start(move |error| observer.failed(error));
     let status = ServerStatus {
         node: cluster_id(superblock),

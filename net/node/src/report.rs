@@ -167,7 +167,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
         journal_files_live: journal.live_files(),
         journal_files_free: journal.free_files(),
         retention: shard.jobs().retention.status(),
-        compaction: shard.compaction_metrics(),
+        compaction: shard.jobs().cleaner.metrics(),
         stalls: shard.stall_counts(),
         log: log.stats(),
         is_full: log.is_full(),

@@ -11,7 +11,7 @@ use std::rc::Rc;
 impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn compact(self: Rc<Self>, request: Compact) -> Result<Vec<Result<(Offset, Offset)>>> {
         self.each(request.0, async |raft_group| {
-            let up_to = self.shard.compact_now(raft_group)?;
+            let up_to = self.shard.jobs().cleaner.compact_now(raft_group)?;
             Ok((up_to, self.shard.partition(raft_group)?.high_watermark()))
         })
         .await
@@ -22,7 +22,7 @@ impl<B: IoBackend> ShardService<B> {
         request: DescribeCompaction,
     ) -> Result<Vec<Result<CompactionReport>>> {
         self.each(request.0, async |raft_group| {
-            let status = self.shard.compaction_status(raft_group)?;
+            let status = self.shard.jobs().cleaner.status(raft_group)?;
             status.map(report).ok_or_else(|| {
                 let message = "this node has not received the topic's cleanup policy yet; retry";
                 self.shard.partition_name(raft_group).error(Code::NotReady, message)

@@ -1,12 +1,12 @@
 //! The periodic check of a shard's compacted replicas. It queues those that have an order to carry out, and
 //! proposes the next order for those that it leads. With nothing due it does no I/O and wakes no Raft group.
 
+use super::Cleaner;
 use super::{CompactedReplica, POLL_INTERVAL, ReplicaState};
 use crate::compaction::layout::Layout;
 use crate::compaction::planner::{Plan, PlanInput};
 use crate::compaction::{CompactionHoldReason, CompactionMetrics, CompactionOrders};
 use crate::partition::Partition;
-use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Offset, UnixMillis};
 use std::rc::Rc;
@@ -22,18 +22,18 @@ const FOLLOWER_DELAY_CHECKS_MAX: u32 = 15;
 /// an ordinary pass. It must not leave the ISR for that.
 const CANDIDACY_RETENTION_CHECKS_MIN: u64 = 60;
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> Cleaner<B> {
     /// Runs while the shard has compacted replicas.
     pub(super) async fn run_compaction_checks(self: Rc<Self>) {
-        while !self.closing.get() && !self.compaction.replicas.borrow().is_empty() {
+        while !self.shard.is_closing() && !self.replicas.borrow().is_empty() {
             self.check_all().await;
-            self.backend.sleep(self.check_interval()).await;
+            self.shard.backend.sleep(self.check_interval()).await;
         }
-        self.compaction.is_checking.set(false);
+        self.is_checking.set(false);
     }
 
-    async fn check_all(&self) {
-        let replicas: Vec<_> = self.compaction.replicas.borrow().values().cloned().collect();
+    async fn check_all(self: &Rc<Self>) {
+        let replicas: Vec<_> = self.replicas.borrow().values().cloned().collect();
         let (mut gauges, mut grown) = (CompactionMetrics::default(), 0);
         for slice in replicas.chunks(SLICE) {
             for replica in slice {
@@ -48,18 +48,17 @@ impl<B: IoBackend> Shard<B> {
                     grown += self.add_to_gauges(replica, &layout, &mut gauges);
                 }
             }
-            self.flush();
-            self.backend.yield_now().await;
+            self.shard.flush();
+            self.shard.backend.yield_now().await;
         }
-        self.compaction.growth.set(grown * 1000 / self.limits.compaction_check_ms.max(1));
+        self.growth.set(grown * 1000 / self.shard.limits.compaction_check_ms.max(1));
         let CompactionMetrics { partitions, pending, dirty_bytes, pending_for, held, .. } = gauges;
-        let mut metrics = self.compaction.metrics.borrow_mut();
+        let mut metrics = self.metrics.borrow_mut();
         *metrics = CompactionMetrics { partitions, pending, dirty_bytes, pending_for, held, ..*metrics };
     }
 
     fn forget_compacted(&self, replica: &Rc<CompactedReplica<B>>) {
-        let (mut replicas, raft_group) =
-            (self.compaction.replicas.borrow_mut(), replica.partition.raft_group());
+        let (mut replicas, raft_group) = (self.replicas.borrow_mut(), replica.partition.raft_group());
         if replicas.get(&raft_group).is_some_and(|known| Rc::ptr_eq(known, replica)) {
             replicas.remove(&raft_group);
         }
@@ -77,7 +76,7 @@ impl<B: IoBackend> Shard<B> {
         gauges.partitions += 1;
         gauges.pending += usize::from(status.is_pending);
         gauges.dirty_bytes += status.dirty_bytes;
-        let pending_for = state.pending_since.map(|since| self.backend.now().since(since));
+        let pending_for = state.pending_since.map(|since| self.shard.backend.now().since(since));
         gauges.pending_for = gauges.pending_for.max(pending_for.unwrap_or_default());
         if let Some(hold) = status.hold {
             *gauges.held.entry(hold.reason).or_default() += 1;
@@ -99,13 +98,14 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         // Without a timestamp, the lag counts from when this replica first saw the record.
-        let found = segments.offset_for_time(&self.backend, self.log.budget(), from, UnixMillis(0)).await;
+        let found =
+            segments.offset_for_time(&self.shard.backend, self.shard.log.budget(), from, UnixMillis(0)).await;
         replica.state.borrow_mut().first_dirty = Some((from, found.ok().flatten().map(|(_, time)| time)));
     }
 
     /// Queues the replica's next round or proposes the next order, if one is due. The caller must flush.
-    pub(super) fn check_replica(&self, replica: &Rc<CompactedReplica<B>>, layout: &Layout) {
-        let (partition, now) = (&*replica.partition, self.backend.now());
+    pub(super) fn check_replica(self: &Rc<Self>, replica: &Rc<CompactedReplica<B>>, layout: &Layout) {
+        let (partition, now) = (&*replica.partition, self.shard.backend.now());
         let state = &mut *replica.state.borrow_mut();
         if state.bad_batch.take_if(|bad| bad.offset < layout.start).is_some() {
             state.progress.retry();
@@ -142,11 +142,15 @@ impl<B: IoBackend> Shard<B> {
             partition.settings().compaction().and_then(|settings| settings.delete_retention_ms);
         let (retention_ms, dirty) = (retention_ms.unwrap_or(0), layout.first_dirty());
         let stale_from = (is_pending && dirty < finished && partition.is_serving()).then_some(dirty);
-        state.progress.observe_serving(stale_from, self.backend.now(), Duration::from_millis(retention_ms));
-        let is_long = retention_ms >= CANDIDACY_RETENTION_CHECKS_MIN * self.limits.compaction_check_ms;
+        state.progress.observe_serving(
+            stale_from,
+            self.shard.backend.now(),
+            Duration::from_millis(retention_ms),
+        );
+        let is_long = retention_ms >= CANDIDACY_RETENTION_CHECKS_MIN * self.shard.limits.compaction_check_ms;
         let is_behind = is_pending && dirty < horizon && is_long;
         if partition.is_behind_horizon.replace(is_behind) != is_behind && partition.quiesced.get() {
-            self.wake(partition);
+            self.shard.wake(partition);
         }
     }
 
@@ -191,14 +195,14 @@ impl<B: IoBackend> Shard<B> {
             Plan::Idle => None,
             Plan::OpenTransaction => Some(CompactionHoldReason::Transaction),
             Plan::TooYoung => Some(CompactionHoldReason::MinLag),
-            Plan::Order(_) if self.time.expiry_time().is_none() => Some(CompactionHoldReason::Clock),
-            Plan::Order(_) if self.is_backup_reading(partition.raft_group()) => {
+            Plan::Order(_) if self.shard.time.expiry_time().is_none() => Some(CompactionHoldReason::Clock),
+            Plan::Order(_) if self.shard.is_backup_reading(partition.raft_group()) => {
                 Some(CompactionHoldReason::Backup)
             }
             Plan::Order(order) => {
                 // The next check repeats a proposal that Raft rejects.
                 state.proposed = partition.propose_command(order.encode()).ok();
-                self.mark_dirty(partition);
+                self.shard.mark_dirty(partition);
                 None
             }
         };
@@ -216,19 +220,19 @@ impl<B: IoBackend> Shard<B> {
         let from = up_to.max(layout.start);
         Some(PlanInput {
             settings: settings.compaction()?,
-            segment_bytes: settings.segment_bytes(&self.limits),
+            segment_bytes: settings.segment_bytes(&self.shard.limits),
             segment_ms: settings.segment_ms(),
-            grace_ms: self.time.retention_grace_ms(),
+            grace_ms: self.shard.time.retention_grace_ms(),
             layout,
             orders,
-            mono: self.backend.now(),
-            now: self.time.expiry_time().unwrap_or_else(|| UnixMillis(self.backend.wall_ms())),
+            mono: self.shard.backend.now(),
+            now: self.shard.time.expiry_time().unwrap_or_else(|| UnixMillis(self.shard.backend.wall_ms())),
             first_dirty_timestamp: state
                 .first_dirty
                 .filter(|(offset, _)| *offset == from)
                 .and_then(|(_, time)| time),
             last_stable: partition.last_stable_offset(),
-            is_urgent: state.requested > from || self.log.is_full(),
+            is_urgent: state.requested > from || self.shard.log.is_full(),
             horizon_max: state.progress.horizon_max(layout),
             tombstones_end: state.progress.tombstones_end(up_to),
         })
@@ -236,7 +240,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Handles an operator's request for a pass, and returns the offset that it will reach; `None` if the
     /// topic's policy does not include `compact`.
-    pub(super) fn request_pass(&self, replica: &Rc<CompactedReplica<B>>) -> Option<Offset> {
+    pub(super) fn request_pass(self: &Rc<Self>, replica: &Rc<CompactedReplica<B>>) -> Option<Offset> {
         let (partition, layout) = (&replica.partition, replica.layout());
         let (target, is_new) = {
             let (orders, none) = (partition.orders.borrow(), CompactionOrders::default());
@@ -261,18 +265,18 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Starts the pass as soon as the order in flight is committed, without waiting for the next check.
-    pub(super) fn check_after_commit(&self, replica: Rc<CompactedReplica<B>>) {
-        let Some(shard) = self.compaction.node.get().and_then(|(shard, _)| shard.upgrade()) else { return };
+    pub(super) fn check_after_commit(self: &Rc<Self>, replica: Rc<CompactedReplica<B>>) {
         if !replica.has_order_in_flight(&replica.state.borrow()) {
             return;
         }
-        let until = self.backend.now().plus(self.check_interval());
-        drop(self.backend.spawn(async move {
-            while replica.has_order_in_flight(&replica.state.borrow()) && shard.backend.now() < until {
-                shard.backend.sleep(POLL_INTERVAL).await;
+        let this = self.clone();
+        let until = self.shard.backend.now().plus(self.check_interval());
+        self.shard.spawn(async move {
+            while replica.has_order_in_flight(&replica.state.borrow()) && this.shard.backend.now() < until {
+                this.shard.backend.sleep(POLL_INTERVAL).await;
             }
-            shard.check_replica(&replica, &replica.layout());
-            shard.flush();
-        }));
+            this.check_replica(&replica, &replica.layout());
+            this.shard.flush();
+        });
     }
 }

@@ -1,14 +1,13 @@
 //! Log compaction on a shard: the replicas that it applies to, and the requests of operators and other
-//! components. `check` proposes orders and queues work, `cleaner` schedules the rounds, and `round` runs one. A
+//! components. `check` proposes orders and queues work, `scheduler` orders the rounds, and `round` runs one. A
 //! shard without compacted partitions has no task for any of this.
 
 mod check;
-mod cleaner;
 mod pacer;
 mod reader;
 mod round;
+mod scheduler;
 
-use super::Shard;
 use crate::compaction::layout::Layout;
 use crate::compaction::planner::Planner;
 use crate::compaction::progress::Progress;
@@ -17,6 +16,7 @@ use crate::compaction::{
     PassProgress, PassSummary,
 };
 use crate::partition::Partition;
+use crate::shard::ShardHandle;
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
@@ -24,50 +24,11 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_replication::{Index, Term};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The interval at which a task polls for something that is about to happen.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// The compaction state of one shard.
-pub(super) struct Compaction<B: IoBackend> {
-    /// Set by [`Shard::enable_cleaner`].
-    node: OnceCell<(Weak<Shard<B>>, CleanerSlots)>,
-    replicas: RefCell<BTreeMap<RaftGroupId, Rc<CompactedReplica<B>>>>,
-    /// The replicas whose next round is due, in order of arrival.
-    queue: RefCell<VecDeque<Rc<CompactedReplica<B>>>>,
-    /// Whether the two tasks exist.
-    is_checking: Cell<bool>,
-    is_cleaning: Cell<bool>,
-    running: Cell<Option<RaftGroupId>>,
-    round_ended: Notify,
-    /// One entry per [`CleanerPause`].
-    paused: RefCell<Vec<RaftGroupId>>,
-    metrics: RefCell<CompactionMetrics>,
-    /// The bytes per second that are appended to the compacted partitions.
-    growth: Cell<u64>,
-    /// The writes of records at the last report of the load, and whether the shard was busy.
-    load: Cell<(u64, bool)>,
-}
-
-impl<B: IoBackend> Default for Compaction<B> {
-    fn default() -> Compaction<B> {
-        Compaction {
-            node: OnceCell::new(),
-            replicas: RefCell::default(),
-            queue: RefCell::default(),
-            is_checking: Cell::new(false),
-            is_cleaning: Cell::new(false),
-            running: Cell::new(None),
-            round_ended: Notify::new(),
-            paused: RefCell::default(),
-            metrics: RefCell::default(),
-            growth: Cell::new(0),
-            load: Cell::default(),
-        }
-    }
-}
 
 /// A replica of a partition that is or was compacted.
 struct CompactedReplica<B: IoBackend> {
@@ -207,29 +168,68 @@ impl<B: IoBackend> CompactedReplica<B> {
 }
 
 /// Keeps the cleaner away from a replica until it is dropped.
-pub(crate) struct CleanerPause<'a, B: IoBackend> {
-    compaction: &'a Compaction<B>,
+pub(crate) struct CleanerPause<B: IoBackend> {
+    cleaner: Rc<Cleaner<B>>,
     raft_group: RaftGroupId,
 }
 
-impl<B: IoBackend> Drop for CleanerPause<'_, B> {
+impl<B: IoBackend> Drop for CleanerPause<B> {
     fn drop(&mut self) {
-        let mut paused = self.compaction.paused.borrow_mut();
+        let mut paused = self.cleaner.paused.borrow_mut();
         if let Some(at) = paused.iter().position(|one| *one == self.raft_group) {
             paused.swap_remove(at);
         }
         // The segments may now come from a replica that has cleaned less.
-        if let Some(replica) = self.compaction.replicas.borrow().get(&self.raft_group) {
+        if let Some(replica) = self.cleaner.replicas.borrow().get(&self.raft_group) {
             replica.state.borrow_mut().progress.retry();
         }
     }
 }
 
-impl<B: IoBackend> Shard<B> {
+/// Compacts partitions.
+pub struct Cleaner<B: IoBackend> {
+    shard: Rc<ShardHandle<B>>,
+    /// Set by [`Self::enable`].
+    slots: OnceCell<CleanerSlots>,
+    replicas: RefCell<BTreeMap<RaftGroupId, Rc<CompactedReplica<B>>>>,
+    /// The replicas whose next round is due, in order of arrival.
+    queue: RefCell<VecDeque<Rc<CompactedReplica<B>>>>,
+    /// Whether the two tasks exist.
+    is_checking: Cell<bool>,
+    is_cleaning: Cell<bool>,
+    running: Cell<Option<RaftGroupId>>,
+    round_ended: Notify,
+    /// One entry per [`CleanerPause`].
+    paused: RefCell<Vec<RaftGroupId>>,
+    metrics: RefCell<CompactionMetrics>,
+    /// The bytes per second that are appended to the compacted partitions.
+    growth: Cell<u64>,
+    /// The writes of records at the last report of the load, and whether the shard was busy.
+    load: Cell<(u64, bool)>,
+}
+
+impl<B: IoBackend> Cleaner<B> {
+    pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Self {
+        Cleaner {
+            shard: shard.clone(),
+            slots: OnceCell::default(),
+            replicas: RefCell::default(),
+            queue: RefCell::default(),
+            is_checking: Cell::default(),
+            is_cleaning: Cell::default(),
+            running: Cell::default(),
+            round_ended: Notify::default(),
+            paused: RefCell::default(),
+            metrics: RefCell::default(),
+            growth: Cell::default(),
+            load: Cell::default(),
+        }
+    }
+
     /// Lets this shard compact its partitions, within limits that it shares with the node's other shards. Call
     /// it before the first metadata is applied. Offline tools do not call it.
-    pub fn enable_cleaner(self: &Rc<Self>, slots: CleanerSlots) {
-        self.compaction.node.get_or_init(|| (Rc::downgrade(self), slots));
+    pub fn enable(&self, slots: CleanerSlots) {
+        self.slots.get_or_init(|| slots);
     }
 
     /// Requests a pass over a partition that this shard leads, regardless of its dirty ratio. Returns the
@@ -239,8 +239,8 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// [`Code::InvalidRequest`] if the topic is not compacted, [`Code::Corrupt`] if the partition is read-only,
     /// or the errors of [`Partition::readable_end`].
-    pub fn compact_now(&self, raft_group: RaftGroupId) -> Result<Offset> {
-        let partition = self.partition(raft_group)?;
+    pub fn compact_now(self: &Rc<Self>, raft_group: RaftGroupId) -> Result<Offset> {
+        let partition = self.shard.partition(raft_group)?;
         partition.readable_end()?;
         let not_compacted = || {
             partition
@@ -256,54 +256,54 @@ impl<B: IoBackend> Shard<B> {
             return Err(partition.error(Code::NotReady, "the leader is starting; retry"));
         }
         let target = self.request_pass(&replica).ok_or_else(not_compacted)?;
-        self.flush();
+        self.shard.flush();
         Ok(target)
     }
 
     /// The state of compaction on this shard's replica of a partition; `None` if its topic is not compacted.
     ///
     /// # Errors
-    /// As [`Shard::partition`].
-    pub fn compaction_status(&self, raft_group: RaftGroupId) -> Result<Option<CompactionStatus>> {
-        let partition = self.partition(raft_group)?;
+    /// As [`crate::Shard::partition`].
+    pub fn status(self: &Rc<Self>, raft_group: RaftGroupId) -> Result<Option<CompactionStatus>> {
+        let partition = self.shard.partition(raft_group)?;
         let replica = self.track_compacted(&partition).filter(|_| partition.settings().is_compacted());
         Ok(replica.map(|replica| replica.status(&replica.layout())))
     }
 
     /// The state of compaction on this shard, as of the last check.
-    pub fn compaction_metrics(&self) -> CompactionMetrics {
-        self.compaction.metrics.borrow().clone()
+    pub fn metrics(&self) -> CompactionMetrics {
+        self.metrics.borrow().clone()
     }
 
     /// Interrupts the cleaner's work on a replica, and waits until it has stopped.
-    pub(crate) async fn pause_cleaner(&self, raft_group: RaftGroupId) -> CleanerPause<'_, B> {
-        self.compaction.paused.borrow_mut().push(raft_group);
-        let pause = CleanerPause { compaction: &self.compaction, raft_group };
-        while self.compaction.running.get() == Some(raft_group) {
-            self.compaction.round_ended.notified().await;
+    pub(crate) async fn pause(self: &Rc<Self>, raft_group: RaftGroupId) -> CleanerPause<B> {
+        self.paused.borrow_mut().push(raft_group);
+        let pause = CleanerPause { cleaner: self.clone(), raft_group };
+        while self.running.get() == Some(raft_group) {
+            self.round_ended.notified().await;
         }
         pause
     }
 
     /// Starts the checks of a partition if it is or was compacted.
-    pub(super) fn watch_compacted(&self, partition: &Rc<Partition<B>>) {
+    pub(crate) fn watch(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
         self.track_compacted(partition);
     }
 
-    fn track_compacted(&self, partition: &Rc<Partition<B>>) -> Option<Rc<CompactedReplica<B>>> {
+    fn track_compacted(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> Option<Rc<CompactedReplica<B>>> {
         if !partition.is_compacted() {
             return None;
         }
-        let shard = self.compaction.node.get()?.0.upgrade()?;
-        let mut replicas = self.compaction.replicas.borrow_mut();
+        self.slots.get()?;
+        let mut replicas = self.replicas.borrow_mut();
         let known = replicas.get(&partition.raft_group()).filter(|one| Rc::ptr_eq(&one.partition, partition));
         if let Some(known) = known {
             return Some(known.clone());
         }
         let replica = Rc::new(CompactedReplica { partition: partition.clone(), state: RefCell::default() });
         replicas.insert(partition.raft_group(), replica.clone());
-        if !self.compaction.is_checking.replace(true) {
-            drop(self.backend.spawn(shard.run_compaction_checks()));
+        if !self.is_checking.replace(true) {
+            self.shard.spawn(self.clone().run_compaction_checks());
         }
         Some(replica)
     }
@@ -314,12 +314,12 @@ impl<B: IoBackend> Shard<B> {
         partition.log.is_complete()
             && partition.corruption().is_none()
             && !partition.closed.get()
-            && !self.closing.get()
-            && !self.catch_up.is_writing(raft_group)
-            && !self.compaction.paused.borrow().contains(&raft_group)
+            && !self.shard.is_closing()
+            && !self.shard.is_installing_snapshot(raft_group)
+            && !self.paused.borrow().contains(&raft_group)
     }
 
     fn check_interval(&self) -> Duration {
-        Duration::from_millis(self.limits.compaction_check_ms)
+        Duration::from_millis(self.shard.limits.compaction_check_ms)
     }
 }

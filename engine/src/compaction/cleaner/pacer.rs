@@ -1,7 +1,8 @@
 //! The pace of a round. While the node takes appends, the round keeps to the rate limit, and sleeps between its
 //! time slices: a core that only yields keeps the CPU from the kernel threads that complete a durable write.
 
-use crate::shard::Shard;
+use super::Cleaner;
+use crate::shard::ShardHandle;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::Result;
 use flumen_model::node::cleaner::{Job, WorkBudget};
@@ -18,15 +19,17 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs a round's jobs in time slices, and applies the rate limit.
 pub(super) struct Pacer<'a, B: IoBackend> {
-    shard: &'a Shard<B>,
+    cleaner: &'a Cleaner<B>,
+    shard: &'a ShardHandle<B>,
     budget: WorkBudget,
     /// The time at which the rate limit allows the next read or write.
     next_io: Mono,
 }
 
 impl<'a, B: IoBackend> Pacer<'a, B> {
-    pub(super) fn new(shard: &'a Shard<B>) -> Self {
-        Pacer { shard, budget: WorkBudget::default(), next_io: shard.backend.now() }
+    pub(super) fn new(cleaner: &'a Cleaner<B>) -> Self {
+        let shard = &*cleaner.shard;
+        Pacer { cleaner, shard, budget: WorkBudget::default(), next_io: shard.backend.now() }
     }
 
     /// Runs a job. The time until the next read or write is spent between its slices.
@@ -75,16 +78,16 @@ impl<'a, B: IoBackend> Pacer<'a, B> {
     /// The time that the rate limit allots to some bytes. The rate rises with the growth of compacted partitions, or
     /// producers could outrun the cleaner until the disk is full.
     fn time_for(&self, bytes: u64) -> Duration {
-        if !self.shard.is_cleaner_throttled() {
+        if !self.cleaner.is_throttled() {
             return Duration::ZERO;
         }
-        let growth = BYTES_PER_APPENDED_BYTE * self.shard.compaction.growth.get();
+        let growth = BYTES_PER_APPENDED_BYTE * self.cleaner.growth.get();
         let rate = self.shard.live().limits.compaction_bytes_per_second.saturating_add(growth);
         Duration::from_micros(bytes * 1_000_000 / rate)
     }
 
     fn time_to_next_io(&self) -> Duration {
-        match self.shard.is_cleaner_throttled() {
+        match self.cleaner.is_throttled() {
             true => self.next_io.since(self.shard.backend.now()),
             false => Duration::ZERO,
         }

@@ -1,11 +1,11 @@
-//! The cleaner: the task that runs a shard's queued rounds, one at a time. A replica queues again after each
+//! The task that runs a shard's queued rounds, one at a time. A replica queues again after each
 //! round, so neither a pass of many rounds nor one that always fails keeps the others waiting.
 
+use super::Cleaner;
 use super::round::{self, RoundOutcome};
 use super::{CompactedReplica, POLL_INTERVAL};
 use crate::compaction::progress::RoundPlan;
 use crate::compaction::{PassProgress, PassSummary};
-use crate::shard::Shard;
 use crate::shard::event_summary::summarize;
 use flumen_io::IoBackend;
 use flumen_model::Error;
@@ -19,70 +19,68 @@ const RETRY_FACTOR: u32 = 4;
 /// A shard is busy with this many writes of records per second.
 const BUSY_APPENDS_MIN: u64 = 5;
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> Cleaner<B> {
     /// Tells the node's cleaners whether this shard takes appends. Call it every second.
-    pub(in crate::shard) fn report_load_to_cleaners(&self) {
-        let Some((_, slots)) = self.compaction.node.get() else { return };
+    pub(crate) fn report_load(&self) {
+        let Some(slots) = self.slots.get() else { return };
         // Only records count, or a pass would be throttled by its own orders and checkpoints.
-        let appends = self.log.stats().record_writes;
-        let (before, was_busy) = self.compaction.load.get();
+        let appends = self.shard.log.stats().record_writes;
+        let (before, was_busy) = self.load.get();
         let is_busy = appends.saturating_sub(before) >= BUSY_APPENDS_MIN;
-        self.compaction.load.set((appends, is_busy));
+        self.load.set((appends, is_busy));
         if is_busy != was_busy {
             slots.report_busy(is_busy);
         }
     }
 
     /// Whether the rate limit applies now.
-    pub(super) fn is_cleaner_throttled(&self) -> bool {
-        self.compaction.node.get().is_some_and(|(_, slots)| slots.is_node_busy())
-            && self.live().limits.compaction_bytes_per_second > 0
-            && !self.log.is_full()
+    pub(super) fn is_throttled(&self) -> bool {
+        self.slots.get().is_some_and(|slots| slots.is_node_busy())
+            && self.shard.live().limits.compaction_bytes_per_second > 0
+            && !self.shard.log.is_full()
     }
 
-    pub(super) fn queue_round(&self, replica: Rc<CompactedReplica<B>>) {
-        self.compaction.queue.borrow_mut().push_back(replica);
-        if let Some(shard) = self.compaction.node.get().and_then(|(shard, _)| shard.upgrade())
-            && !self.compaction.is_cleaning.replace(true)
-        {
-            drop(self.backend.spawn(shard.run_cleaner()));
+    pub(super) fn queue_round(self: &Rc<Self>, replica: Rc<CompactedReplica<B>>) {
+        self.queue.borrow_mut().push_back(replica);
+        if !self.is_cleaning.replace(true) {
+            self.shard.spawn(self.clone().run_cleaner());
         }
     }
 
     async fn run_cleaner(self: Rc<Self>) {
-        let (_, slots) = self.compaction.node.get().expect("only an enabled cleaner is started");
-        while !self.closing.get() && !self.compaction.queue.borrow().is_empty() {
+        let slots = self.slots.get().expect("only an enabled cleaner is started");
+        while !self.shard.is_closing() && !self.queue.borrow().is_empty() {
             let ticket = slots.request();
-            while !ticket.is_granted() && !self.closing.get() {
-                self.backend.sleep(POLL_INTERVAL).await;
+            while !ticket.is_granted() && !self.shard.is_closing() {
+                self.shard.backend.sleep(POLL_INTERVAL).await;
             }
             let replica = self.next_queued();
             replica.state.borrow_mut().is_queued = false;
             if self.may_clean(&replica.partition) && self.clean(&replica).await {
                 self.check_replica(&replica, &replica.layout());
-                self.flush();
+                self.shard.flush();
                 self.check_after_commit(replica);
             }
             drop(ticket);
-            self.backend.yield_now().await;
+            self.shard.backend.yield_now().await;
         }
-        self.compaction.is_cleaning.set(false);
+        self.is_cleaning.set(false);
     }
 
     /// The replica that has waited longest. On a full disk it is the largest, which may free the most.
     fn next_queued(&self) -> Rc<CompactedReplica<B>> {
-        let mut queue = self.compaction.queue.borrow_mut();
+        let mut queue = self.queue.borrow_mut();
         let bytes = |at: &usize| queue[*at].state.borrow().bytes;
-        let at = if self.log.is_full() { (0..queue.len()).max_by_key(bytes) } else { None };
+        let at = if self.shard.log.is_full() { (0..queue.len()).max_by_key(bytes) } else { None };
         queue.remove(at.unwrap_or(0)).expect("only the cleaner takes from its queue")
     }
 
     /// Runs a replica's next round, if it has one, and deletes its replaced files. Returns whether a round
     /// has finished.
     async fn clean(self: &Rc<Self>, replica: &CompactedReplica<B>) -> bool {
-        let (partition, began) = (&replica.partition, self.backend.now());
+        let (partition, began) = (&replica.partition, self.shard.backend.now());
         let plan = replica.state.borrow_mut().progress.next_round(replica.target(), &replica.layout());
-        self.compaction.running.set(Some(partition.raft_group()));
+        self.running.set(Some(partition.raft_group()));
         let mut outcome = RoundOutcome::default();
         let mut result = Ok(None);
         if let Some(plan) = &plan {
@@ -90,14 +88,14 @@ impl<B: IoBackend> Shard<B> {
             result = round::run(self, replica, plan, &mut outcome).await.map(Some);
         }
         let is_interrupted = plan.is_some_and(|plan| !self.may_continue(replica, &plan));
-        if !self.closing.get() && !partition.closed.get() {
-            let deleted = self.log.delete_replaced(&partition.log, &**self).await;
+        if !self.shard.is_closing() && !partition.closed.get() {
+            let deleted = self.shard.log.delete_replaced(&partition.log, &*self.shard.log_events()).await;
             result = result.and_then(|done| deleted.map(|()| done));
         }
         replica.state.borrow_mut().round = None;
-        self.compaction.running.set(None);
-        self.compaction.round_ended.notify_all();
-        outcome.totals.duration = self.backend.now().since(began);
+        self.running.set(None);
+        self.round_ended.notify_all();
+        outcome.totals.duration = self.shard.backend.now().since(began);
         self.add_totals(replica, &outcome.totals);
         match result {
             Ok(Some(done)) => {
@@ -117,8 +115,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn add_totals(&self, replica: &CompactedReplica<B>, round: &PassSummary) {
-        let (pass, metrics) =
-            (&mut replica.state.borrow_mut().pass.0, &mut self.compaction.metrics.borrow_mut());
+        let (pass, metrics) = (&mut replica.state.borrow_mut().pass.0, &mut self.metrics.borrow_mut());
         pass.duration += round.duration;
         pass.bytes_read += round.bytes_read;
         pass.bytes_written += round.bytes_written;
@@ -148,7 +145,7 @@ impl<B: IoBackend> Shard<B> {
         {
             let error = Error::new(bad.error.code, format!("offset {}: {}", bad.offset, bad.error.message));
             summarize!(
-                self.events,
+                self.shard.events,
                 Warn,
                 name,
                 "failed to compact a batch; it stays whole, and so do later tombstones; see `flumen topic describe`",
@@ -156,10 +153,10 @@ impl<B: IoBackend> Shard<B> {
             );
         }
         state.bad_batch = bad_batch.or(earlier.filter(|_| is_held));
-        state.last_pass = Some(PassSummary { finished: self.time.timestamp(), ..totals });
-        self.compaction.metrics.borrow_mut().passes += 1;
+        state.last_pass = Some(PassSummary { finished: self.shard.time.timestamp(), ..totals });
+        self.metrics.borrow_mut().passes += 1;
         summarize!(
-            self.events,
+            self.shard.events,
             Info,
             name,
             "compaction pass finished",
@@ -175,7 +172,7 @@ impl<B: IoBackend> Shard<B> {
         let failures = earlier.map_or(0, |(_, failures)| failures);
         if failures == 0 {
             summarize!(
-                self.events,
+                self.shard.events,
                 Warn,
                 replica.partition.name(),
                 "failed to compact a partition; retrying",
@@ -183,8 +180,9 @@ impl<B: IoBackend> Shard<B> {
             );
         }
         let checks = 2u32.saturating_pow(failures).min(RETRY_CHECKS_MAX);
-        state.not_before = self.backend.now().plus((checks * self.check_interval()).max(RETRY_FACTOR * took));
+        state.not_before =
+            self.shard.backend.now().plus((checks * self.check_interval()).max(RETRY_FACTOR * took));
         state.failure = Some((error, failures.saturating_add(1)));
-        self.compaction.metrics.borrow_mut().failures += 1;
+        self.metrics.borrow_mut().failures += 1;
     }
 }

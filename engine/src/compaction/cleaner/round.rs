@@ -2,6 +2,7 @@
 //! segments front to back: those that lose records are replaced, and the others only get a new cleaned offset.
 //! Every step leaves a valid log, so a round can end anywhere.
 
+use super::Cleaner;
 use super::pacer::Pacer;
 use super::reader::BatchReader;
 use super::{BadBatch, CompactedReplica};
@@ -9,7 +10,7 @@ use crate::compaction::PassSummary;
 use crate::compaction::layout::{JoinLimits, needs_purge};
 use crate::compaction::progress::RoundPlan;
 use crate::raft_replica::is_sole_replica;
-use crate::shard::Shard;
+use crate::shard::ShardHandle;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::segment::ReadBudget;
@@ -19,7 +20,6 @@ use flumen_model::node::cleaner::{BatchFilter, Filtered, KeyMap, Mapped, loses_r
 use flumen_model::node::transactions::AbortedSet;
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
-use std::rc::Rc;
 
 /// The size of a read request and of a write, of which one each is in flight. An append waits behind them in
 /// the device, so their size matters more for its latency than their rate.
@@ -40,24 +40,26 @@ pub(super) struct RoundOutcome {
 /// Runs a round, and returns the part of the plan that it has carried out. The caller deletes the replaced
 /// files.
 pub(super) async fn run<B: IoBackend>(
-    shard: &Rc<Shard<B>>,
+    cleaner: &Cleaner<B>,
     replica: &CompactedReplica<B>,
     plan: &RoundPlan,
     outcome: &mut RoundOutcome,
 ) -> Result<RoundPlan> {
+    let shard = &*cleaner.shard;
     let (backend, log) = (&shard.backend, &replica.partition.log);
-    shard.log.seal_below(log, plan.dirty.end, &**shard).await?;
+    shard.log.seal_below(log, plan.dirty.end, &*shard.log_events()).await?;
     // Before any tombstone is removed, so that no checkpoint has the removal without the horizon.
     let horizon = shard.log.raise_tombstone_horizon(log, plan.horizon).await?.min(plan.horizon);
     let secret = (u128::from(backend.entropy()) << 64 | u128::from(backend.entropy())).to_le_bytes();
     let mut map = KeyMap::new(secret, plan.dirty.clone(), shard.limits.compaction_map_bytes);
     let mut round = Round {
+        cleaner,
         shard,
         replica,
         plan,
         outcome,
         done: RoundPlan { dirty: plan.dirty.clone(), horizon },
-        pacer: Pacer::new(shard),
+        pacer: Pacer::new(cleaner),
         filter: BatchFilter::new(),
         reads: [ReadBudget::paced(IO_BYTES), ReadBudget::paced(UNTHROTTLED_IO_BYTES)],
         unmapped: None,
@@ -74,13 +76,14 @@ pub(super) async fn run<B: IoBackend>(
     }
     result?;
     if !replica.segments().has_files_to_delete() {
-        shard.log.checkpoint(log, &**shard).await?;
+        shard.log.checkpoint(log, &*shard.log_events()).await?;
     }
     Ok(round.done)
 }
 
 struct Round<'a, B: IoBackend> {
-    shard: &'a Shard<B>,
+    cleaner: &'a Cleaner<B>,
+    shard: &'a ShardHandle<B>,
     replica: &'a CompactedReplica<B>,
     plan: &'a RoundPlan,
     outcome: &'a mut RoundOutcome,
@@ -188,7 +191,7 @@ impl<B: IoBackend> Round<'_, B> {
             if self.undeleted_bytes >= DELETE_BYTES_MIN
                 || (self.undeleted_bytes > 0 && self.shard.log.is_full())
             {
-                self.shard.log.delete_replaced(&partition.log, self.shard).await?;
+                self.shard.log.delete_replaced(&partition.log, &*self.shard.log_events()).await?;
                 self.undeleted_bytes = 0;
             }
             visited += run.bytes();
@@ -259,7 +262,10 @@ impl<B: IoBackend> Round<'_, B> {
         self.write(&mut buffer, &mut replacement).await?;
         self.check_interrupted()?;
         let freed = run.bytes().saturating_sub(replacement.bytes());
-        shard.log.commit_replacement(replacement, offsets.end, Origin::Cleaner(run.cleaning), shard).await?;
+        shard
+            .log
+            .commit_replacement(replacement, offsets.end, Origin::Cleaner(run.cleaning), &*shard.log_events())
+            .await?;
         self.outcome.totals.bytes_freed += freed;
         self.outcome.totals.records_removed += removed;
         self.undeleted_bytes += run.bytes();
@@ -376,7 +382,7 @@ impl<B: IoBackend> Round<'_, B> {
     }
 
     fn check_interrupted(&self) -> Result<()> {
-        match self.shard.may_continue(self.replica, self.plan) {
+        match self.cleaner.may_continue(self.replica, self.plan) {
             true => Ok(()),
             false => Err(Error::new(Code::NotReady, "the pass was interrupted")),
         }
