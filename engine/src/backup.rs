@@ -3,6 +3,7 @@
 //! checkpoint lists, so the previous contents stay readable.
 
 mod compacted;
+mod holds;
 mod transactions;
 
 use crate::compacted_chunk::order_of;
@@ -19,6 +20,7 @@ use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, Pieces, RaftGroupId, Result, ShardId, TopicId,
 };
 use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term};
+pub use holds::BackupHolds;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,15 +33,15 @@ pub const RESUME_COMPACTION: (Offset, Offset) = (Offset(i64::MAX as u64), Offset
 
 /// The node or cluster that a backup copies from.
 pub trait BackupSource {
-    /// The snapshot of a Raft group, as [`crate::Shard::snapshot`] returns it.
+    /// The snapshot of a Raft group, as [`crate::catch_up::CatchUp::snapshot`] returns it.
     fn snapshot(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
-    /// A chunk of records, as [`crate::Shard::records`] returns it.
+    /// A chunk of records, as [`crate::catch_up::RecordSource::records`] returns it.
     fn records(
         &mut self,
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> impl Future<Output = Result<Records>>;
-    /// A chunk of a compacted partition, as [`crate::Shard::compacted_records_for_backup`] returns it.
+    /// A chunk of a compacted partition, as [`crate::catch_up::RecordSource::compacted_records_for_backup`] returns it.
     fn compacted_records(
         &mut self,
         raft_group: RaftGroupId,
@@ -55,7 +57,7 @@ pub trait BackupSource {
         async { Err(Error::new(Code::Unsupported, "this source returns snapshots one by one")) }
     }
 
-    /// Replaces a run's hold on all replicas, as [`crate::Shard::hold_records`] does, without retries. Returns the disks
+    /// Replaces a run's hold on all replicas, as [`BackupHolds::hold_records`] does, without retries. Returns the disks
     /// that were too full for it.
     fn hold_records(
         &mut self,

@@ -12,6 +12,7 @@ mod status;
 mod tests;
 
 pub use cleaner::Cleaner;
+pub(crate) use cleaner::CleanerPause;
 pub use flumen_state::compaction::{CompactionOrder, CompactionOrders};
 pub use slots::CleanerSlots;
 pub use status::{

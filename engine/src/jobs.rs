@@ -1,6 +1,8 @@
 //! The background jobs of a shard. Each is a type in a folder of its own that owns its state and its tasks, and sees
 //! the shard through a `ShardHandle`. A new job is a field here, and `Shard::start` starts it.
 
+use crate::backup::BackupHolds;
+use crate::catch_up::{CatchUp, RecordSource, Scrubber};
 use crate::compaction::Cleaner;
 use crate::retention::RetentionEnforcer;
 use crate::shard::ShardHandle;
@@ -13,10 +15,25 @@ pub struct Jobs<B: IoBackend> {
     pub retention: Rc<RetentionEnforcer<B>>,
     /// Compacts partitions.
     pub cleaner: Rc<Cleaner<B>>,
+    /// Keeps the records that running backups need.
+    pub backup_holds: Rc<BackupHolds<B>>,
+    /// Reads stored records for other replicas and for backups.
+    pub record_source: Rc<RecordSource<B>>,
+    /// Searches the stored records for corruption.
+    pub scrubber: Rc<Scrubber<B>>,
+    /// Installs snapshots, and backfills missing and corrupt records.
+    pub catch_up: Rc<CatchUp<B>>,
 }
 
 impl<B: IoBackend> Jobs<B> {
     pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Jobs<B> {
-        Jobs { retention: Rc::new(RetentionEnforcer::new(shard)), cleaner: Rc::new(Cleaner::new(shard)) }
+        Jobs {
+            retention: Rc::new(RetentionEnforcer::new(shard)),
+            cleaner: Rc::new(Cleaner::new(shard)),
+            backup_holds: Rc::new(BackupHolds::new(shard)),
+            record_source: Rc::new(RecordSource::new(shard)),
+            scrubber: Rc::new(Scrubber::new(shard)),
+            catch_up: Rc::new(CatchUp::new(shard)),
+        }
     }
 }

@@ -6,6 +6,7 @@
 pub mod ack;
 pub mod activity;
 pub mod backup;
+pub mod catch_up;
 mod compacted_chunk;
 pub mod compaction;
 pub mod controller;

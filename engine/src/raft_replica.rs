@@ -114,16 +114,16 @@ pub struct Records {
 /// Fetches from other nodes' shards what a replica here is missing. Requests and responses may be lost, so
 /// the caller sets a timeout. Only the calling task waits.
 pub trait CatchUpSource {
-    /// Calls [`Shard::snapshot`](crate::Shard::snapshot) on a remote shard.
+    /// Calls `CatchUp::snapshot` on a remote shard.
     fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes>;
-    /// Calls [`Shard::records`](crate::Shard::records) on a remote shard, for a half-open offset range.
+    /// Calls `RecordSource::records` on a remote shard, for a half-open offset range.
     fn records(
         &self,
         at: (NodeId, ShardId),
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> ResponseFuture<Records>;
-    /// Calls [`Shard::compacted_records`](crate::Shard::compacted_records) on a remote shard.
+    /// Calls `RecordSource::compacted_records` on a remote shard.
     fn compacted_records(
         &self,
         at: (NodeId, ShardId),

@@ -6,8 +6,6 @@
 mod acquire;
 mod activity;
 mod apply_metadata;
-mod backfill;
-mod backup_holds;
 mod boot;
 mod clock;
 mod committed_records;
@@ -33,10 +31,8 @@ mod replica_report;
 mod replicate;
 mod retire;
 mod roles;
-mod scrub;
 mod settings;
 mod share_maintenance;
-mod snapshot;
 mod stalls;
 mod status;
 mod stored_offsets;
@@ -56,7 +52,6 @@ use membership::Reconfiguration;
 use roles::Roles;
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
-use snapshot::CatchUpState;
 pub use status::{ReplicaLag, ShardStatus};
 pub use transactions::StableRead;
 
@@ -125,8 +120,8 @@ pub struct Shard<B: IoBackend> {
     metadata_inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
     /// The transport for Raft messages.
     peers: RefCell<Option<Rc<dyn Peers>>>,
-    /// Snapshot installs and backfills.
-    catch_up: CatchUpState,
+    /// Raft groups whose replica here is corrupt and has recently received a message from a leader.
+    led_elsewhere: RefCell<BTreeSet<RaftGroupId>>,
     /// Pending leadership updates.
     leadership_updates: LeadershipUpdates,
     /// The timers of the Raft groups with remote replicas.
@@ -481,21 +476,22 @@ impl<B: IoBackend> LogEvents for Shard<B> {
     }
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        self.catch_up
+        self.jobs
+            .catch_up
             .pending_state_machine(raft_group)
             .or_else(|| self.with_replica(raft_group, |replica| replica.machine_snapshot()))
     }
 
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
         let replica = self.roles.as_ref()?.replica(raft_group)?;
-        match self.catch_up.pending_state_machine(raft_group) {
+        match self.jobs.catch_up.pending_state_machine(raft_group) {
             Some(_) => None,
             None => replica.snapshot_in_pieces(),
         }
     }
 
     fn unapplied_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
-        let is_stable = !self.catch_up.is_writing(raft_group);
+        let is_stable = !self.jobs.catch_up.is_writing(raft_group);
         self.with_replica(raft_group, |replica| {
             let mut driver = replica.driver().borrow_mut();
             let driver = driver.as_mut().filter(|_| is_stable)?;

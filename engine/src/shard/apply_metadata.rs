@@ -357,7 +357,8 @@ impl<B: IoBackend> Shard<B> {
     pub(super) fn remove_partition(&self, partition: &Partition<B>, why: &Error) {
         self.partitions.borrow_mut().remove(&partition.raft_group());
         self.log.remove_raft_group(partition.raft_group());
-        self.catch_up.forget(partition.raft_group());
+        self.jobs.backup_holds.forget(partition.raft_group());
+        self.jobs.catch_up.forget(partition.raft_group());
         self.stop_timer(partition.raft_group());
         self.leadership_updates.add(Leadership {
             raft_group: partition.raft_group(),

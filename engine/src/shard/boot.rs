@@ -8,7 +8,6 @@ use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
 use super::roles::Roles;
 use super::share_maintenance::ShareMaintenance;
-use super::snapshot::CatchUpState;
 use super::{Shard, ShardHandle, UNFLUSHED_BYTES_MAX};
 use crate::compaction::CompactionOrder;
 use crate::controller::Controller;
@@ -200,8 +199,8 @@ impl<B: IoBackend> Shard<B> {
             roles: None,
             view: RefCell::new(MetadataView::default()),
             metadata_inbox: RefCell::default(),
+            led_elsewhere: RefCell::default(),
             peers: RefCell::default(),
-            catch_up: CatchUpState::default(),
             leadership_updates: LeadershipUpdates::default(),
             clock: RaftClock::default(),
             reconfigurations: RefCell::default(),

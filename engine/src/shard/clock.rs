@@ -183,7 +183,7 @@ impl<B: IoBackend> Shard<B> {
                 TICK * next_at.map_or(IDLE_TICKS, |at| at.saturating_sub(now).clamp(1, IDLE_TICKS)) as u32;
             let _ = timeout(&self.backend, pause, self.clock.timers_changed.notified()).await;
             self.tick();
-            self.start_backfills();
+            self.jobs.catch_up.start_backfills();
         }
     }
 
@@ -250,7 +250,7 @@ impl<B: IoBackend> Shard<B> {
     fn tick_one(&self, replica: &dyn RaftReplica<B>, timer: &mut RaftTimer, now_ticks: u64) -> bool {
         let is_complete = replica.log().is_complete();
         if !is_complete {
-            self.catch_up.mark_incomplete(replica.log().raft_group());
+            self.jobs.catch_up.mark_incomplete(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
         let may_quiesce = is_complete && candidacy == Candidacy::Willing;

@@ -3,16 +3,19 @@
 
 use super::Shard;
 use super::event_summary::EventSummaries;
+use crate::PartitionName;
+use crate::compaction::CleanerPause;
 use crate::metadata::MetadataView;
 use crate::partition::Partition;
 use crate::raft_replica::RaftReplica;
 use crate::retention::ShardTime;
 use flumen_io::IoBackend;
-use flumen_log::{LogEvents, ShardLog};
+use flumen_log::{LogEvents, RaftGroupLog, ShardLog};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::live::NodeSettings;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
+use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_replication::{Driver, Message, Ready};
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};
 
@@ -61,6 +64,10 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn live(&self) -> Rc<NodeSettings> {
         self.shard().live()
     }
+
+    pub(crate) fn partition_name(&self, raft_group: RaftGroupId) -> PartitionName {
+        self.shard().partition_name(raft_group)
+    }
 }
 
 /// Partitions and their records.
@@ -82,6 +89,16 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) async fn check_read<T>(&self, partition: &Rc<Partition<B>>, read: Result<T>) -> Result<T> {
         self.shard().check_read(partition, read).await
     }
+
+    /// Whether the journal has capacity for an append of this size.
+    pub(crate) fn admits(&self, bytes: usize) -> bool {
+        self.shard().admits(bytes)
+    }
+
+    /// Deletes the segments below an offset that no backup holds.
+    pub(crate) fn log_start_moved(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) {
+        self.shard().log_start_moved(log, to);
+    }
 }
 
 /// Raft.
@@ -98,6 +115,26 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn wake(&self, replica: &dyn RaftReplica<B>) {
         self.shard().wake(replica);
     }
+
+    pub(crate) fn with_replica<T>(
+        &self,
+        raft_group: RaftGroupId,
+        access: impl FnOnce(&dyn RaftReplica<B>) -> T,
+    ) -> Option<T> {
+        self.shard().with_replica(raft_group, access)
+    }
+
+    pub(crate) fn take_readys(&self, replica: &dyn RaftReplica<B>, driver: &mut Driver) {
+        self.shard().take_readys(replica, driver);
+    }
+
+    pub(crate) fn dispatch_ready(&self, replica: &dyn RaftReplica<B>, ready: Ready) {
+        self.shard().dispatch_ready(replica, ready);
+    }
+
+    pub(crate) fn send(&self, replica: &dyn RaftReplica<B>, messages: Vec<Message>) {
+        self.shard().send(replica, messages);
+    }
 }
 
 /// Every dependency between two jobs.
@@ -110,10 +147,27 @@ impl<B: IoBackend> ShardHandle<B> {
     }
 
     pub(crate) fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
-        self.shard().is_backup_reading(raft_group)
+        self.shard().jobs.backup_holds.is_backup_reading(raft_group)
     }
 
     pub(crate) fn is_installing_snapshot(&self, raft_group: RaftGroupId) -> bool {
-        self.shard().catch_up.is_writing(raft_group)
+        self.shard().jobs.catch_up.is_writing(raft_group)
+    }
+
+    pub(crate) fn set_backup_reading(&self, raft_group: RaftGroupId, is_reading: bool) {
+        self.shard().jobs.backup_holds.set_reading(raft_group, is_reading);
+    }
+
+    pub(crate) async fn pause_cleaner(&self, raft_group: RaftGroupId) -> CleanerPause<B> {
+        self.shard().jobs.cleaner.pause(raft_group).await
+    }
+
+    pub(crate) fn snapshot_installed(&self, log: &Rc<RaftGroupLog<B>>) {
+        let shard = self.shard();
+        shard.jobs.backup_holds.forget(log.raft_group());
+        shard.log_start_moved(log, log.log_start());
+        if log.raft_group() == RaftGroupId::METADATA {
+            shard.publish_metadata();
+        }
     }
 }

@@ -66,7 +66,7 @@ impl<B: IoBackend> Shard<B> {
             let seen = self.log.check_disk_space().await;
             seen.iter().for_each(|free| self.record_free_space(*free));
             self.update_free_space();
-            self.release_backup_holds(seen.as_ref().ok().copied());
+            self.jobs.backup_holds.release(seen.as_ref().ok().copied());
             self.jobs.cleaner.report_load();
             self.log_stalls(&mut next_stall_log);
             let was_failing = std::mem::replace(&mut is_failing, seen.is_err());

@@ -26,10 +26,9 @@ impl<B: IoBackend> Shard<B> {
         let features = Feature::ReplicaReplacement as u64;
         propose(Command::FinalizeFeatures { features });
         while !corrupt.is_empty() && !self.closing.get() {
-            self.catch_up.led_elsewhere.take();
+            self.led_elsewhere.take();
             self.backend.sleep(CHECK_INTERVAL).await;
-            let (led, is_known) =
-                (self.catch_up.led_elsewhere.take(), self.view().features() & features != 0);
+            let (led, is_known) = (self.led_elsewhere.take(), self.view().features() & features != 0);
             corrupt.retain(|one| !one.closed.get());
             for partition in corrupt.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
                 propose(Command::RenewReplica {

@@ -67,8 +67,8 @@ impl<B: IoBackend> Shard<B> {
             replica: id,
             serves: matches!(Role::of(Some(driver), log), Role::Leader(_)),
             is_whole: log.is_complete()
-                && !self.catch_up.is_writing(raft_group)
-                && !self.catch_up.is_backfilling(raft_group),
+                && !self.jobs.catch_up.is_writing(raft_group)
+                && !self.jobs.catch_up.is_backfilling(raft_group),
             applied: driver.applied_index().0,
             last: (driver.term_at(driver.last_index()).unwrap_or_default().0, driver.last_index().0),
             end: log.high_watermark(),
@@ -103,7 +103,7 @@ impl<B: IoBackend> Shard<B> {
                  other replicas had is lost"
             )
         });
-        self.catch_up.abandoned.borrow_mut().extend(abandoned);
+        self.jobs.catch_up.abandon(abandoned);
         while !raft_groups.is_empty() && self.backend.now() < until && !self.closing.get() {
             raft_groups.retain(|raft_group| {
                 self.with_replica(*raft_group, |replica| self.force_reconfigure_one(replica)) != Some(true)
@@ -121,7 +121,7 @@ impl<B: IoBackend> Shard<B> {
     fn force_reconfigure_one(&self, replica: &dyn RaftReplica<B>) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let is_abandoned =
-            |range: &(Offset, Offset)| self.catch_up.next_chunk(replica.log().raft_group(), *range).1;
+            |range: &(Offset, Offset)| self.jobs.catch_up.next_chunk(replica.log().raft_group(), *range).1;
         let is_sole = !replica.log().missing().first().is_some_and(is_abandoned)
             && driver.as_mut().is_some_and(Driver::force_reconfigure);
         driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));

@@ -28,7 +28,7 @@ impl<B: IoBackend> Shard<B> {
     pub fn receive(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
         // The entries that this replica needs have left the leader's memory.
         if message.is_snapshot() {
-            return self.install_snapshot(raft_group, message);
+            return self.jobs.catch_up.install_snapshot(raft_group, message);
         }
         let bytes = message.payload_bytes();
         // Drop entries while the journal is full, because a follower must not grow it. The leader resends
@@ -54,7 +54,7 @@ impl<B: IoBackend> Shard<B> {
                 driver.step(message);
             } else if let Some(term) = leader_term {
                 // A corrupt replica accepts nothing, but still tracks the leader.
-                self.catch_up.led_elsewhere.borrow_mut().insert(raft_group);
+                self.led_elsewhere.borrow_mut().insert(raft_group);
                 if (from, term) != replica.announced().get() {
                     self.announce_leader(replica, (from, term));
                 }
@@ -221,7 +221,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Applies committed entries, after marking the Ready with this `number` as durable, if one is given.
     pub(super) fn advance(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) {
-        if self.may_apply(replica, number)
+        if self.jobs.catch_up.may_apply(replica, number)
             && let Err(error) = self.apply_committed(replica, number)
         {
             // A checkpoint would hide the entry from the release that can apply it, so the whole log stops.
@@ -339,7 +339,7 @@ impl<B: IoBackend> Shard<B> {
             .partition(moved.raft_group())
             .is_ok_and(|partition| partition.compaction_order().is_none())
         {
-            true => self.catch_up.backups.borrow_mut().deletable_below(moved.raft_group(), to),
+            true => self.jobs.backup_holds.deletable_below(moved.raft_group(), to),
             false => to,
         };
         let (log, moved) = (self.log.clone(), moved.clone());

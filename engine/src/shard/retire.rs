@@ -120,7 +120,7 @@ impl<B: IoBackend> Shard<B> {
                 ),
             );
             // A running backfill has its own files in the directory.
-            while self.catch_up.is_backfilling(*raft_group) {
+            while self.jobs.catch_up.is_backfilling(*raft_group) {
                 self.backend.sleep(RETRY_INTERVAL / 100).await;
             }
             if let Some(segments) = old.log.segments() {

@@ -2,8 +2,8 @@
 //! Raft groups, so it is for status commands and metrics only.
 
 use super::Shard;
-use super::backfill::blocks_partition;
 use crate::Partition;
+use crate::catch_up::blocks_partition;
 use crate::metadata::node_of_state_replica;
 use crate::raft_replica::{RaftReplica, Role};
 use crate::retention::Mismatch;

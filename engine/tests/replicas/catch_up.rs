@@ -23,7 +23,7 @@ fn a_node_that_was_offline_for_long_installs_a_snapshot_and_backfills_every_reco
         let written = producers.finish().await;
         cluster.verify(&topic, &written).await;
         assert!(
-            cluster.network.shard(offline).unwrap().snapshots_installed() > 0,
+            cluster.network.shard(offline).unwrap().jobs().catch_up.snapshots_installed() > 0,
             "it was not offline for long enough"
         );
     });
@@ -65,7 +65,7 @@ fn a_replica_with_missing_records_never_serves_and_backfills_from_any_other() {
         cluster.network.hold_records(true);
         cluster.network.heal();
         let back = cluster.network.shard(offline).unwrap();
-        while back.snapshots_installed() == 0 {
+        while back.jobs().catch_up.snapshots_installed() == 0 {
             cluster.sleep(0, 2).await;
         }
         // Only this node and one other remain, which may have the shorter log.
@@ -111,7 +111,7 @@ fn a_restarted_leader_sends_no_snapshot_to_a_slightly_lagging_follower() {
         cluster.network.heal();
         let written = producers.finish().await;
         cluster.verify(&topic, &written).await;
-        assert_eq!(cluster.network.shard(behind).unwrap().snapshots_installed(), 0);
+        assert_eq!(cluster.network.shard(behind).unwrap().jobs().catch_up.snapshots_installed(), 0);
     });
 }
 

@@ -3,7 +3,6 @@
 use crate::cluster::{Cluster, NODES};
 use crate::some;
 use flumen_engine::metadata::Topic;
-use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemBackend;
 use flumen_log::RaftGroupLog;
@@ -160,7 +159,7 @@ fn the_scrubber_finds_and_repairs_unread_corruption_on_leaders_and_followers() {
         let node = cluster.rng.draw(|rng| rng as usize % NODES);
         corrupt(&cluster, &topic, node).await;
         let shard = cluster.network.shard(node).unwrap();
-        drop(shard.backend().spawn(shard.clone().run_scrubber()));
+        shard.jobs().scrubber.start();
         cluster.sleep(8_000, 8_001).await;
         assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].raft_group).await).count(), 40);
     });
@@ -173,9 +172,20 @@ fn deleted_records_are_served_for_a_repair_in_place_but_never_as_a_compacted_chu
         cluster.trim(&topic, Offset(6)).await;
         let shard = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
         let (raft_group, end) = (topic.partitions[0].raft_group, Offset(9));
-        assert_eq!(shard.records(raft_group, (Offset(0), end)).await.unwrap().end, end);
-        let refused = shard.compacted_records(raft_group, (Offset(0), end)).await.unwrap_err();
+        assert_eq!(shard.jobs().record_source.records(raft_group, (Offset(0), end)).await.unwrap().end, end);
+        let refused =
+            shard.jobs().record_source.compacted_records(raft_group, (Offset(0), end)).await.unwrap_err();
         assert_eq!(refused.code, Code::OffsetOutOfRange);
-        assert_eq!(shard.compacted_records(raft_group, (Offset(6), end)).await.unwrap().records.end, end);
+        assert_eq!(
+            shard
+                .jobs()
+                .record_source
+                .compacted_records(raft_group, (Offset(6), end))
+                .await
+                .unwrap()
+                .records
+                .end,
+            end
+        );
     });
 }

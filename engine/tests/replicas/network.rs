@@ -66,7 +66,7 @@ impl Network {
     pub fn join(self: &Rc<Self>, node: usize, shard: &Rc<Shard<MemBackend>>) {
         let port = Rc::new(Port { network: self.clone(), from: node });
         shard.connect_peers(port.clone());
-        shard.connect_sources(port);
+        shard.jobs().catch_up.connect_sources(port);
         *self.ends[node].shard.borrow_mut() = Some(shard.clone());
         self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
     }
@@ -207,7 +207,7 @@ impl Port {
 
 impl CatchUpSource for Port {
     fn snapshot(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes> {
-        self.ask(node, move |shard| async move { shard.snapshot(raft_group).await })
+        self.ask(node, move |shard| async move { shard.jobs().catch_up.snapshot(raft_group).await })
     }
 
     fn records(
@@ -220,7 +220,7 @@ impl CatchUpSource for Port {
         self.ask(node, move |shard| async move {
             match withholds_records {
                 true => Err(Error::new(Code::NotReady, "not now")),
-                false => shard.records(raft_group, range).await,
+                false => shard.jobs().record_source.records(raft_group, range).await,
             }
         })
     }
@@ -231,6 +231,8 @@ impl CatchUpSource for Port {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> ResponseFuture<CompactedChunk> {
-        self.ask(node, move |shard| async move { shard.compacted_records(raft_group, range).await })
+        self.ask(node, move |shard| async move {
+            shard.jobs().record_source.compacted_records(raft_group, range).await
+        })
     }
 }

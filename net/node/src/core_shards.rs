@@ -71,7 +71,7 @@ impl<B: IoBackend> CoreShards<B> {
                             .run_reconfigurations(move || Box::pin(router.call_controller(MetadataVersion))),
                     ),
                 );
-                drop(backend.spawn(running.shard.clone().run_scrubber()));
+                running.shard.jobs().scrubber.start();
             }
             start_services(&opened.router, &running.shard);
             opened.shards.insert(id, running);

@@ -89,7 +89,7 @@ impl<B: IoBackend> PeerLinks<B> {
             drop(backend.spawn(heartbeats.run(links.clone(), self.roster.clone())));
         }
         shard.connect_peers(Rc::new(ShardOutbound { links: links.clone() }));
-        shard.connect_sources(Rc::new(ReplicaSource { router: Rc::downgrade(router) }));
+        shard.jobs().catch_up.connect_sources(Rc::new(ReplicaSource { router: Rc::downgrade(router) }));
         self.links.borrow_mut().insert(shard.id(), links);
     }
 

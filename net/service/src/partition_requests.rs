@@ -144,11 +144,11 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn fetch_snapshot(self: Rc<Self>, request: FetchSnapshot) -> Result<Bytes> {
-        self.shard.snapshot(request.0).await
+        self.shard.jobs().catch_up.snapshot(request.0).await
     }
 
     pub(crate) async fn missing_records(self: Rc<Self>, request: MissingRecords) -> Result<Records> {
-        self.shard.records(request.0, request.1).await
+        self.shard.jobs().record_source.records(request.0, request.1).await
     }
 
     pub(crate) async fn compacted_records(
@@ -156,13 +156,21 @@ impl<B: IoBackend> ShardService<B> {
         request: CompactedRecords,
     ) -> Result<CompactedChunk> {
         match request.is_backup {
-            true => self.shard.compacted_records_for_backup(request.raft_group, request.range).await,
-            false => self.shard.compacted_records(request.raft_group, request.range).await,
+            true => {
+                self.shard
+                    .jobs()
+                    .record_source
+                    .compacted_records_for_backup(request.raft_group, request.range)
+                    .await
+            }
+            false => {
+                self.shard.jobs().record_source.compacted_records(request.raft_group, request.range).await
+            }
         }
     }
 
     pub(crate) async fn hold_records(self: Rc<Self>, request: HoldRecords) -> Result<Option<(u64, u64)>> {
-        let free = self.shard.hold_records(request.run, request.partitions);
+        let free = self.shard.jobs().backup_holds.hold_records(request.run, request.partitions);
         Ok(free.map(|free| (free, self.shard.log().disk_bytes())))
     }
 

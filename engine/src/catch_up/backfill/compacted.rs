@@ -6,17 +6,16 @@
 
 use super::{FAILURES_MAX, RETRY_INTERVAL};
 use crate::CompactedChunk;
+use crate::catch_up::CatchUp;
 use crate::compacted_chunk::{Admission, NOTHING_STAGED, Receiver};
 use crate::partition::Partition;
 use crate::raft_replica::Records;
-use crate::shard::Shard;
 use crate::shard::event_summary::summarize;
 use flumen_io::IoBackend;
 use flumen_log::segment::Segments;
-use flumen_log::{LogEvents, Origin, Replacement, RollLimits, SegmentInfo, SourceOffsets};
+use flumen_log::{Origin, Replacement, RollLimits, SegmentInfo, SourceOffsets};
 use flumen_model::node::limits::BACKFILL_SEGMENT_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a chunk waits for this replica to apply its source's compaction order.
@@ -63,23 +62,23 @@ fn segments<B: IoBackend>(partition: &Partition<B>) -> &Segments<B> {
     partition.log.segments().expect("a partition has segments")
 }
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> CatchUp<B> {
     /// Fetches ranges until the replica is complete. The cleaner must be paused.
-    pub(super) async fn backfill_compacted(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+    pub(super) async fn backfill_compacted(&self, partition: &Partition<B>) -> Result<()> {
         let mut progress = Progress::default();
         while !self.is_stopping(partition)
             && let Some(job) = self.next_job(partition, progress.cleaned_min).await?
         {
             let done = self.run_job(partition, job, &mut progress).await;
-            let deleted = self.log.delete_replaced(&partition.log, &**self).await;
+            let deleted = self.shard.log.delete_replaced(&partition.log, &*self.shard.log_events()).await;
             done.and(deleted)?;
         }
         Ok(())
     }
 
     async fn next_job(&self, partition: &Partition<B>, cleaned_min: Offset) -> Result<Option<Job>> {
-        self.log.seal_below(&partition.log, cleaned_min, self).await?;
-        let corrupt = self.log.segment_to_repair(&partition.log, self).await?;
+        self.shard.log.seal_below(&partition.log, cleaned_min, &*self.shard.log_events()).await?;
+        let corrupt = self.shard.log.segment_to_repair(&partition.log, &*self.shard.log_events()).await?;
         let log_start = partition.log_start();
         let is_stale =
             |segment: &SegmentInfo| segment.cleaned < cleaned_min && segment.end_offset > log_start;
@@ -94,20 +93,15 @@ impl<B: IoBackend> Shard<B> {
         Ok(Some(stale.filter(|stale| stale.from < needed.from).unwrap_or(needed)))
     }
 
-    async fn run_job(
-        self: &Rc<Self>,
-        partition: &Partition<B>,
-        job: Job,
-        progress: &mut Progress,
-    ) -> Result<()> {
+    async fn run_job(&self, partition: &Partition<B>, job: Job, progress: &mut Progress) -> Result<()> {
         // Missing records are committed one segment at a time. A replaced segment may become several.
-        let limit = self.roll_limits(partition.raft_group()).segment_bytes;
+        let limit = self.shard.log_events().roll_limits(partition.raft_group()).segment_bytes;
         let (bytes_max, segment_bytes) = match job.cause {
             Cause::Missing => (limit.min(BACKFILL_SEGMENT_BYTES), u64::MAX),
             Cause::Corrupt | Cause::Stale => (u64::MAX, limit),
         };
         let roll = RollLimits { segment_bytes, segment_ms: u64::MAX };
-        let replacement = self.log.begin_replacement(&partition.log, job.from, roll).await?;
+        let replacement = self.shard.log.begin_replacement(&partition.log, job.from, roll).await?;
         let mut staging = Staging { replacement, next: job.from, offsets: NOTHING_STAGED };
         let mut staged = Ok(true);
         while staged == Ok(true) && staging.replacement.bytes() < bytes_max && !self.is_stopping(partition) {
@@ -121,11 +115,15 @@ impl<B: IoBackend> Shard<B> {
         let is_usable = staging.next == job.to || (job.cause == Cause::Missing && staging.next > job.from);
         if is_usable && !self.is_stopping(partition) {
             let Staging { replacement, next, offsets } = staging;
-            let committed = self.log.commit_replacement(replacement, next, Origin::Replica(offsets), &**self);
-            if let Err(error) = committed.await {
+            let committed = self
+                .shard
+                .log
+                .commit_replacement(replacement, next, Origin::Replica(offsets), &*self.shard.log_events())
+                .await;
+            if let Err(error) = committed {
                 return staged.and(Err(error));
             }
-            self.log.checkpoint(&partition.log, &**self).await?;
+            self.shard.log.checkpoint(&partition.log, &*self.shard.log_events()).await?;
             self.log_job(partition, job.cause);
         }
         staged.map(drop)
@@ -135,13 +133,13 @@ impl<B: IoBackend> Shard<B> {
         match cause {
             Cause::Missing => {}
             Cause::Corrupt => summarize!(
-                self.events,
+                self.shard.events,
                 Info,
                 partition.name(),
                 "replaced a corrupt segment with the records of another replica"
             ),
             Cause::Stale => summarize!(
-                self.events,
+                self.shard.events,
                 Info,
                 partition.name(),
                 "replaced an older segment, because other replicas have removed tombstones that it has missed"
@@ -152,13 +150,13 @@ impl<B: IoBackend> Shard<B> {
     /// Fetches and appends the next chunk. Returns false if the rule refuses it, so that the next job must be
     /// chosen again.
     async fn stage_chunk(
-        self: &Rc<Self>,
+        &self,
         partition: &Partition<B>,
         job: Job,
         staging: &mut Staging<B>,
         progress: &mut Progress,
     ) -> Result<bool> {
-        let (began, from) = (self.backend.now(), staging.next);
+        let (began, from) = (self.shard.backend.now(), staging.next);
         let Some(chunk) = self.fetch_with_retries(partition, job, from, progress).await? else {
             return Ok(true);
         };
@@ -176,7 +174,7 @@ impl<B: IoBackend> Shard<B> {
         match admission {
             Admission::Accepted(offsets) => {
                 let appended =
-                    self.log.append_replacement(&mut staging.replacement, &chunk.records.runs).await;
+                    self.shard.log.append_replacement(&mut staging.replacement, &chunk.records.runs).await;
                 // After a failed write, not even the earlier chunks can be kept.
                 appended.inspect_err(|_| staging.next = job.from)?;
                 (staging.next, staging.offsets) = (chunk.records.end, offsets);
@@ -198,7 +196,7 @@ impl<B: IoBackend> Shard<B> {
                     cleaned_min: Offset(0),
                     setbacks: progress.setbacks + 1,
                 };
-                self.backend.sleep(RETRY_INTERVAL).await;
+                self.shard.backend.sleep(RETRY_INTERVAL).await;
             }
         }
         self.throttle_after(partition, chunk.bytes(), began).await;
@@ -207,7 +205,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Tries the other replicas in turn. Returns `None` if the log start offset has passed `from`.
     async fn fetch_with_retries(
-        self: &Rc<Self>,
+        &self,
         partition: &Partition<B>,
         job: Job,
         from: Offset,
@@ -220,13 +218,13 @@ impl<B: IoBackend> Shard<B> {
                 Err(error) if failures == FAILURES_MAX || self.is_stopping(partition) => return Err(error),
                 Err(_) => (failures, progress.turn) = (failures + 1, progress.turn + 1),
             }
-            self.backend.sleep(RETRY_INTERVAL).await;
+            self.shard.backend.sleep(RETRY_INTERVAL).await;
         }
         Ok(None)
     }
 
     async fn fetch_chunk(
-        self: &Rc<Self>,
+        &self,
         partition: &Partition<B>,
         job: Job,
         from: Offset,
@@ -234,15 +232,15 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<CompactedChunk> {
         let raft_group = partition.raft_group();
         let (to, is_abandoned) = match job.cause {
-            Cause::Missing if self.log.is_full() => {
+            Cause::Missing if self.shard.log.is_full() => {
                 return Err(Error::new(Code::DiskFull, "the disk is full"));
             }
-            Cause::Missing => self.catch_up.next_chunk(raft_group, (from, job.to)),
+            Cause::Missing => self.next_chunk(raft_group, (from, job.to)),
             Cause::Corrupt | Cause::Stale => (job.to, false),
         };
         if is_abandoned {
             summarize!(
-                self.events,
+                self.shard.events,
                 Warn,
                 partition.name(),
                 "forced recovery skipped lost records of a compacted partition; keys that they changed or \
@@ -263,18 +261,18 @@ impl<B: IoBackend> Shard<B> {
         let chunk = match fetched.await {
             // The source is corrupt too, but probably at other records than this segment is.
             Err(error) if error.code == Code::NotLeader && job.cause == Cause::Corrupt => {
-                self.compacted_records(raft_group, (from, to)).await.map_err(|_| error)?
+                self.source.compacted_records(raft_group, (from, to)).await.map_err(|_| error)?
             }
             fetched => fetched?,
         };
         chunk.check_range((from, to))?;
-        let deadline = self.backend.now().plus(ORDER_TIMEOUT);
+        let deadline = self.shard.backend.now().plus(ORDER_TIMEOUT);
         while !chunk.is_covered_by(partition.compaction_order()) {
-            if self.backend.now() >= deadline {
+            if self.shard.backend.now() >= deadline {
                 let message = "this replica has not applied the latest compaction order yet";
                 return Err(Error::new(Code::NotReady, message));
             }
-            self.backend.sleep(ORDER_POLL_INTERVAL).await;
+            self.shard.backend.sleep(ORDER_POLL_INTERVAL).await;
         }
         Ok(chunk)
     }

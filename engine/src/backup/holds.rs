@@ -2,11 +2,13 @@
 //! The log start offset moves as usual; only the files stay. A hold ends when it is not renewed, and is ignored while
 //! the disk is nearly full. A backup notices a missing record, so it is correct without a hold.
 
-use super::Shard;
+use crate::shard::ShardHandle;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Offset, RaftGroupId};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// A hold lasts for this many compaction checks.
@@ -25,17 +27,17 @@ struct Hold {
 
 /// The holds on one shard.
 #[derive(Default)]
-pub(super) struct BackupHolds {
+struct HoldTable {
     by_run: BTreeMap<u64, Hold>,
     /// The compacted partitions that a backup is reading, and when it counts as interrupted.
-    pub(super) reads: BTreeMap<RaftGroupId, Mono>,
+    reads: BTreeMap<RaftGroupId, Mono>,
     /// The replicas that keep files below their log start offset, and from which offset.
     kept: BTreeMap<RaftGroupId, Offset>,
     free_bytes: u64,
     is_disk_low: bool,
 }
 
-impl BackupHolds {
+impl HoldTable {
     fn renew(&mut self, run: u64, needed_from: BTreeMap<RaftGroupId, Offset>, until: Mono) -> Option<u64> {
         let ignored_at = self.by_run.remove(&run).and_then(|hold| hold.ignored_at);
         if !needed_from.is_empty() && self.by_run.len() < RUNS_MAX {
@@ -49,15 +51,15 @@ impl BackupHolds {
         offsets.min().copied().filter(|_| !self.is_disk_low)
     }
 
-    /// The offset below which a replica may delete its files now. [`BackupHolds::expire`] returns it for the rest.
-    pub(super) fn deletable_below(&mut self, raft_group: RaftGroupId, log_start: Offset) -> Offset {
+    /// The offset below which a replica may delete its files now. [`HoldTable::expire`] returns it for the rest.
+    fn deletable_below(&mut self, raft_group: RaftGroupId, log_start: Offset) -> Offset {
         let kept = self.needed_from(raft_group).filter(|from| *from < log_start);
         self.kept.extend(kept.map(|from| (raft_group, from)));
         kept.unwrap_or(log_start)
     }
 
     /// Ends the holds on a replica that was removed or has skipped records.
-    pub(super) fn forget(&mut self, raft_group: RaftGroupId) {
+    fn forget(&mut self, raft_group: RaftGroupId) {
         self.reads.remove(&raft_group);
         for hold in self.by_run.values_mut() {
             hold.needed_from.remove(&raft_group);
@@ -89,37 +91,63 @@ impl BackupHolds {
     }
 }
 
-impl<B: IoBackend> Shard<B> {
-    /// Replaces a backup run's hold. Returns the free bytes if the disk was too full for it.
-    pub fn hold_records(&self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Option<u64> {
-        self.catch_up.backups.borrow_mut().renew(
-            run,
-            partitions.into_iter().collect(),
-            self.backup_lease_end(),
-        )
+/// Keeps the records that running backups need.
+pub struct BackupHolds<B: IoBackend> {
+    shard: Rc<ShardHandle<B>>,
+    table: RefCell<HoldTable>,
+}
+
+impl<B: IoBackend> BackupHolds<B> {
+    pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Self {
+        BackupHolds { shard: shard.clone(), table: RefCell::default() }
     }
 
-    pub(super) fn backup_lease_end(&self) -> Mono {
-        self.backend.now().plus(Duration::from_millis(self.limits.compaction_check_ms) * LEASE_CHECKS)
+    /// Replaces a backup run's hold. Returns the free bytes if the disk was too full for it.
+    pub fn hold_records(&self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Option<u64> {
+        self.table.borrow_mut().renew(run, partitions.into_iter().collect(), self.backup_lease_end())
+    }
+
+    /// Notes whether a backup is reading a compacted partition.
+    pub(crate) fn set_reading(&self, raft_group: RaftGroupId, is_reading: bool) {
+        let reads = &mut self.table.borrow_mut().reads;
+        match is_reading {
+            true => reads.insert(raft_group, self.backup_lease_end()),
+            false => reads.remove(&raft_group),
+        };
+    }
+
+    pub(crate) fn deletable_below(&self, raft_group: RaftGroupId, log_start: Offset) -> Offset {
+        self.table.borrow_mut().deletable_below(raft_group, log_start)
+    }
+
+    pub(crate) fn forget(&self, raft_group: RaftGroupId) {
+        self.table.borrow_mut().forget(raft_group);
+    }
+
+    fn backup_lease_end(&self) -> Mono {
+        self.shard
+            .backend
+            .now()
+            .plus(Duration::from_millis(self.shard.limits.compaction_check_ms) * LEASE_CHECKS)
     }
 
     /// Whether a backup needs a partition. If it is compacted, its leader then defers compaction orders and retention.
     pub fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
-        let holds = self.catch_up.backups.borrow();
+        let holds = self.table.borrow();
         holds.needed_from(raft_group).is_some()
             || (holds.reads.contains_key(&raft_group) && !holds.is_disk_low)
     }
 
     /// Deletes the files that are no longer held. It runs after each free space check.
-    pub(super) fn release_backup_holds(&self, free: Option<u64>) {
-        let mut holds = self.catch_up.backups.borrow_mut();
+    pub(crate) fn release(&self, free: Option<u64>) {
+        let mut holds = self.table.borrow_mut();
         if let Some(free) = free {
-            holds.observe_space(free, self.log.is_full(), &self.limits);
+            holds.observe_space(free, self.shard.log.is_full(), &self.shard.limits);
         }
-        let released = holds.expire(self.backend.now());
+        let released = holds.expire(self.shard.backend.now());
         drop(holds);
-        for log in released.into_iter().filter_map(|raft_group| self.log.raft_group(raft_group)) {
-            self.log_start_moved(&log, log.log_start());
+        for log in released.into_iter().filter_map(|raft_group| self.shard.log.raft_group(raft_group)) {
+            self.shard.log_start_moved(&log, log.log_start());
         }
     }
 }

@@ -2,14 +2,13 @@
 //! snapshot install or corruption. Until it has them all, the replica votes but neither leads nor serves.
 
 mod compacted;
-mod source;
 
-use super::Shard;
-use super::event_summary::summarize;
+use super::CatchUp;
 use super::snapshot::REQUEST_TIMEOUT;
 use crate::metadata::{MetadataView, PartitionReassignment, ShardAddress, ThrottleSide};
 use crate::partition::Partition;
 use crate::raft_replica::{CatchUpSource, RaftReplica, Records, ResponseFuture};
+use crate::shard::event_summary::summarize;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::Backfill;
@@ -34,10 +33,10 @@ pub(super) enum BackfillLane {
     Urgent,
 }
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> CatchUp<B> {
     /// Starts a backfill in each idle lane.
-    pub(super) fn start_backfills(self: &Rc<Self>) {
-        if !self.catch_up.incomplete.borrow().is_empty() && self.catch_up.sources.borrow().is_some() {
+    pub(crate) fn start_backfills(self: &Rc<Self>) {
+        if !self.incomplete.borrow().is_empty() && self.sources.borrow().is_some() {
             [BackfillLane::Urgent, BackfillLane::Repair, BackfillLane::Reassignment]
                 .into_iter()
                 .for_each(|lane| self.start_next_backfill(lane));
@@ -51,70 +50,68 @@ impl<B: IoBackend> Shard<B> {
         raft_group: RaftGroupId,
     ) -> Option<&'v PartitionReassignment> {
         let reassignment = view.partition(raft_group)?.1.reassignment.as_deref()?;
-        (!reassignment.original.contains(&(self.node, self.id))
+        (!reassignment.original.contains(&(self.shard.node, self.shard.id))
             && !view.is_any_offline(&reassignment.original))
         .then_some(reassignment)
     }
 
     fn start_next_backfill(self: &Rc<Self>, lane: BackfillLane) {
-        let (last, is_busy) = self.catch_up.lanes[lane as usize].get();
+        let (last, is_busy) = self.lanes[lane as usize].get();
         if is_busy {
             return;
         }
         let next = {
-            let (incomplete, view) = (self.catch_up.incomplete.borrow(), self.view.borrow());
+            let (incomplete, view) = (self.incomplete.borrow(), self.shard.view());
             let round_robin =
                 incomplete.range((Bound::Excluded(last), Bound::Unbounded)).chain(incomplete.range(..=last));
             let fits = |raft_group: RaftGroupId| match lane {
-                BackfillLane::Urgent => self.with_replica(raft_group, blocks_partition) == Some(true),
+                BackfillLane::Urgent => self.shard.with_replica(raft_group, blocks_partition) == Some(true),
                 _ => {
                     self.planned_reassignment(&view, raft_group).is_some()
                         == (lane == BackfillLane::Reassignment)
                 }
             };
-            round_robin
-                .copied()
-                .find(|raft_group| fits(*raft_group) && !self.catch_up.is_backfilling(*raft_group))
+            round_robin.copied().find(|raft_group| fits(*raft_group) && !self.is_backfilling(*raft_group))
         };
         let Some(next) = next else { return };
-        self.catch_up.incomplete.borrow_mut().remove(&next);
-        let Ok(partition) = self.partition(next) else { return };
-        self.catch_up.lanes[lane as usize].set((next, true));
+        self.incomplete.borrow_mut().remove(&next);
+        let Ok(partition) = self.shard.partition(next) else { return };
+        self.lanes[lane as usize].set((next, true));
         let this = self.clone();
-        drop(self.backend.spawn(async move {
-            let pause = this.jobs.cleaner.pause(next).await;
+        self.shard.spawn(async move {
+            let pause = this.shard.pause_cleaner(next).await;
             let segments = partition.log.segments().expect("a partition has segments");
             if let Err(error) = this.backfill(&partition).await {
                 summarize!(
-                    this.events,
+                    this.shard.events,
                     Warn,
                     partition.name(),
                     "failed to backfill missing records; retrying",
                     error = error
                 );
-                this.backend.sleep(RETRY_INTERVAL).await;
+                this.shard.backend.sleep(RETRY_INTERVAL).await;
                 // Delete files that were fetched but not attached.
-                drop(segments.remove_orphans(&this.backend).await);
+                drop(segments.remove_orphans(&this.shard.backend).await);
                 // Requeue it here, because the clock does not visit a quiesced Raft group.
-                this.catch_up.mark_incomplete(next);
+                this.mark_incomplete(next);
             }
-            drop(segments.remove_postponed_orphans(&this.backend).await);
+            drop(segments.remove_postponed_orphans(&this.shard.backend).await);
             drop(pause);
-            this.catch_up.lanes[lane as usize].set((next, false));
-        }));
+            this.lanes[lane as usize].set((next, false));
+        });
     }
 
     /// Rewrites corrupt records in place with copies from other replicas.
-    async fn repair_corrupt_records(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+    async fn repair_corrupt_records(&self, partition: &Partition<B>) -> Result<()> {
         let mut failures = 0;
         while partition.compaction_order().is_none()
-            && let Some(range) = self.log.next_rewrite_range(&partition.log).await?
+            && let Some(range) = self.shard.log.next_rewrite_range(&partition.log).await?
             && !self.is_stopping(partition)
         {
-            let began = self.backend.now();
+            let began = self.shard.backend.now();
             let piece = async {
                 let Records { runs, end } = self.fetch_from_replica(partition, range, failures).await?;
-                self.log.rewrite(&partition.log, range, (&runs, end)).await?;
+                self.shard.log.rewrite(&partition.log, range, (&runs, end)).await?;
                 Ok(runs.iter().map(|run| run.len()).sum())
             };
             match piece.await {
@@ -125,7 +122,7 @@ impl<B: IoBackend> Shard<B> {
                 Err(error) if failures == FAILURES_MAX => return Err(error),
                 Err(_) => {
                     failures += 1;
-                    self.backend.sleep(RETRY_INTERVAL).await;
+                    self.shard.backend.sleep(RETRY_INTERVAL).await;
                 }
             }
         }
@@ -133,10 +130,10 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn is_stopping(&self, partition: &Partition<B>) -> bool {
-        partition.closed.get() || self.closing.get()
+        partition.closed.get() || self.shard.is_closing()
     }
 
-    async fn backfill(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+    async fn backfill(&self, partition: &Partition<B>) -> Result<()> {
         if partition.compaction_order().is_none() {
             self.backfill_uncompacted(partition).await?;
         }
@@ -144,59 +141,64 @@ impl<B: IoBackend> Shard<B> {
             Box::pin(self.backfill_compacted(partition)).await?;
         }
         if !self.is_stopping(partition) {
-            summarize!(self.events, Info, partition.name(), "backfill finished; the replica has all records");
+            summarize!(
+                self.shard.events,
+                Info,
+                partition.name(),
+                "backfill finished; the replica has all records"
+            );
         }
         Ok(())
     }
 
     /// Returns early if the partition gets its first compaction order.
-    async fn backfill_uncompacted(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+    async fn backfill_uncompacted(&self, partition: &Partition<B>) -> Result<()> {
         self.repair_corrupt_records(partition).await?;
-        let mut progress = self.log.begin_backfill(&partition.log).await;
+        let mut progress = self.shard.log.begin_backfill(&partition.log).await;
         // Keep using a replica that has responded: another may be new too, or offline.
         let (mut failures, mut turn) = (0, 0);
         while let Some(range) = progress.next_range()
             && partition.compaction_order().is_none()
             && !self.is_stopping(partition)
         {
-            let began = self.backend.now();
+            let began = self.shard.backend.now();
             match self.backfill_chunk(partition, &mut progress, range, turn).await {
                 Ok(bytes) => {
                     failures = 0;
                     self.throttle_after(partition, bytes, began).await;
                 }
                 Err(error) if failures == FAILURES_MAX => {
-                    self.log.commit_backfill(&progress, &**self).await?;
+                    self.shard.log.commit_backfill(&progress, &*self.shard.log_events()).await?;
                     return Err(error);
                 }
                 Err(_) => {
                     (failures, turn) = (failures + 1, turn + 1);
-                    self.backend.sleep(RETRY_INTERVAL).await;
+                    self.shard.backend.sleep(RETRY_INTERVAL).await;
                 }
             }
         }
         if self.is_stopping(partition) {
             return Ok(());
         }
-        self.log.commit_backfill(&progress, &**self).await
+        self.shard.log.commit_backfill(&progress, &*self.shard.log_events()).await
     }
 
     async fn backfill_chunk(
-        self: &Rc<Self>,
+        &self,
         partition: &Partition<B>,
         progress: &mut Backfill<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<usize> {
-        if self.log.is_full() {
+        if self.shard.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let (end, is_abandoned) = self.catch_up.next_chunk(partition.raft_group(), range);
+        let (end, is_abandoned) = self.next_chunk(partition.raft_group(), range);
         let Records { runs, end } = match is_abandoned {
             true => Records { runs: Vec::new(), end },
             false => self.fetch_from_replica(partition, (range.0, end), turn).await?,
         };
-        self.log.backfill(progress, (&runs, end), &**self).await?;
+        self.shard.log.backfill(progress, (&runs, end), &*self.shard.log_events()).await?;
         Ok(runs.iter().map(|run| run.len()).sum())
     }
 
@@ -219,7 +221,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<T> {
         let unavailable = || Error::new(Code::NotReady, "no other replica responds");
         let (mut others, sources, view) =
-            (partition.other_replicas(), self.catch_up.sources.borrow().clone(), self.view());
+            (partition.other_replicas(), self.sources.borrow().clone(), self.shard.view());
         let reassignment =
             view.partition(partition.raft_group()).and_then(|(_, placed)| placed.reassignment.as_ref());
         others.sort_by_key(|place| {
@@ -230,7 +232,7 @@ impl<B: IoBackend> Shard<B> {
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(unavailable)?;
         let response = request(&*sources.ok_or_else(unavailable)?, at);
-        timeout(&self.backend, REQUEST_TIMEOUT, response).await.map_err(|_| unavailable())?
+        timeout(&self.shard.backend, REQUEST_TIMEOUT, response).await.map_err(|_| unavailable())?
     }
 
     /// Applies the rate limit after a chunk, so that live writes have priority. The throttle may be lifted or
@@ -241,27 +243,27 @@ impl<B: IoBackend> Shard<B> {
         }
         let time_at = |rate: u64| Duration::from_micros(bytes as u64 * 1_000_000 / rate.max(1));
         let paced = self
-            .catch_up
             .paced_until
             .get()
             .max(began)
-            .plus(time_at(self.live().limits.catch_up_bytes_per_second));
-        self.catch_up.paced_until.set(paced);
+            .plus(time_at(self.shard.live().limits.catch_up_bytes_per_second));
+        self.paced_until.set(paced);
         while !self.is_stopping(partition) && !blocks_partition(partition) {
             let until = self
                 .reassignment_rate(partition.raft_group())
                 .map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
-            match until.since(self.backend.now()) {
+            match until.since(self.shard.backend.now()) {
                 Duration::ZERO => return,
-                left => self.backend.sleep(left.min(RETRY_INTERVAL)).await,
+                left => self.shard.backend.sleep(left.min(RETRY_INTERVAL)).await,
             }
         }
     }
 
     /// This shard's share of the reassignment throttle set by Kafka's tools, in bytes per second.
     fn reassignment_rate(&self, raft_group: RaftGroupId) -> Option<u64> {
-        let view = self.view.borrow();
-        let (reassignment, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
+        let view = self.shard.view();
+        let (reassignment, own) =
+            (self.planned_reassignment(&view, raft_group)?, view.node(self.shard.node)?);
         let sources = reassignment.original.iter().filter_map(|(node, _)| view.node(*node));
         let rates = sources
             .map(|node| node.throttles[ThrottleSide::Leader as usize])
@@ -272,6 +274,6 @@ impl<B: IoBackend> Shard<B> {
 
 /// Whether a replica leads while it is missing records, which happens when no complete replica is left. Its
 /// partition is unavailable until the backfill ends, so no rate limit applies.
-pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bool {
+pub(crate) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bool {
     replica.log().has_holes() && replica.driver().borrow().as_ref().is_some_and(Driver::is_leader)
 }

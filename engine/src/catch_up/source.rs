@@ -3,7 +3,7 @@
 use crate::CompactedChunk;
 use crate::backup::RESUME_COMPACTION;
 use crate::raft_replica::Records;
-use crate::shard::Shard;
+use crate::shard::ShardHandle;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
 use flumen_log::segment::ReadBudget;
@@ -12,21 +12,26 @@ use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::rc::Rc;
 
-impl<B: IoBackend> Shard<B> {
+/// Reads stored records for other replicas and for backups.
+pub struct RecordSource<B: IoBackend> {
+    shard: Rc<ShardHandle<B>>,
+}
+
+impl<B: IoBackend> RecordSource<B> {
+    pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Self {
+        RecordSource { shard: shard.clone() }
+    }
+
     /// Reads stored records for another replica, on a leader or a follower: whole batches from the one that
     /// contains `from`, none of which extends beyond `to`. Returns at least one batch, and up to a chunk.
     ///
     /// # Errors
     /// [`Code::NotReady`] if this replica is missing them too, and [`Code::Unsupported`] if the partition has a
-    /// compaction order; otherwise as [`Shard::read`].
-    pub async fn records(
-        self: &Rc<Self>,
-        raft_group: RaftGroupId,
-        range: (Offset, Offset),
-    ) -> Result<Records> {
-        let records = self.records_within(self.log.budget(), raft_group, range).await;
+    /// compaction order; otherwise as [`crate::Shard::read`].
+    pub async fn records(&self, raft_group: RaftGroupId, range: (Offset, Offset)) -> Result<Records> {
+        let records = self.records_within(self.shard.log.budget(), raft_group, range).await;
         // Checked after the read, during which the first order may have been carried out.
-        let partition = self.partition(raft_group)?;
+        let partition = self.shard.partition(raft_group)?;
         if partition.compaction_order().is_some() {
             let message =
                 "the partition is compacted, which this request does not support; upgrade `flumen backup`";
@@ -35,38 +40,38 @@ impl<B: IoBackend> Shard<B> {
         records
     }
 
-    pub(in crate::shard) async fn records_within(
-        self: &Rc<Self>,
+    pub(super) async fn records_within(
+        &self,
         budget: &ReadBudget,
         raft_group: RaftGroupId,
         (from, to): (Offset, Offset),
     ) -> Result<Records> {
-        let partition = self.partition(raft_group)?;
+        let partition = self.shard.partition(raft_group)?;
         let end = readable_end(&partition.log, from, to).map_err(|error| partition.named(error))?;
         let segments = partition.log.segments().expect("a partition has segments");
-        let read = segments.read(&self.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
-        let runs = self.check_read(&partition, read).await?;
+        let read = segments.read(&self.shard.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
+        let runs = self.shard.check_read(&partition, read).await?;
         let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
         Ok(Records { runs, end: last.unwrap_or(end) })
     }
 
-    /// As [`Shard::records`], with what compaction may have removed from them. An empty range returns no
+    /// As [`Self::records`], with what compaction may have removed from them. An empty range returns no
     /// records.
     ///
     /// # Errors
     /// [`Code::NotReady`] if this replica is missing them too, and [`Code::OffsetOutOfRange`] below the log start
-    /// offset; otherwise as [`Shard::read`].
+    /// offset; otherwise as [`crate::Shard::read`].
     pub async fn compacted_records(
-        self: &Rc<Self>,
+        &self,
         raft_group: RaftGroupId,
         (from, to): (Offset, Offset),
     ) -> Result<CompactedChunk> {
-        let partition = self.partition(raft_group)?;
+        let partition = self.shard.partition(raft_group)?;
         let segments = partition.log.segments().expect("a partition has segments");
         let records = loop {
             let replacements = segments.replacements();
             let records = match from < to {
-                true => self.records_within(self.log.budget(), raft_group, (from, to)).await?,
+                true => self.records_within(self.shard.log.budget(), raft_group, (from, to)).await?,
                 false => Records { runs: Vec::new(), end: from },
             };
             // After a swap, the offsets below would describe other segments than those that were read.
@@ -88,21 +93,18 @@ impl<B: IoBackend> Shard<B> {
         })
     }
 
-    /// As [`Shard::compacted_records`]. It also defers compaction orders for a while, or until a request for
+    /// As [`Self::compacted_records`]. It also defers compaction orders for a while, or until a request for
     /// [`RESUME_COMPACTION`]. Each order moves the backup's end, so a slow backup would otherwise never finish.
     ///
     /// # Errors
-    /// As [`Shard::compacted_records`].
+    /// As [`Self::compacted_records`].
     pub async fn compacted_records_for_backup(
-        self: &Rc<Self>,
+        &self,
         raft_group: RaftGroupId,
         (from, to): (Offset, Offset),
     ) -> Result<CompactedChunk> {
-        self.partition(raft_group)?;
-        match (from, to) != RESUME_COMPACTION {
-            true => self.catch_up.backups.borrow_mut().reads.insert(raft_group, self.backup_lease_end()),
-            false => self.catch_up.backups.borrow_mut().reads.remove(&raft_group),
-        };
+        self.shard.partition(raft_group)?;
+        self.shard.set_backup_reading(raft_group, (from, to) != RESUME_COMPACTION);
         self.compacted_records(raft_group, (from, to)).await
     }
 }
