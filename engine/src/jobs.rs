@@ -6,6 +6,7 @@ use crate::catch_up::{CatchUp, RecordSource, Scrubber};
 use crate::compaction::Cleaner;
 use crate::retention::RetentionEnforcer;
 use crate::shard::ShardHandle;
+use crate::share_partitions::SharePartitions;
 use flumen_io::IoBackend;
 use std::rc::Rc;
 
@@ -23,6 +24,8 @@ pub struct Jobs<B: IoBackend> {
     pub scrubber: Rc<Scrubber<B>>,
     /// Installs snapshots, and backfills missing and corrupt records.
     pub catch_up: Rc<CatchUp<B>>,
+    /// Delivers the records of queues and share groups, and expires their locks.
+    pub shares: Rc<SharePartitions<B>>,
 }
 
 impl<B: IoBackend> Jobs<B> {
@@ -34,6 +37,7 @@ impl<B: IoBackend> Jobs<B> {
             record_source: Rc::new(RecordSource::new(shard)),
             scrubber: Rc::new(Scrubber::new(shard)),
             catch_up: Rc::new(CatchUp::new(shard)),
+            shares: Rc::new(SharePartitions::new(shard)),
         }
     }
 }

@@ -22,8 +22,10 @@ mod raft_replica;
 mod recent;
 pub mod retention;
 pub mod shard;
+pub mod share_partitions;
 pub mod stalls;
 pub mod state_machine;
+pub mod stored_offsets;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
@@ -42,6 +44,6 @@ pub use partition_name::PartitionName;
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
 pub use retention::{HoldReason, RetentionStatus};
 pub use shard::{
-    AcquireLimits, AcquireResult, DeadLetterRange, Inspected, ReplicaLag, Shard, ShardConfig, ShardStatus,
-    StableRead, batch_bytes_max, inspect,
+    Inspected, ReplicaLag, Shard, ShardConfig, ShardStatus, StableRead, batch_bytes_max, inspect,
 };
+pub use share_partitions::{AcquireLimits, AcquireResult, DeadLetterRange};

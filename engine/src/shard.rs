@@ -3,7 +3,6 @@
 //! write-ahead log); once it is durable, commits and acknowledgements follow. Nothing blocks between a batch's
 //! arrival and its acknowledgement.
 
-mod acquire;
 mod activity;
 mod apply_metadata;
 mod boot;
@@ -24,7 +23,6 @@ mod membership;
 mod metadata_follower;
 mod min_insync;
 mod preferred_leader;
-mod queue_depth;
 mod read;
 mod replace;
 mod replica_report;
@@ -32,15 +30,12 @@ mod replicate;
 mod retire;
 mod roles;
 mod settings;
-mod share_maintenance;
 mod stalls;
 mod status;
-mod stored_offsets;
 mod transactions;
 
 use crate::activity::Traffic;
 use crate::stalls::StallRecorder;
-pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
 pub use committed_records::CommittedRecords;
@@ -50,8 +45,6 @@ pub(crate) use handle::ShardHandle;
 use liveness::PeerLiveness;
 use membership::Reconfiguration;
 use roles::Roles;
-pub use share_maintenance::DeadLetterRange;
-use share_maintenance::ShareMaintenance;
 pub use status::{ReplicaLag, ShardStatus};
 pub use transactions::StableRead;
 
@@ -98,7 +91,6 @@ pub struct Shard<B: IoBackend> {
     pub(crate) limits: Limits,
     settings: settings::LiveSettings,
     activity: activity::ActivityState,
-    queue_depths: queue_depth::QueueDepths,
     pub(crate) topic_defaults: TopicSettings,
     pub(crate) log: Rc<ShardLog<B>>,
     /// What recovery found of Raft groups that it could not restore.
@@ -152,8 +144,6 @@ pub struct Shard<B: IoBackend> {
     stalls: Rc<StallRecorder>,
     /// Log events that wait for their summary.
     events: Rc<EventSummaries>,
-    /// Partitions whose share groups need background work.
-    share_maintenance: ShareMaintenance,
     disk_health: DiskHealth,
     time: Rc<ShardTime<B>>,
     jobs: Jobs<B>,
@@ -353,7 +343,8 @@ impl<B: IoBackend> Shard<B> {
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
         let now = self.time.timestamp();
-        let full = self.prepare_append(&partition).then(|| self.log.data_dir());
+        self.jobs.shares.prepare_append(&partition);
+        let full = self.is_full_for(raft_group).then(|| self.log.data_dir());
         let traffic = Traffic::produced(&batch);
         if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
             self.count_traffic(raft_group, traffic);
@@ -433,7 +424,7 @@ impl<B: IoBackend> Shard<B> {
             partition.readable_end()?;
             self.progress.notified().await;
         }
-        self.schedule_share_maintenance(&partition);
+        self.jobs.shares.schedule_if_needed(&partition);
         Ok(partition.log_start())
     }
 
@@ -462,7 +453,7 @@ impl<B: IoBackend> Shard<B> {
         self.log.close();
         self.clock.timers_changed.notify_one();
         self.leadership_updates.end();
-        self.share_maintenance.close();
+        self.jobs.shares.close();
         self.progress.notify_all();
     }
 }

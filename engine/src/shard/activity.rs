@@ -138,7 +138,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// The topics with a replica or traffic here, by name. Shard 0 lists all topics.
     pub async fn topic_activity(self: &Rc<Self>) -> Vec<TopicActivity> {
-        let (depths, view, mut topics, mut visited) = (self.queue_depths().await, self.view(), Vec::new(), 0);
+        let (depths, view, mut topics, mut visited) =
+            (self.jobs.shares.queue_depths().await, self.view(), Vec::new(), 0);
         let mut pacer = ScanPacer::new(&self.backend);
         for topic in view.topics() {
             let mut sum = TopicActivity::default();

@@ -7,7 +7,6 @@ use super::disk_health::DiskHealth;
 use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
 use super::roles::Roles;
-use super::share_maintenance::ShareMaintenance;
 use super::{Shard, ShardHandle, UNFLUSHED_BYTES_MAX};
 use crate::compaction::CompactionOrder;
 use crate::controller::Controller;
@@ -182,7 +181,6 @@ impl<B: IoBackend> Shard<B> {
         let shard = Shard {
             settings: super::settings::LiveSettings::new(&limits),
             activity: super::activity::ActivityState::new(backend.now(), backend.wall_ms()),
-            queue_depths: Default::default(),
             stalls: super::stalls::recorder(backend.clone(), &recovered.log, &limits),
             backend,
             node: config.node,
@@ -218,7 +216,6 @@ impl<B: IoBackend> Shard<B> {
             ended: Cell::new(false),
             metrics: ConnectionMetrics::default(),
             events: handle.events.clone(),
-            share_maintenance: ShareMaintenance::default(),
             time: handle.time.clone(),
             jobs: Jobs::new(&handle),
             disk_health: DiskHealth::default(),

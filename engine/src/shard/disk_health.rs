@@ -4,6 +4,8 @@
 
 use super::Shard;
 use flumen_io::{IoBackend, Mono};
+use flumen_model::RaftGroupId;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -69,6 +71,20 @@ impl DiskHealth {
 }
 
 impl<B: IoBackend> Shard<B> {
+    /// Whether the disk is too full for a partition's batches. A queue's dead-letter topic may use part of
+    /// the remaining space: until a dead letter is written, no segment after its job can be deleted, so the
+    /// disk would stay full.
+    pub(super) fn is_full_for(&self, raft_group: RaftGroupId) -> bool {
+        let is_dead_letter_topic = || {
+            let view = self.view.borrow();
+            let name = view
+                .partition(raft_group)
+                .and_then(|(topic, _)| topic.name.as_str().strip_prefix(DEAD_LETTER_PREFIX));
+            name.and_then(|name| view.topic(name)).is_some_and(|queue| self.settings_of(queue).is_queue())
+        };
+        self.log.is_full() && !(self.log.has_margin() && is_dead_letter_topic())
+    }
+
     /// Call this after every free space check.
     pub(super) fn update_free_space(&self) {
         self.disk_health.record(self.log.is_full());

@@ -1,8 +1,9 @@
 //! The interface between a shard and its [background jobs](crate::jobs). A job reaches the shard, and other jobs, only
 //! through it.
 
-use super::Shard;
 use super::event_summary::EventSummaries;
+use super::read::OffsetAndTimestamp;
+use super::{CommittedRecords, Shard, StableRead};
 use crate::PartitionName;
 use crate::compaction::CleanerPause;
 use crate::metadata::MetadataView;
@@ -14,7 +15,8 @@ use flumen_log::{LogEvents, RaftGroupLog, ShardLog};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::live::NodeSettings;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_model::node::transactions::Isolation;
+use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_replication::{Driver, Message, Ready};
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};
@@ -68,6 +70,10 @@ impl<B: IoBackend> ShardHandle<B> {
     pub(crate) fn partition_name(&self, raft_group: RaftGroupId) -> PartitionName {
         self.shard().partition_name(raft_group)
     }
+
+    pub(crate) fn with_view<T>(&self, access: impl FnOnce(&MetadataView) -> T) -> T {
+        self.shard().with_view(access)
+    }
 }
 
 /// Partitions and their records.
@@ -98,6 +104,36 @@ impl<B: IoBackend> ShardHandle<B> {
     /// Deletes the segments below an offset that no backup holds.
     pub(crate) fn log_start_moved(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) {
         self.shard().log_start_moved(log, to);
+    }
+
+    pub(crate) async fn read_stable(
+        &self,
+        partition: &Rc<Partition<B>>,
+        from: Offset,
+        isolation: Isolation,
+        bytes_max: usize,
+    ) -> Result<StableRead> {
+        let shard = self.shard();
+        shard
+            .read_stable(partition, from, isolation, async || shard.read(partition, from, bytes_max).await)
+            .await
+    }
+
+    /// See [`CommittedRecords::first`].
+    pub(crate) async fn first_committed(
+        &self,
+        partition: &Rc<Partition<B>>,
+        from: Offset,
+    ) -> Result<(Offset, Option<UnixMillis>)> {
+        CommittedRecords::of(&self.shard(), partition).first(from).await
+    }
+
+    pub(crate) async fn offset_for_time(
+        &self,
+        partition: &Rc<Partition<B>>,
+        time: i64,
+    ) -> Result<OffsetAndTimestamp> {
+        self.shard().offset_for_time(partition, time).await
     }
 }
 
@@ -141,7 +177,7 @@ impl<B: IoBackend> ShardHandle<B> {
 impl<B: IoBackend> ShardHandle<B> {
     /// Lets the jobs that track only some partitions check whether they have missed this one.
     pub(crate) fn revisit(&self, partition: &Rc<Partition<B>>) {
-        self.shard().schedule_share_maintenance(partition);
+        self.shard().jobs.shares.schedule_if_needed(partition);
         // A replica can get an order after its topic's policy has changed back.
         self.shard().jobs.cleaner.watch(partition);
     }

@@ -42,8 +42,7 @@ impl<B: IoBackend> Shard<B> {
         self.jobs.retention.start();
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_clock().await }));
-        let shard = self.clone();
-        drop(self.backend.spawn(async move { shard.run_share_maintenance().await }));
+        self.jobs.shares.start();
         drop(self.backend.spawn(StateExpiry::run(self.clone())));
     }
 

@@ -6,6 +6,7 @@ use super::Shard;
 use crate::partition::{Partition, TailRead};
 use crate::partition_name::log_partition;
 use crate::raft_replica::is_sole_replica;
+use crate::stored_offsets::first_record;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Compression};
@@ -246,7 +247,7 @@ impl<B: IoBackend> Shard<B> {
             return after_batch;
         }
         if view.is_append_time() {
-            let first = self.first_record(view, offset).await;
+            let first = first_record(self.backend(), view, offset).await;
             return first.map_or(after_batch, |offset| found(offset, view.max_timestamp()));
         }
         if view.compression() != Compression::None {

@@ -3,6 +3,7 @@
 use super::{Shard, shutting_down};
 use crate::open_transactions::OpenTransaction;
 use crate::partition::Partition;
+use crate::stored_offsets::end_of_exhausted_batch;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::Batches;
@@ -38,7 +39,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Vec<Result<()>> {
         let (now, mut commits) = (self.time.timestamp(), Vec::with_capacity(partitions.len()));
         for some in partitions.chunks(MARKERS_PER_FLUSH) {
-            self.wait_to_acknowledge().await;
+            self.jobs.shares.wait_to_acknowledge().await;
             commits.extend(some.iter().map(|raft_group| {
                 let partition = self.partition(*raft_group)?;
                 partition
@@ -53,7 +54,7 @@ impl<B: IoBackend> Shard<B> {
         }
         for partition in partitions.iter().filter_map(|raft_group| self.partition(*raft_group).ok()) {
             if partition.may_start_without_job() {
-                self.share_maintenance.add(partition.raft_group());
+                self.jobs.shares.schedule(partition.raft_group());
             }
         }
         results
@@ -138,7 +139,7 @@ impl<B: IoBackend> Shard<B> {
         let Some(first) = runs.first().and_then(|run| Batches::new(run).next()) else {
             return self.read_gap(partition, start..end).await.map(Some);
         };
-        if let Some(end) = self.end_of_exhausted_batch(&runs, from).await {
+        if let Some(end) = end_of_exhausted_batch(self.backend(), &runs, from).await {
             return self.read_gap(partition, from..end).await.map(Some);
         }
         let segments = partition.log.segments().expect("records are stored in segments");

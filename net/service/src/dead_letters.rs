@@ -66,7 +66,7 @@ impl<B: IoBackend> ShardService<B> {
         loop {
             let current = |raft_group| skipped.get(&raft_group).filter(|(_, until)| *until > backend.now());
             let from = |raft_group| current(raft_group).map_or(Offset(0), |(from, _)| *from);
-            let Some(dead) = self.shard.next_dead_letters(from).await else { return };
+            let Some(dead) = self.shard.jobs().shares.next_dead_letters(from).await else { return };
             skipped.retain(|_, (_, until)| *until > backend.now());
             if let Err(WriteFailure { error, resume_at }) = self.write_dead_letters(&dead).await {
                 tracing::warn!(topic = %dead.partition.name().topic(), queue = %dead.share,
@@ -86,7 +86,7 @@ impl<B: IoBackend> ShardService<B> {
         let router = self.router()?;
         let runs = self.shard.read(&dead.partition, dead.range.start, 1).await?;
         let Some(batch) = runs.first().and_then(|run| Batches::new(run).next()) else {
-            return Ok(self.shard.skip_lost_dead_letters(dead).await?);
+            return Ok(self.shard.jobs().shares.skip_lost_dead_letters(dead).await?);
         };
         let end = dead.range.end.min(batch.next_offset());
         let topic = self.dead_letter_topic(&router, dead).await?;
@@ -114,7 +114,7 @@ impl<B: IoBackend> ShardService<B> {
         // dead-letter record.
         let written_to = if failed.is_none() { end } else { written_to };
         if written_to > dead.range.start {
-            self.shard.complete_dead_letters(dead, written_to).await?;
+            self.shard.jobs().shares.complete_dead_letters(dead, written_to).await?;
         }
         failed.map_or(Ok(()), Err)
     }

@@ -3,6 +3,7 @@
 
 use crate::ShardService;
 use bytes::Bytes;
+use flumen_engine::stored_offsets::end_of_exhausted_batch;
 use flumen_engine::{Partition, StableRead, TailRead, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
@@ -188,7 +189,7 @@ impl<B: IoBackend> ShardService<B> {
             let mut part = FetchPart { bytes_max, ..part };
             loop {
                 let records = self.read(&partition, part, usual, is_first, capacity).await?;
-                match self.shard.end_of_exhausted_batch(&records, part.offset).await {
+                match end_of_exhausted_batch(self.shard.backend(), &records, part.offset).await {
                     Some(end) if end < partition.high_watermark() => part.offset = end,
                     _ => break Ok(records),
                 }

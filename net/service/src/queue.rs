@@ -84,6 +84,8 @@ impl<B: IoBackend> ShardService<B> {
             if waiter.must_complete() {
                 for acquired in outcome.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
                     self.shard
+                        .jobs()
+                        .shares
                         .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.connection)
                         .await?;
                 }
@@ -148,25 +150,25 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<AcquireResult> {
         let partition = self.partition(raft_group, None)?;
         let share = match mode {
-            AcquireMode::Native => &self.shard.owner_of(&partition)?,
+            AcquireMode::Native => &self.shard.jobs().shares.owner_of(&partition)?,
             AcquireMode::Shared { share, .. } => {
                 partition.set_share_terms(share);
                 share
             }
         };
-        self.shard.acquire(&partition, share, holder, limits).await
+        self.shard.jobs().shares.acquire(&partition, share, holder, limits).await
     }
 
     pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {
-        self.shard.wait_to_acknowledge().await;
+        self.shard.jobs().shares.wait_to_acknowledge().await;
         let partition = self.partition(request.raft_group, None)?;
-        let owner = self.shard.owner_of(&partition)?;
-        self.shard.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
+        let owner = self.shard.jobs().shares.owner_of(&partition)?;
+        self.shard.jobs().shares.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {
         let partition = self.partition(request.raft_group, None)?;
-        self.shard.leave_queue(&partition, request.connection).await
+        self.shard.jobs().shares.leave_queue(&partition, request.connection).await
     }
 
     pub(crate) async fn count_queues(
@@ -186,8 +188,9 @@ impl<B: IoBackend> ShardService<B> {
 
     async fn count(&self, partition: &Rc<Partition<B>>) -> Result<QueueStatus> {
         let end = partition.readable_end()?;
-        let owner = self.shard.owner_of(partition)?;
-        let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();
+        let owner = self.shard.jobs().shares.owner_of(partition)?;
+        let (counts, first) =
+            self.shard.jobs().shares.share_counts(partition, &owner.name)?.unwrap_or_default();
         let (first, since) = CommittedRecords::of(&self.shard, partition).first(first).await?;
         Ok(QueueStatus { counts, first, end, since })
     }

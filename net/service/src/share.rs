@@ -31,10 +31,10 @@ impl<B: IoBackend> ShardService<B> {
     /// Starts a share group in all partitions at once. A group that starts at the latest offset must not skip
     /// records that reach one partition while another is being read.
     pub(crate) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<B>>>) {
-        let new = partitions.filter(|partition| !self.shard.has_share(partition, &share.name));
+        let new = partitions.filter(|partition| !self.shard.jobs().shares.has_share(partition, &share.name));
         let opening = new.cloned().map(|partition| {
             let (shard, share) = (self.shard.clone(), share.clone());
-            async move { shard.open_share(&partition, &share).await }
+            async move { shard.jobs().shares.open_share(&partition, &share).await }
         });
         // Errors are reported by the acquire that follows.
         self.run_concurrently(opening).await;
@@ -59,11 +59,11 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn acknowledge_shared(self: Rc<Self>, request: AcknowledgeShared) -> Result<()> {
         let AcknowledgeShared { share, acknowledge } = request;
-        self.shard.wait_to_acknowledge().await;
+        self.shard.jobs().shares.wait_to_acknowledge().await;
         let (partition, acknowledgements) =
             (self.partition(acknowledge.raft_group, None)?, acknowledge.ranges());
-        self.shard.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
-        self.shard.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
+        self.shard.jobs().shares.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
+        self.shard.jobs().shares.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
     }
 
     pub(crate) async fn count_shared(
@@ -72,8 +72,10 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<Vec<Result<Option<QueueStatus>>>> {
         let count = |raft_group| {
             let partition = self.partition(raft_group, None)?;
-            let (counts, end) =
-                (self.shard.share_counts(&partition, &request.share)?, partition.high_watermark());
+            let (counts, end) = (
+                self.shard.jobs().shares.share_counts(&partition, &request.share)?,
+                partition.high_watermark(),
+            );
             Ok(counts.map(|(counts, first)| QueueStatus { counts, first, end, since: None }))
         };
         Ok(request.raft_groups.into_iter().map(count).collect())
@@ -82,7 +84,9 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn reset_shared(self: Rc<Self>, request: ResetShared) -> Result<Vec<Result<()>>> {
         let resets = request.starts.into_iter().map(|(raft_group, start)| {
             let (this, share) = (self.clone(), request.share.clone());
-            async move { this.shard.reset_share(&this.partition(raft_group, None)?, &share, start).await }
+            async move {
+                this.shard.jobs().shares.reset_share(&this.partition(raft_group, None)?, &share, start).await
+            }
         });
         Ok(self.run_concurrently(resets).await)
     }

@@ -1,13 +1,14 @@
 //! Share group operations on a partition (KIP-932): workers acquire records from the leader, and their
 //! acknowledgements are committed to the partition's own log.
 
-use super::Shard;
+use super::SharePartitions;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, unknown_share_group};
 use crate::shares::{
     AcknowledgeType, Acquired, Command, Counts, Holder, Member, RecordState, Rules, Share, Start,
     StoredOffsets, Terms,
 };
+use crate::stored_offsets::stored_offsets;
 use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -67,13 +68,13 @@ pub enum AcquireResult {
     Nothing(Option<Mono>),
 }
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> SharePartitions<B> {
     /// The share group that owns a queue: the one with the queue's name.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] if the topic is not a queue.
     pub fn owner_of(&self, partition: &Partition<B>) -> Result<Share> {
-        let view = self.view();
+        let view = self.shard.view();
         let gone = || partition.topic_deleted();
         let name = view.topic_by_id(partition.topic()).ok_or_else(gone)?.name.as_str();
         if !partition.settings().is_queue() {
@@ -87,7 +88,9 @@ impl<B: IoBackend> Shard<B> {
 
     fn is_owner(&self, partition: &Partition<B>, share: &str) -> bool {
         partition.settings().is_queue()
-            && self.view.borrow().topic(share).is_some_and(|topic| topic.id == partition.topic())
+            && self
+                .shard
+                .with_view(|view| view.topic(share).is_some_and(|topic| topic.id == partition.topic()))
     }
 
     /// Whether a share group has started reading a partition.
@@ -98,8 +101,8 @@ impl<B: IoBackend> Shard<B> {
     /// Starts a share group on a partition, unless it has started already.
     ///
     /// # Errors
-    /// As [`Shard::read`]; [`Code::LimitReached`] if too many share groups read the partition.
-    pub async fn open_share(self: &Rc<Self>, partition: &Rc<Partition<B>>, share: &Share) -> Result<()> {
+    /// As [`crate::Shard::read`]; [`Code::LimitReached`] if too many share groups read the partition.
+    pub async fn open_share(&self, partition: &Rc<Partition<B>>, share: &Share) -> Result<()> {
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
@@ -108,8 +111,8 @@ impl<B: IoBackend> Shard<B> {
             Start::Earliest => partition.log_start(),
             Start::Latest => end,
             Start::Ago(ms) => {
-                let time = self.time.corrected_time().0.saturating_sub_unsigned(ms).max(0);
-                Box::pin(self.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
+                let time = self.shard.time.corrected_time().0.saturating_sub_unsigned(ms).max(0);
+                Box::pin(self.shard.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
             }
         };
         self.wait_to_acknowledge().await;
@@ -123,8 +126,9 @@ impl<B: IoBackend> Shard<B> {
     /// Waits until the journal has capacity for a command. Does not wait on a full disk, which only
     /// acknowledgements can free.
     pub async fn wait_to_acknowledge(&self) {
-        while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
-            let _ = timeout(&self.backend, DISK_CHECK_INTERVAL, self.wait_for_capacity()).await;
+        while !self.shard.admits(0) && !self.shard.log.is_full() && !self.shard.is_closing() {
+            let _ =
+                timeout(&self.shard.backend, DISK_CHECK_INTERVAL, self.shard.log.wait_for_capacity()).await;
         }
     }
 
@@ -132,7 +136,7 @@ impl<B: IoBackend> Shard<B> {
     /// settings say. A queue's owner does not move, because its acknowledged records are deleted.
     ///
     /// # Errors
-    /// As [`Shard::open_share`]; [`Code::InvalidRequest`] for an attempt to move an owner forward.
+    /// As [`Self::open_share`]; [`Code::InvalidRequest`] for an attempt to move an owner forward.
     pub async fn reset_share(
         &self,
         partition: &Rc<Partition<B>>,
@@ -161,9 +165,9 @@ impl<B: IoBackend> Shard<B> {
     /// Acquires the currently available records for a worker.
     ///
     /// # Errors
-    /// As [`Shard::open_share`].
+    /// As [`Self::open_share`].
     pub async fn acquire(
-        self: &Rc<Self>,
+        &self,
         partition: &Rc<Partition<B>>,
         share: &Share,
         holder: Holder,
@@ -192,8 +196,7 @@ impl<B: IoBackend> Shard<B> {
                     Ok(first) => first,
                 };
             let isolation = share.terms.isolation();
-            let read = async || self.read(partition, first, bytes_max).await;
-            let records = match self.read_stable(partition, first, isolation, read).await {
+            let records = match self.shard.read_stable(partition, first, isolation, bytes_max).await {
                 Err(error) if error.code == Code::OffsetOutOfRange && first < partition.log_start() => {
                     continue;
                 }
@@ -201,7 +204,7 @@ impl<B: IoBackend> Shard<B> {
             };
             let gap_end =
                 records.is_empty().then(|| partition.visible_end(isolation, partition.gap_end(first)));
-            let mut stored = self.stored_offsets(first, &records).await;
+            let mut stored = stored_offsets(&self.shard.backend, first, &records).await;
             stored.add_gap_to(gap_end.unwrap_or(first));
             let bytes: usize = records.iter().map(Bytes::len).sum();
             if stored.is_empty() || (limits.has_records && bytes > limits.bytes_max) {
@@ -232,12 +235,12 @@ impl<B: IoBackend> Shard<B> {
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 // The worker does not wait for the gaps. If their commit fails, a later request repeats it.
                 let records = batches_with(records, first.first..last.end);
-                self.share_maintenance.add(partition.raft_group());
+                self.schedule(partition.raft_group());
                 return Ok(AcquireResult::Records(acquired, records));
             }
             match gaps? {
                 Some(commit) => self.await_commit(partition, commit).await?,
-                None => self.backend.yield_now().await,
+                None => self.shard.backend.yield_now().await,
             }
         }
     }
@@ -253,14 +256,14 @@ impl<B: IoBackend> Shard<B> {
             return Ok(None);
         }
         let commit = partition.propose_states(share, states)?;
-        self.share_maintenance.add(partition.raft_group());
-        self.mark_dirty(partition);
-        self.flush();
+        self.schedule(partition.raft_group());
+        self.shard.mark_dirty(partition);
+        self.shard.flush();
         Ok(Some(commit))
     }
 
     /// Rejects acknowledgements of records that the worker does not currently hold, which
-    /// [`Shard::acknowledge`] would tolerate.
+    /// [`Self::acknowledge`] would tolerate.
     ///
     /// # Errors
     /// [`Code::NotAcquired`], or the errors of a read on a follower.
@@ -303,7 +306,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         // Without new states, this still waits for earlier acknowledgements to commit.
-        self.share_maintenance.add(partition.raft_group());
+        self.schedule(partition.raft_group());
         self.await_commit(partition, partition.propose_states(share, states)?).await
     }
 
@@ -311,7 +314,7 @@ impl<B: IoBackend> Shard<B> {
     /// once.
     ///
     /// # Errors
-    /// As [`Shard::acknowledge`].
+    /// As [`Self::acknowledge`].
     pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, connection: u64) -> Result<()> {
         for share in partition.share_names() {
             if let Some(receiver) = self.release_expired(partition, &share, Some(connection))? {

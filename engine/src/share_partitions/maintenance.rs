@@ -1,45 +1,20 @@
 //! Background work for share groups: releasing expired locks, finding records for the dead-letter topic, and
 //! moving a queue's log start offset past acknowledged records, markers and aborted batches.
 
-use super::{CommittedRecords, Shard, shutting_down};
+use super::SharePartitions;
 use crate::groups::Now;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, move_log_start_command};
+use crate::shard::shutting_down;
 use crate::shares::{DeadLetterReason, RecordState};
 use flumen_io::IoBackend;
-use flumen_io::local::Notify;
-use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Code, Offset, RaftGroupId, Result};
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The maintenance interval for partitions with acquired records.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The partitions that need maintenance.
-#[derive(Default)]
-pub(super) struct ShareMaintenance {
-    raft_groups: RefCell<BTreeSet<RaftGroupId>>,
-    more: Notify,
-    /// Notified when records may be waiting to be dead-lettered.
-    dead_letters_pending: Notify,
-}
-
-impl ShareMaintenance {
-    pub(super) fn add(&self, raft_group: RaftGroupId) {
-        if self.raft_groups.borrow_mut().insert(raft_group) {
-            self.more.notify_one();
-        }
-    }
-
-    pub(super) fn close(&self) {
-        self.more.notify_one();
-        self.dead_letters_pending.notify_one();
-    }
-}
 
 /// A range of records that must be written to the dead-letter topic.
 pub struct DeadLetterRange<B: IoBackend> {
@@ -55,11 +30,11 @@ pub struct DeadLetterRange<B: IoBackend> {
     pub reason: DeadLetterReason,
 }
 
-impl<B: IoBackend> Shard<B> {
+impl<B: IoBackend> SharePartitions<B> {
     /// The time for delays and retries. A retry time from a clock that is ahead would be stored, and the next
     /// leader would hold the job back until it expires.
     pub(super) fn delivery_time(&self) -> Now {
-        Now { mono: self.backend.now(), wall: self.time.corrected_time() }
+        Now { mono: self.shard.backend.now(), wall: self.shard.time.corrected_time() }
     }
 
     pub(super) async fn await_commit(
@@ -67,8 +42,8 @@ impl<B: IoBackend> Shard<B> {
         partition: &Rc<Partition<B>>,
         receiver: Receiver<Result<()>>,
     ) -> Result<()> {
-        self.mark_dirty(&**partition);
-        self.flush();
+        self.shard.mark_dirty(&**partition);
+        self.shard.flush();
         let closing = || Err(shutting_down());
         receiver.receive().await.unwrap_or_else(closing)
     }
@@ -90,81 +65,70 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Maintains the partitions with acquired records until the shard shuts down.
-    pub(super) async fn run_share_maintenance(self: &Rc<Self>) {
-        while !self.closing.get() {
-            if self.share_maintenance.raft_groups.borrow().is_empty() {
-                self.share_maintenance.more.notified().await;
+    pub(crate) fn start(self: &Rc<Self>) {
+        self.shard.spawn(self.clone().run());
+    }
+
+    async fn run(self: Rc<Self>) {
+        while !self.shard.is_closing() {
+            if self.raft_groups.borrow().is_empty() {
+                self.more.notified().await;
                 continue;
             }
-            self.backend.sleep(MAINTENANCE_INTERVAL).await;
-            let raft_groups = self.share_maintenance.raft_groups.borrow().clone();
+            self.shard.backend.sleep(MAINTENANCE_INTERVAL).await;
+            let raft_groups = self.raft_groups.borrow().clone();
             for raft_group in raft_groups {
-                let partition = self.partitions.borrow().get(&raft_group).cloned();
+                let partition = self.shard.partition(raft_group).ok();
                 let mut is_used = false;
                 if let Some(partition) = partition {
-                    partition.measure_deleted(&self.backend, self.log.budget()).await;
+                    partition.measure_deleted(&self.shard.backend, self.shard.log.budget()).await;
                     let is_skipping = Box::pin(self.skip_to_first_job(&partition)).await;
                     is_used = self.maintain(&partition) || partition.needs_measuring() || is_skipping;
                 }
                 if !is_used {
-                    self.share_maintenance.raft_groups.borrow_mut().remove(&raft_group);
+                    self.raft_groups.borrow_mut().remove(&raft_group);
                 }
             }
-            self.flush();
+            self.shard.flush();
         }
     }
 
     /// Proposes to delete the markers and aborted batches at a queue's start, and returns whether it did. A
     /// consumer group never receives them, so it may never commit past them.
-    async fn skip_to_first_job(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> bool {
+    async fn skip_to_first_job(&self, partition: &Rc<Partition<B>>) -> bool {
         let start = partition.log_start();
         if !partition.may_start_without_job() || partition.acknowledged_to() > start {
             return false;
         }
         // After a failure, the next retention pass schedules the partition again.
-        let Ok((first, _)) = CommittedRecords::of(self, partition).first(start).await else { return false };
+        let Ok((first, _)) = self.shard.first_committed(partition, start).await else { return false };
         // The setting may have changed during the read.
         let is_proposed = first > start
             && partition.is_queue()
             && partition.propose_command(move_log_start_command(first)).is_ok();
         if is_proposed {
             partition.scans.add_skipped(partition.log_start().min(first)..first);
-            self.mark_dirty(&**partition);
+            self.shard.mark_dirty(&**partition);
         }
         is_proposed
     }
 
     /// Schedules maintenance, so that a new leader finishes what the previous one left.
-    pub(super) fn schedule_share_maintenance(&self, partition: &Partition<B>) {
+    pub(crate) fn schedule_if_needed(&self, partition: &Partition<B>) {
         if partition.is_serving()
             && (!partition.share_names().is_empty()
                 || partition.needs_measuring()
                 || partition.may_start_without_job())
         {
-            self.share_maintenance.add(partition.raft_group());
+            self.schedule(partition.raft_group());
         }
     }
 
-    /// Called before an append; returns whether to refuse it for lack of disk space.
-    pub(super) fn prepare_append(&self, partition: &Partition<B>) -> bool {
+    /// Schedules the measurement of a queue's size, if an append needs it.
+    pub(crate) fn prepare_append(&self, partition: &Partition<B>) {
         if partition.needs_measuring() {
-            self.share_maintenance.add(partition.raft_group());
+            self.schedule(partition.raft_group());
         }
-        self.is_full_for(partition.raft_group())
-    }
-
-    /// Whether the disk is too full for a partition's batches. A queue's dead-letter topic may use part of
-    /// the remaining space: until a dead letter is written, no segment after its job can be deleted, so the
-    /// disk would stay full.
-    pub(super) fn is_full_for(&self, raft_group: RaftGroupId) -> bool {
-        let is_dead_letter_topic = || {
-            let view = self.view.borrow();
-            let name = view
-                .partition(raft_group)
-                .and_then(|(topic, _)| topic.name.as_str().strip_prefix(DEAD_LETTER_PREFIX));
-            name.and_then(|name| view.topic(name)).is_some_and(|queue| self.settings_of(queue).is_queue())
-        };
-        self.log.is_full() && !(self.log.has_margin() && is_dead_letter_topic())
     }
 
     /// Maintains one partition, and returns whether it needs another round.
@@ -186,7 +150,7 @@ impl<B: IoBackend> Shard<B> {
                 return false;
             }
             if has_dead {
-                self.share_maintenance.dead_letters_pending.notify_one();
+                self.dead_letters_pending.notify_one();
             }
         }
         let to = partition.acknowledged_to();
@@ -195,7 +159,7 @@ impl<B: IoBackend> Shard<B> {
         if lags && partition.propose_command(move_log_start_command(to)).is_err() {
             return false;
         }
-        self.mark_dirty(partition);
+        self.shard.mark_dirty(partition);
         is_used || lags
     }
 
@@ -205,16 +169,16 @@ impl<B: IoBackend> Shard<B> {
         &self,
         from: impl Fn(RaftGroupId) -> Offset,
     ) -> Option<DeadLetterRange<B>> {
-        while !self.closing.get() {
-            let raft_groups = self.share_maintenance.raft_groups.borrow().clone();
+        while !self.shard.is_closing() {
+            let raft_groups = self.raft_groups.borrow().clone();
             let mut partitions =
-                raft_groups.iter().filter_map(|raft_group| self.partitions.borrow().get(raft_group).cloned());
+                raft_groups.iter().filter_map(|raft_group| self.shard.partition(*raft_group).ok());
             if let Some(dead) = partitions
                 .find_map(|partition| self.dead_letters_of(&partition, from(partition.raft_group())))
             {
                 return Some(dead);
             }
-            self.share_maintenance.dead_letters_pending.notified().await;
+            self.dead_letters_pending.notified().await;
         }
         None
     }
@@ -234,7 +198,7 @@ impl<B: IoBackend> Shard<B> {
     /// to write.
     ///
     /// # Errors
-    /// [`Code::ReadFailed`] if they were not; otherwise as [`Shard::acknowledge`].
+    /// [`Code::ReadFailed`] if they were not; otherwise as [`Self::acknowledge`].
     pub async fn skip_lost_dead_letters(&self, dead: &DeadLetterRange<B>) -> Result<()> {
         let first = dead.range.start;
         match dead.partition.gap_end(first).max(dead.partition.log_start()) {
@@ -248,7 +212,7 @@ impl<B: IoBackend> Shard<B> {
     /// Acknowledges the records up to `to`, once their dead letters are durable.
     ///
     /// # Errors
-    /// As [`Shard::acknowledge`].
+    /// As [`Self::acknowledge`].
     pub async fn complete_dead_letters(&self, dead: &DeadLetterRange<B>, to: Offset) -> Result<()> {
         let states = vec![(dead.range.start..to.min(dead.range.end), RecordState::Acknowledged)];
         let partition = &dead.partition;

@@ -1,0 +1,51 @@
+//! The leader's side of queues and share groups (KIP-932). Their replicated state is in [`crate::shares`].
+
+mod acquire;
+mod maintenance;
+mod queue_depth;
+
+pub use acquire::{AcquireLimits, AcquireResult};
+pub use maintenance::DeadLetterRange;
+
+use crate::shard::ShardHandle;
+use flumen_io::IoBackend;
+use flumen_io::local::Notify;
+use flumen_model::RaftGroupId;
+use queue_depth::QueueDepths;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// Delivers the records of queues and share groups, and expires their locks.
+pub struct SharePartitions<B: IoBackend> {
+    shard: Rc<ShardHandle<B>>,
+    /// The partitions that need maintenance.
+    raft_groups: RefCell<BTreeSet<RaftGroupId>>,
+    more: Notify,
+    /// Notified when records may be waiting to be dead-lettered.
+    dead_letters_pending: Notify,
+    queue_depths: QueueDepths,
+}
+
+impl<B: IoBackend> SharePartitions<B> {
+    pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Self {
+        SharePartitions {
+            shard: shard.clone(),
+            raft_groups: RefCell::default(),
+            more: Notify::default(),
+            dead_letters_pending: Notify::default(),
+            queue_depths: QueueDepths::default(),
+        }
+    }
+
+    pub(crate) fn schedule(&self, raft_group: RaftGroupId) {
+        if self.raft_groups.borrow_mut().insert(raft_group) {
+            self.more.notify_one();
+        }
+    }
+
+    pub(crate) fn close(&self) {
+        self.more.notify_one();
+        self.dead_letters_pending.notify_one();
+    }
+}
