@@ -28,9 +28,12 @@ mod transaction_admin;
 mod transactions;
 mod users;
 
+pub(crate) use cluster::versions_unsupported;
 pub(crate) use produce::ProduceState;
+pub(crate) use share_fetch::end_share_session;
 
-use crate::connection::Connection;
+use crate::context::RequestContext;
+use crate::sessions::Sessions;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
 use flumen_connection::{TopicChange, log_topic_change};
@@ -42,8 +45,8 @@ use flumen_kafka::share::KafkaError;
 use flumen_kafka::{Api, Header, StrBytes, TopicRef, codes, decode, encode_reply};
 use flumen_model::{Error, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use flumen_rpc::Request;
+use share_groups::describe_share_offsets;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,89 +55,7 @@ use std::time::Duration;
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-impl<B: IoBackend> Connection<B> {
-    /// Handles any request except Produce.
-    pub(crate) async fn dispatch(self: &Rc<Self>, header: Header, body: Bytes) -> Result<Vec<Bytes>> {
-        /// Decodes the request, calls the handler, and encodes the response.
-        macro_rules! cold {
-            ($handler:ident) => {
-                encode_reply(header, &self.$handler(decode(header, body)?, header.version))?
-            };
-            ($handler:ident, await) => {
-                encode_reply(header, &self.$handler(decode(header, body)?, header.version).await)?
-            };
-            // The handler encodes the response itself, incrementally.
-            ($handler:ident, in pieces) => {
-                return Box::pin(self.$handler(decode(header, body)?, header)).await
-            };
-        }
-        if is_for_coordinator(header.api) {
-            // The coordinators run on shard 0.
-            self.record_owners([ShardId(0)], body.len());
-        }
-        let response = match header.api {
-            Api::Produce => unreachable!("the reader handles Produce"),
-            Api::Fetch => return self.fetch(header, &body).await,
-            Api::ApiVersions => cold!(versions),
-            Api::Metadata => cold!(metadata, await),
-            Api::ListOffsets => cold!(list_offsets, await),
-            Api::OffsetForLeaderEpoch => cold!(epoch_ends, await),
-            Api::FindCoordinator => cold!(find_coordinator, in pieces),
-            Api::OffsetCommit => cold!(commit_offsets, await),
-            Api::OffsetFetch => cold!(fetch_offsets, in pieces),
-            Api::JoinGroup => cold!(join_group, await),
-            Api::Heartbeat => cold!(heartbeat, await),
-            Api::LeaveGroup => cold!(leave_group, await),
-            Api::SyncGroup => cold!(sync_group, await),
-            Api::ConsumerGroupHeartbeat => cold!(consumer_heartbeat, await),
-            Api::ConsumerGroupDescribe => cold!(describe_consumer_groups, in pieces),
-            Api::DescribeGroups => cold!(describe_groups, in pieces),
-            Api::ListGroups => cold!(list_groups, await),
-            Api::DeleteGroups => cold!(delete_groups, in pieces),
-            Api::OffsetDelete => cold!(delete_offsets, await),
-            Api::InitProducerId
-            | Api::AddPartitionsToTxn
-            | Api::AddOffsetsToTxn
-            | Api::TxnOffsetCommit
-            | Api::EndTxn => Box::pin(self.dispatch_producer(header, body)).await?,
-            Api::WriteTxnMarkers => cold!(abort_transactions, in pieces),
-            Api::DescribeTransactions => cold!(describe_transactions, in pieces),
-            Api::ListTransactions => cold!(list_transactions, in pieces),
-            Api::CreateTopics => cold!(create_topics, in pieces),
-            Api::DeleteTopics => cold!(delete_topics, in pieces),
-            Api::CreatePartitions => cold!(create_partitions, in pieces),
-            Api::ElectLeaders => cold!(elect_leaders, in pieces),
-            Api::AlterPartitionReassignments => cold!(alter_reassignments, await),
-            Api::ListPartitionReassignments => cold!(list_reassignments),
-            Api::DeleteRecords => cold!(delete_records, await),
-            Api::DescribeConfigs => cold!(describe_configs, in pieces),
-            Api::AlterConfigs => cold!(alter_configs, in pieces),
-            Api::IncrementalAlterConfigs => cold!(alter_configs_incrementally, in pieces),
-            Api::DescribeLogDirs => cold!(describe_disk, await),
-            Api::DescribeCluster => cold!(describe_cluster),
-            Api::DescribeProducers => cold!(describe_producers, in pieces),
-            Api::DescribeTopicPartitions => cold!(describe_topic_partitions, await),
-            Api::DescribeAcls => cold!(describe_acls, in pieces),
-            Api::CreateAcls => cold!(create_acls, in pieces),
-            Api::DeleteAcls => cold!(delete_acls, in pieces),
-            Api::DescribeClientQuotas => cold!(describe_quotas, in pieces),
-            Api::AlterClientQuotas => cold!(alter_quotas, in pieces),
-            Api::DescribeUserScramCredentials => cold!(describe_users, in pieces),
-            Api::AlterUserScramCredentials => cold!(alter_users, in pieces),
-            Api::SaslHandshake => cold!(refuse_handshake),
-            Api::SaslAuthenticate => cold!(refuse_authenticate),
-            Api::DescribeQuorum => cold!(describe_quorum, await),
-            Api::ListConfigResources => cold!(list_config_resources, await),
-            Api::ShareFetch | Api::ShareAcknowledge => return self.share(header, &body).await,
-            Api::ShareGroupHeartbeat => cold!(share_heartbeat, await),
-            Api::ShareGroupDescribe => cold!(describe_share_groups, in pieces),
-            Api::DescribeShareGroupOffsets => self.describe_share_offsets(header, body).await?,
-            Api::AlterShareGroupOffsets => cold!(alter_share_offsets, await),
-            Api::DeleteShareGroupOffsets => cold!(delete_share_offsets, in pieces),
-        };
-        Ok(vec![response])
-    }
-
+impl<B: IoBackend> RequestContext<B> {
     /// Looks up a topic by name or id.
     ///
     /// # Errors
@@ -148,7 +69,90 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-impl<B: IoBackend> Connection<B> {
+/// Handles any request except Produce. `cold!` decodes the request, calls the handler, and encodes the response. A
+/// handler `in pieces` encodes its response itself, incrementally.
+pub(crate) async fn dispatch<B: IoBackend>(
+    context: &RequestContext<B>,
+    sessions: &Sessions<B>,
+    header: Header,
+    body: Bytes,
+) -> Result<Vec<Bytes>> {
+    macro_rules! cold {
+        ($handler:path) => {
+            encode_reply(header, &$handler(context, decode(header, body)?, header.version))?
+        };
+        ($handler:path, await) => {
+            encode_reply(header, &$handler(context, decode(header, body)?, header.version).await)?
+        };
+        ($handler:path, in pieces) => {
+            return Box::pin($handler(context, decode(header, body)?, header)).await
+        };
+    }
+    use Api::*;
+    let response = match header.api {
+        Produce => unreachable!("the reader handles Produce"),
+        Fetch => return fetch::fetch(context, sessions, header, &body).await,
+        ApiVersions => cold!(cluster::versions),
+        Metadata => cold!(metadata::metadata, await),
+        ListOffsets => cold!(list_offsets::list_offsets, await),
+        OffsetForLeaderEpoch => cold!(list_offsets::epoch_ends, await),
+        FindCoordinator => cold!(cluster::find_coordinator, in pieces),
+        OffsetCommit => cold!(offset_commit::commit_offsets, await),
+        OffsetFetch => cold!(offset_fetch::fetch_offsets, in pieces),
+        JoinGroup => cold!(groups::join_group, await),
+        Heartbeat => cold!(groups::heartbeat, await),
+        LeaveGroup => cold!(groups::leave_group, await),
+        SyncGroup => cold!(groups::sync_group, await),
+        ConsumerGroupHeartbeat => cold!(consumers::consumer_heartbeat, await),
+        ConsumerGroupDescribe => cold!(consumers::describe_consumer_groups, in pieces),
+        DescribeGroups => cold!(groups::describe_groups, in pieces),
+        ListGroups => cold!(groups::list_groups, await),
+        DeleteGroups => cold!(offset_commit::delete_groups, in pieces),
+        OffsetDelete => cold!(offset_commit::delete_offsets, await),
+        InitProducerId | AddPartitionsToTxn | AddOffsetsToTxn | TxnOffsetCommit | EndTxn => {
+            Box::pin(transactions::dispatch_producer(context, header, body)).await?
+        }
+        WriteTxnMarkers => cold!(transaction_admin::abort_transactions, in pieces),
+        DescribeTransactions => cold!(transaction_admin::describe_transactions, in pieces),
+        ListTransactions => cold!(transaction_admin::list_transactions, in pieces),
+        CreateTopics => cold!(topics::create_topics, in pieces),
+        DeleteTopics => cold!(topics::delete_topics, in pieces),
+        CreatePartitions => cold!(topics::create_partitions, in pieces),
+        ElectLeaders => cold!(reassignments::elect_leaders, in pieces),
+        AlterPartitionReassignments => cold!(reassignments::alter_reassignments, await),
+        ListPartitionReassignments => cold!(reassignments::list_reassignments),
+        DeleteRecords => cold!(records::delete_records, await),
+        DescribeConfigs => cold!(configs::describe_configs, in pieces),
+        AlterConfigs => cold!(configs::alter_configs, in pieces),
+        IncrementalAlterConfigs => cold!(configs::alter_configs_incrementally, in pieces),
+        DescribeLogDirs => cold!(cluster::describe_disk, await),
+        DescribeCluster => cold!(cluster::describe_cluster),
+        DescribeProducers => cold!(records::describe_producers, in pieces),
+        DescribeTopicPartitions => cold!(metadata::describe_topic_partitions, await),
+        DescribeAcls => cold!(acls::describe_acls, in pieces),
+        CreateAcls => cold!(acls::create_acls, in pieces),
+        DeleteAcls => cold!(acls::delete_acls, in pieces),
+        DescribeClientQuotas => cold!(quotas::describe_quotas, in pieces),
+        AlterClientQuotas => cold!(quotas::alter_quotas, in pieces),
+        DescribeUserScramCredentials => cold!(users::describe_users, in pieces),
+        AlterUserScramCredentials => cold!(users::alter_users, in pieces),
+        SaslHandshake => cold!(not_enabled::refuse_handshake),
+        SaslAuthenticate => cold!(not_enabled::refuse_authenticate),
+        DescribeQuorum => cold!(quorum::describe_quorum, await),
+        ListConfigResources => cold!(configs::resources::list_config_resources, await),
+        ShareFetch | ShareAcknowledge => {
+            return share_fetch::share(context, sessions, header, &body).await;
+        }
+        ShareGroupHeartbeat => cold!(share_groups::share_heartbeat, await),
+        ShareGroupDescribe => cold!(share_groups::describe_share_groups, in pieces),
+        DescribeShareGroupOffsets => describe_share_offsets(context, header, body).await?,
+        AlterShareGroupOffsets => cold!(share_groups::alter_share_offsets, await),
+        DeleteShareGroupOffsets => cold!(share_groups::delete_share_offsets, in pieces),
+    };
+    Ok(vec![response])
+}
+
+impl<B: IoBackend> RequestContext<B> {
     /// The shard and Raft group of this node's replica of a partition.
     ///
     /// # Errors
@@ -176,43 +180,7 @@ impl<B: IoBackend> Connection<B> {
     /// Logs a committed change to a topic, with this connection's client.
     fn log_topic_change(&self, topic: &str, change: TopicChange<'_>) {
         let principal = self.access.is_enabled().then(|| self.access.principal());
-        log_topic_change(
-            topic,
-            change,
-            principal.as_deref(),
-            &self.client_id.borrow(),
-            self.transport.peer_addr(),
-        );
-    }
-
-    /// Waits until this core knows the topic, at least `partitions` of its partitions, and their leaders,
-    /// because the client that created them may use them here next. Returns after a timeout, since the
-    /// metadata arrives eventually anyway.
-    async fn wait_for_topic(&self, topic: &str, partitions: usize) {
-        let (backend, leaders, node) = (self.server.backend(), self.router().leaders(), self.setup.node);
-        let is_led = |partition: &Partition| {
-            // A node may receive no leadership updates for a partition without a local replica.
-            let known = leaders.of(partition.raft_group);
-            known.is_some_and(|known| known.leader.is_some()) || partition.on(node).is_none()
-        };
-        let is_known = || {
-            let view = self.view();
-            let made = view.topic(topic).filter(|topic| topic.partitions.len() >= partitions);
-            made.is_some_and(|topic| topic.partitions.iter().all(is_led))
-        };
-        let until = backend.now().plus(PROPAGATION_TIMEOUT);
-        while !is_known() && backend.now() < until {
-            let _ = timeout(backend, POLL_INTERVAL, leaders.changed()).await;
-        }
-    }
-
-    /// Waits until this core knows that a topic is deleted, because the client may recreate it here next.
-    async fn wait_for_topic_deletion(&self, topic: TopicId) {
-        let backend = self.server.backend();
-        let until = backend.now().plus(PROPAGATION_TIMEOUT);
-        while self.view().topic_by_id(topic).is_some() && backend.now() < until {
-            backend.sleep(POLL_INTERVAL).await;
-        }
+        log_topic_change(topic, change, principal.as_deref(), &self.client_id.borrow(), self.peer);
     }
 
     /// Sends per-partition queries to their shards concurrently. `request` builds one request from the
@@ -251,9 +219,39 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// Whether a member of a consumer group, or a transactional producer, sends this request regularly.
-fn is_for_coordinator(api: Api) -> bool {
-    matches!(
+/// Waits until this core knows the topic, at least `partitions` of its partitions, and their leaders,
+/// because the client that created them may use them here next. Returns after a timeout, since the
+/// metadata arrives eventually anyway.
+async fn wait_for_topic<B: IoBackend>(context: &RequestContext<B>, topic: &str, partitions: usize) {
+    let (backend, leaders, node) = (context.server.backend(), context.router().leaders(), context.setup.node);
+    let is_led = |partition: &Partition| {
+        // A node may receive no leadership updates for a partition without a local replica.
+        let known = leaders.of(partition.raft_group);
+        known.is_some_and(|known| known.leader.is_some()) || partition.on(node).is_none()
+    };
+    let is_known = || {
+        let view = context.view();
+        let made = view.topic(topic).filter(|topic| topic.partitions.len() >= partitions);
+        made.is_some_and(|topic| topic.partitions.iter().all(is_led))
+    };
+    let until = backend.now().plus(PROPAGATION_TIMEOUT);
+    while !is_known() && backend.now() < until {
+        let _ = timeout(backend, POLL_INTERVAL, leaders.changed()).await;
+    }
+}
+
+/// Waits until this core knows that a topic is deleted, because the client may recreate it here next.
+async fn wait_for_topic_deletion<B: IoBackend>(context: &RequestContext<B>, topic: TopicId) {
+    let backend = context.server.backend();
+    let until = backend.now().plus(PROPAGATION_TIMEOUT);
+    while context.view().topic_by_id(topic).is_some() && backend.now() < until {
+        backend.sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Draws the connection of a group member or a transactional producer towards shard 0, where the coordinators run.
+pub(crate) fn count_coordinator_request<B: IoBackend>(context: &RequestContext<B>, api: Api, bytes: usize) {
+    let is_regular = matches!(
         api,
         Api::JoinGroup
             | Api::SyncGroup
@@ -262,7 +260,10 @@ fn is_for_coordinator(api: Api) -> bool {
             | Api::OffsetCommit
             | Api::EndTxn
             | Api::TxnOffsetCommit
-    )
+    );
+    if is_regular {
+        context.record_owners([ShardId(0)], bytes);
+    }
 }
 
 /// Looks up a partition by an untrusted number.

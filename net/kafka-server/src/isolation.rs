@@ -16,9 +16,9 @@ impl<B: IoBackend> Connection<B> {
     /// Closes the connection after a request that another node may be able to serve better.
     pub(crate) fn close_if_isolated(&self, api: Api) {
         let is_isolated = required_raft_group(api)
-            .is_some_and(|raft_group| self.router().leaders().is_unreachable(raft_group));
-        if is_isolated && self.server.backend().now().since(self.opened) > GRACE {
-            let (peer, api) = (self.transport.peer_addr(), api.row().name);
+            .is_some_and(|raft_group| self.context.router().leaders().is_unreachable(raft_group));
+        if is_isolated && self.context.server.backend().now().since(self.opened) > GRACE {
+            let (peer, api) = (self.context.peer, api.row().name);
             tracing::debug!(%peer, api, "closed Kafka connection: this node cannot reach a majority");
             self.close();
         }

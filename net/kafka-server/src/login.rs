@@ -36,12 +36,16 @@ impl<B: IoBackend> Connection<B> {
     /// Handles SaslHandshake.
     pub(crate) async fn sasl_handshake(&self, header: Header, body: Bytes) -> Result<()> {
         let request: SaslHandshakeRequest = decode(header, body)?;
-        let names =
-            self.access.mechanisms().into_iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
+        let names = self
+            .context
+            .access
+            .mechanisms()
+            .into_iter()
+            .map(|mechanism| StrBytes::from_static_str(mechanism.name()));
         let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
         let (code, result) = match response.mechanisms.contains(&request.mechanism) {
-            true => (codes::ILLEGAL_SASL_STATE, self.access.start_login(&request.mechanism)),
-            false => (codes::UNSUPPORTED_SASL_MECHANISM, Err(self.access.unsupported_mechanism())),
+            true => (codes::ILLEGAL_SASL_STATE, self.context.access.start_login(&request.mechanism)),
+            false => (codes::UNSUPPORTED_SASL_MECHANISM, Err(self.context.access.unsupported_mechanism())),
         };
         let response = response.with_error_code(if result.is_ok() { codes::NONE } else { code });
         self.respond_to_login(encode_reply(header, &response)?, result).await
@@ -50,30 +54,34 @@ impl<B: IoBackend> Connection<B> {
     /// Handles SaslAuthenticate.
     pub(crate) async fn sasl_authenticate(&self, header: Header, body: Bytes) -> Result<()> {
         let request: SaslAuthenticateRequest = decode(header, body)?;
-        let code = match self.access.login_in_progress() {
+        let code = match self.context.access.login_in_progress() {
             Some(_) => codes::SASL_AUTHENTICATION_FAILED,
             None => codes::ILLEGAL_SASL_STATE,
         };
         let response = SaslAuthenticateResponse::default().with_error_message(None);
-        let (response, result) = match self.access.login_step(self.router(), &request.auth_bytes).await {
-            Ok(step) => {
-                // Version 0 cannot tell the lifetime. The session ends regardless, and the client reconnects.
-                let lifetime_ms = if header.version == 0 { 0 } else { step.session_lifetime_ms() as i64 };
-                (response.with_session_lifetime_ms(lifetime_ms).with_auth_bytes(step.response.into()), Ok(()))
-            }
-            Err(error) if error.code == Code::AuthenticationFailed => {
-                let message = StrBytes::from_string(error.message.clone());
-                (response.with_error_code(code).with_error_message(Some(message)), Err(error))
-            }
-            // Clients treat every error code as final, but retry after a disconnect.
-            Err(error) => return Err(error),
-        };
+        let (response, result) =
+            match self.context.access.login_step(self.context.router(), &request.auth_bytes).await {
+                Ok(step) => {
+                    // Version 0 cannot tell the lifetime. The session ends regardless, and the client reconnects.
+                    let lifetime_ms = if header.version == 0 { 0 } else { step.session_lifetime_ms() as i64 };
+                    (
+                        response.with_session_lifetime_ms(lifetime_ms).with_auth_bytes(step.response.into()),
+                        Ok(()),
+                    )
+                }
+                Err(error) if error.code == Code::AuthenticationFailed => {
+                    let message = StrBytes::from_string(error.message.clone());
+                    (response.with_error_code(code).with_error_message(Some(message)), Err(error))
+                }
+                // Clients treat every error code as final, but retry after a disconnect.
+                Err(error) => return Err(error),
+            };
         self.respond_to_login(encode_reply(header, &response)?, result).await
     }
 
     /// Handles a SASL message without a request header. Returns whether another one follows.
     pub(crate) async fn bare_sasl_message(&self, message: &[u8]) -> Result<bool> {
-        let step = self.access.login_step(self.router(), message).await?;
+        let step = self.context.access.login_step(self.context.router(), message).await?;
         self.respond_to_login(step.response.into(), Ok(())).await?;
         Ok(!step.is_complete)
     }
@@ -81,7 +89,7 @@ impl<B: IoBackend> Connection<B> {
     async fn respond_to_login(&self, response: Bytes, result: Result<()>) -> Result<()> {
         self.respond(self.reserve_response(), vec![response]);
         if result.is_err() {
-            self.server.backend().sleep(REFUSAL_LINGER).await;
+            self.context.server.backend().sleep(REFUSAL_LINGER).await;
         }
         result
     }

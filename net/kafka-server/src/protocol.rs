@@ -4,6 +4,7 @@
 use crate::budget::Reservation;
 use crate::connection::{ClientState, Connection};
 use crate::framing::KafkaFraming;
+use crate::handlers::{count_coordinator_request, dispatch, end_share_session, versions_unsupported};
 use crate::login::next_bare_frame;
 use bytes::{Buf, BytesMut};
 use flumen_connection::{
@@ -45,11 +46,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
     type ReadState = ReadState;
 
     fn backend(&self) -> &B {
-        self.server.backend()
+        self.context.server.backend()
     }
 
     fn settings(&self) -> Rc<NodeSettings> {
-        self.shard().live()
+        self.context.shard().live()
     }
 
     fn transport(&self) -> &Transport<Self> {
@@ -61,7 +62,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn start_reading(&self) -> ReadState {
-        self.access.await_login();
+        self.context.access.await_login();
         ReadState {
             reservation: None,
             buffer_bytes: RECEIVE_BYTES_MIN,
@@ -77,8 +78,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
             false => KafkaFraming::next_frame(received)?,
         };
         match frame {
-            Frame::Partial { missing } => self.access.check_frame(received.len() + missing, false)?,
-            Frame::Complete { bytes, .. } => self.access.check_frame(bytes, true)?,
+            Frame::Partial { missing } => self.context.access.check_frame(received.len() + missing, false)?,
+            Frame::Complete { bytes, .. } => self.context.access.check_frame(bytes, true)?,
         }
         Ok(frame)
     }
@@ -100,7 +101,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
         let (bytes, budget) =
-            (received.len() + missing, self.server.budgets().receive_budget(api_of(received)));
+            (received.len() + missing, self.context.server.budgets().receive_budget(api_of(received)));
         let is_credible = received.len() >= RESERVE_AFTER_BYTES
             || (bytes <= 2 * state.last_frame_bytes && api_of(received).is_some());
         if bytes > RECEIVE_BYTES && is_credible && state.reservation.is_none() {
@@ -126,17 +127,17 @@ impl<B: IoBackend> Protocol for Connection<B> {
             true => RECEIVE_BYTES,
             false => (4 * bytes).next_power_of_two().clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES),
         };
-        self.metrics().received(bytes);
+        self.context.metrics().received(bytes);
     }
 
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
-        if self.access.audit_closing(error) {
+        if self.context.access.audit_closing(error) {
             self.count_closed(error.code);
             return AfterError::Linger;
         }
         // Kafka has no response for this and also closes the connection. Only the log tells the operator why.
         if error.code != Code::Closed {
-            let (peer, software) = (self.transport.peer_addr(), self.software.borrow());
+            let (peer, software) = (self.context.peer, self.context.software.borrow());
             tracing::info!(
                 target: "flumen_kafka_server::reader",
                 %peer,
@@ -151,8 +152,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     async fn on_reader_stopped(self: &Rc<Self>) {
         self.pending_read.take();
-        for session in self.share_sessions.take().into_all() {
-            self.end_share_session(session).await;
+        for session in self.sessions.share.take().into_all() {
+            end_share_session(&self.context, session).await;
         }
     }
 
@@ -167,9 +168,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
         self.update_unsent();
         self.transport.mark_active(now);
         if let Some(bytes) = written {
-            self.metrics().sent(bytes);
+            self.context.metrics().sent(bytes);
             for durable_at in self.transport.responses_mut().framing.finish_write() {
-                self.metrics().stage_completed(Stage::Respond, now.since(durable_at));
+                self.context.metrics().stage_completed(Stage::Respond, now.since(durable_at));
             }
         }
     }
@@ -182,7 +183,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn sweep(&self, now: Mono, is_on_time: bool) -> bool {
         self.close_unless_admitted();
         let is_too_slow =
-            |since| now.since(since).as_millis() as u64 > self.shard().limits().write_stall_ms_max;
+            |since| now.since(since).as_millis() as u64 > self.context.shard().limits().write_stall_ms_max;
         let pending_read = self.pending_read.borrow();
         let blocks_others = pending_read
             .as_ref()
@@ -191,13 +192,13 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn on_timeout(&self) {
-        let peer = self.transport.peer_addr();
+        let peer = self.context.peer;
         tracing::info!(target: "flumen_kafka_server::server", %peer, "closed idle or stalled Kafka connection");
         self.count_closed(Code::Timeout);
     }
 
     fn preferred_core(&self) -> Option<usize> {
-        self.affinity.borrow().preferred_core(self.router().core())
+        self.context.affinity.borrow().preferred_core(self.context.router().core())
     }
 
     fn take_state(&self) -> Option<ClientState> {
@@ -216,30 +217,30 @@ impl<B: IoBackend> Connection<B> {
         }
         let (header, body_at) = match parse_header(&frame)? {
             ParsedHeader::Request { header, client, body_at } => {
-                if *self.client_id.borrow() != client {
-                    client.clone_into(&mut self.client_id.borrow_mut());
-                    self.access.set_client_id(client);
+                if *self.context.client_id.borrow() != client {
+                    client.clone_into(&mut self.context.client_id.borrow_mut());
+                    self.context.access.set_client_id(client);
                 }
                 (header, body_at)
             }
             ParsedHeader::VersionsOnly { correlation } => {
                 let slot = self.reserve_response();
                 let header = Header { api: Api::ApiVersions, version: 0, correlation };
-                self.respond(slot, vec![self.versions_unsupported(header)?]);
+                self.respond(slot, vec![versions_unsupported(&self.context, header)?]);
                 return Ok(());
             }
         };
         frame.advance(body_at);
         match header.api {
-            Api::SaslHandshake if self.access.is_enabled() => {
+            Api::SaslHandshake if self.context.access.is_enabled() => {
                 state.expects_bare_message = header.version == 0;
                 return Box::pin(self.sasl_handshake(header, frame.freeze())).await;
             }
-            Api::SaslAuthenticate if self.access.is_enabled() => {
+            Api::SaslAuthenticate if self.context.access.is_enabled() => {
                 return Box::pin(self.sasl_authenticate(header, frame.freeze())).await;
             }
             Api::ApiVersions => {}
-            _ => self.access.admit()?,
+            _ => self.context.access.admit()?,
         }
         if header.api == Api::Produce {
             return self.produce(header, frame, reservation).await;
@@ -248,7 +249,8 @@ impl<B: IoBackend> Connection<B> {
         // limits the memory that it keeps for them.
         let _reservation = reservation.filter(|_| header.api != Api::JoinGroup);
         let slot = self.reserve_response();
-        let response = self.dispatch(header, frame.freeze()).await?;
+        count_coordinator_request(&self.context, header.api, frame.len());
+        let response = dispatch(&self.context, &self.sessions, header, frame.freeze()).await?;
         self.respond(slot, response);
         self.close_if_isolated(header.api);
         Ok(())
@@ -257,9 +259,9 @@ impl<B: IoBackend> Connection<B> {
     /// Closes a connection that has lost its right to stay open, even in the middle of a request.
     fn close_unless_admitted(&self) {
         if !self.transport.is_closed()
-            && let Err(error) = self.access.check_session()
+            && let Err(error) = self.context.access.check_session()
         {
-            self.access.audit_closing(&error);
+            self.context.access.audit_closing(&error);
             self.count_closed(error.code);
             self.close();
         }
@@ -267,8 +269,8 @@ impl<B: IoBackend> Connection<B> {
 
     /// Counts a connection that the node closes because of its client.
     fn count_closed(&self, reason: Code) {
-        let software = self.software.borrow();
-        self.metrics().closed(if software.is_empty() { "unknown" } else { &software }, reason);
+        let software = self.context.software.borrow();
+        self.context.metrics().closed(if software.is_empty() { "unknown" } else { &software }, reason);
     }
 }
 

@@ -2,6 +2,7 @@
 //! and the connection reads no further request for that long.
 
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::security::QuotaKind;
@@ -41,6 +42,31 @@ impl Throttle {
 }
 
 impl<B: IoBackend> Connection<B> {
+    /// Waits out the throttle time of the request that was just handled. The reader calls this after the request
+    /// has released its memory and before the next one reserves any, so the pause delays no other client.
+    pub(crate) async fn pause_if_throttled(&self) {
+        if let Some((kind, ms)) = self.context.throttle.pause.take() {
+            // Boxed to keep its state out of every connection's task.
+            Box::pin(self.pause(kind, Duration::from_millis(ms.into()))).await;
+        }
+    }
+
+    async fn pause(&self, kind: QuotaKind, time: Duration) {
+        let backend = self.context.server.backend();
+        let until = backend.now().plus(time);
+        self.context.access.note_pause(until);
+        while backend.now() < until
+            && !self.transport.is_closed()
+            && !self.context.access.throttle_time(kind).is_zero()
+        {
+            let step = until.since(backend.now()).min(RECHECK_INTERVAL);
+            // Closing the connection also notifies.
+            let _ = timeout(backend, step, self.transport.drained.notified()).await;
+        }
+    }
+}
+
+impl<B: IoBackend> RequestContext<B> {
     /// Charges bytes to the client's quota, and returns the response's `throttle_time_ms`.
     pub(crate) fn charge(&self, kind: QuotaKind, bytes: usize) -> i32 {
         if bytes == 0 { 0 } else { self.throttle.schedule(kind, self.access.charge(kind, bytes)) }
@@ -65,28 +91,5 @@ impl<B: IoBackend> Connection<B> {
         let of_quota = of_quota.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
         let of_node = self.shard().limits().reply_bytes_per_connection_max;
         usize::try_from(bytes_max).unwrap_or(0).min(of_node).min(of_quota)
-    }
-
-    /// Waits out the throttle time of the request that was just handled. The reader calls this after the request
-    /// has released its memory and before the next one reserves any, so the pause delays no other client.
-    pub(crate) async fn pause_if_throttled(&self) {
-        if let Some((kind, ms)) = self.throttle.pause.take() {
-            // Boxed to keep its state out of every connection's task.
-            Box::pin(self.pause(kind, Duration::from_millis(ms.into()))).await;
-        }
-    }
-
-    async fn pause(&self, kind: QuotaKind, time: Duration) {
-        let backend = self.server.backend();
-        let until = backend.now().plus(time);
-        self.access.note_pause(until);
-        while backend.now() < until
-            && !self.transport.is_closed()
-            && !self.access.throttle_time(kind).is_zero()
-        {
-            let step = until.since(backend.now()).min(RECHECK_INTERVAL);
-            // Closing the connection also notifies.
-            let _ = timeout(backend, step, self.transport.drained.notified()).await;
-        }
     }
 }

@@ -1,7 +1,7 @@
 //! DescribeAcls, CreateAcls and DeleteAcls.
 
 use super::{outcome, text};
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use bytes::Bytes;
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
@@ -26,98 +26,103 @@ const ANY: i8 = 1;
 /// The pattern type of a filter that selects all ACLs that apply to a name.
 const MATCH: i8 = 2;
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn describe_acls(
-        &self,
-        request: DescribeAclsRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let requested = DeleteAclsFilter::default()
-            .with_resource_type_filter(request.resource_type_filter)
-            .with_resource_name_filter(request.resource_name_filter)
-            .with_pattern_type_filter(request.pattern_type_filter)
-            .with_principal_filter(request.principal_filter)
-            .with_host_filter(request.host_filter)
-            .with_operation(request.operation)
-            .with_permission_type(request.permission_type);
-        let filter = self.authorize_acl_admin(header).and_then(|()| filter_of(&requested));
-        let (code, message) = outcome(header.api, &filter);
-        let response = DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
-        let Ok(filter) = filter else { return Ok(vec![encode_reply(header, &response)?]) };
-        let (view, mut by_resource) = (self.view(), BTreeMap::<_, Vec<&Acl>>::new());
-        for (done, acl) in view.security().acls(&filter).enumerate() {
-            by_resource
-                .entry((acl.resource_type, &acl.resource_name, acl.pattern_type))
-                .or_default()
-                .push(acl);
-            self.pace(done).await;
-        }
-        let mut resources = EncodedList::new(header);
-        for ((resource_type, name, pattern_type), acls) in by_resource {
-            let mut descriptions = EncodedList::new(header);
-            for acl in acls {
-                self.push(&mut descriptions, description_of(acl)).await;
-            }
-            let resource = DescribeAclsResource::default()
-                .with_resource_type(resource_type.number() as i8)
-                .with_resource_name(text(name))
-                .with_pattern_type(pattern_type.number() as i8);
-            resources.push_nested(descriptions, |acls| resource.clone().with_acls(acls));
-            self.pace(resources.count()).await;
-        }
-        resources.finish(|resources| response.clone().with_resources(resources))
+pub(super) async fn describe_acls<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeAclsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let requested = DeleteAclsFilter::default()
+        .with_resource_type_filter(request.resource_type_filter)
+        .with_resource_name_filter(request.resource_name_filter)
+        .with_pattern_type_filter(request.pattern_type_filter)
+        .with_principal_filter(request.principal_filter)
+        .with_host_filter(request.host_filter)
+        .with_operation(request.operation)
+        .with_permission_type(request.permission_type);
+    let filter = authorize_acl_admin(context, header).and_then(|()| filter_of(&requested));
+    let (code, message) = outcome(header.api, &filter);
+    let response = DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
+    let Ok(filter) = filter else { return Ok(vec![encode_reply(header, &response)?]) };
+    let (view, mut by_resource) = (context.view(), BTreeMap::<_, Vec<&Acl>>::new());
+    for (done, acl) in view.security().acls(&filter).enumerate() {
+        by_resource.entry((acl.resource_type, &acl.resource_name, acl.pattern_type)).or_default().push(acl);
+        context.pace(done).await;
     }
-
-    /// Creates all valid ACLs of the request in one change.
-    pub(super) async fn create_acls(&self, request: CreateAclsRequest, header: Header) -> Result<Vec<Bytes>> {
-        let authorized = self.authorize_acl_admin(header);
-        let checked = |creation| authorized.clone().and_then(|()| acl_of(creation));
-        let mut valid = Vec::new();
-        for (done, creation) in request.creations.iter().enumerate() {
-            valid.extend(checked(creation));
-            self.pace(done).await;
+    let mut resources = EncodedList::new(header);
+    for ((resource_type, name, pattern_type), acls) in by_resource {
+        let mut descriptions = EncodedList::new(header);
+        for acl in acls {
+            context.push(&mut descriptions, description_of(acl)).await;
         }
-        let created = match valid.is_empty() {
-            true => Ok(()),
-            false => {
-                self.access.change_security(self.router(), SecurityChange::CreateAcls(valid)).await.map(drop)
+        let resource = DescribeAclsResource::default()
+            .with_resource_type(resource_type.number() as i8)
+            .with_resource_name(text(name))
+            .with_pattern_type(pattern_type.number() as i8);
+        resources.push_nested(descriptions, |acls| resource.clone().with_acls(acls));
+        context.pace(resources.count()).await;
+    }
+    resources.finish(|resources| response.clone().with_resources(resources))
+}
+
+/// Creates all valid ACLs of the request in one change.
+pub(super) async fn create_acls<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: CreateAclsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let authorized = authorize_acl_admin(context, header);
+    let checked = |creation| authorized.clone().and_then(|()| acl_of(creation));
+    let mut valid = Vec::new();
+    for (done, creation) in request.creations.iter().enumerate() {
+        valid.extend(checked(creation));
+        context.pace(done).await;
+    }
+    let created = match valid.is_empty() {
+        true => Ok(()),
+        false => context
+            .access
+            .change_security(context.router(), SecurityChange::CreateAcls(valid))
+            .await
+            .map(drop),
+    };
+    let mut results = EncodedList::new(header);
+    for creation in &request.creations {
+        let (code, message) = outcome(header.api, &checked(creation).and_then(|_| created.clone()));
+        let result = AclCreationResult::default().with_error_code(code).with_error_message(message);
+        context.push(&mut results, result).await;
+    }
+    results.finish(|results| CreateAclsResponse::default().with_results(results))
+}
+
+pub(super) async fn delete_acls<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DeleteAclsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let (authorized, mut results) = (authorize_acl_admin(context, header), EncodedList::new(header));
+    for filter in &request.filters {
+        let deleted = match authorized.clone().and_then(|()| filter_of(filter)) {
+            Ok(filter) => {
+                context.access.change_security(context.router(), SecurityChange::DeleteAcls(filter)).await
             }
+            Err(error) => Err(error),
         };
-        let mut results = EncodedList::new(header);
-        for creation in &request.creations {
-            let (code, message) = outcome(header.api, &checked(creation).and_then(|_| created.clone()));
-            let result = AclCreationResult::default().with_error_code(code).with_error_message(message);
-            self.push(&mut results, result).await;
+        let (code, message) = outcome(header.api, &deleted);
+        let mut matching = EncodedList::new(header);
+        for acl in deleted.iter().flat_map(|deleted| &deleted.deleted_acls) {
+            context.push(&mut matching, deletion_of(acl)).await;
         }
-        results.finish(|results| CreateAclsResponse::default().with_results(results))
+        let result = DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message);
+        results.push_nested(matching, |matching| result.clone().with_matching_acls(matching));
+        context.pace(results.count()).await;
     }
+    results.finish(|results| DeleteAclsResponse::default().with_filter_results(results))
+}
 
-    pub(super) async fn delete_acls(&self, request: DeleteAclsRequest, header: Header) -> Result<Vec<Bytes>> {
-        let (authorized, mut results) = (self.authorize_acl_admin(header), EncodedList::new(header));
-        for filter in &request.filters {
-            let deleted = match authorized.clone().and_then(|()| filter_of(filter)) {
-                Ok(filter) => {
-                    self.access.change_security(self.router(), SecurityChange::DeleteAcls(filter)).await
-                }
-                Err(error) => Err(error),
-            };
-            let (code, message) = outcome(header.api, &deleted);
-            let mut matching = EncodedList::new(header);
-            for acl in deleted.iter().flat_map(|deleted| &deleted.deleted_acls) {
-                self.push(&mut matching, deletion_of(acl)).await;
-            }
-            let result = DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message);
-            results.push_nested(matching, |matching| result.clone().with_matching_acls(matching));
-            self.pace(results.count()).await;
-        }
-        results.finish(|results| DeleteAclsResponse::default().with_filter_results(results))
-    }
-
-    fn authorize_acl_admin(&self, header: Header) -> Result<()> {
-        match self.access.is_enabled() {
-            true => self.authorize_cluster(header.api),
-            false => Err(Error::new(Code::SecurityDisabled, "ACLs are not enabled")),
-        }
+fn authorize_acl_admin<B: IoBackend>(context: &RequestContext<B>, header: Header) -> Result<()> {
+    match context.access.is_enabled() {
+        true => context.authorize_cluster(header.api),
+        false => Err(Error::new(Code::SecurityDisabled, "ACLs are not enabled")),
     }
 }
 

@@ -2,7 +2,7 @@
 //! right is checked before existence, so that an error does not reveal which topics or groups exist.
 
 use crate::KafkaResult;
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use flumen_access::Resource;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
@@ -20,7 +20,7 @@ const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 
-impl<B: IoBackend> Connection<B> {
+impl<B: IoBackend> RequestContext<B> {
     pub(super) fn authorize_cluster(&self, api: Api) -> Result<()> {
         match api.rule() {
             Rule::SecurityAdmin(operation) => self.access.authorize_security_admin(operation),
@@ -42,7 +42,7 @@ impl<B: IoBackend> Connection<B> {
             .map_err(|error| error.code.kafka())
     }
 
-    /// [`Connection::authorize_topic`], for responses without error messages.
+    /// [`RequestContext::authorize_topic`], for responses without error messages.
     pub(super) fn check_topic(&self, api: Api, topic: &str) -> KafkaResult<()> {
         self.authorize_topic(api, topic).map_err(|error| error.code.kafka())
     }

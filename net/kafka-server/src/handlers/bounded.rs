@@ -1,7 +1,7 @@
 //! Helpers that bound the memory and CPU time of a response. A request may name millions of resources, or one
 //! large resource repeatedly.
 
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use flumen_io::IoBackend;
 use flumen_kafka::EncodedList;
 use flumen_kafka::client::Encodable;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 /// A handler yields after this many elements.
 pub(super) const SLICE: usize = 128;
 
-impl<B: IoBackend> Connection<B> {
+impl<B: IoBackend> RequestContext<B> {
     /// Yields once per [`SLICE`] elements.
     pub(super) async fn pace(&self, elements: usize) {
         if elements % SLICE == SLICE - 1 {

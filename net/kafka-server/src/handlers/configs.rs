@@ -4,12 +4,12 @@
 mod broker;
 mod group;
 mod live;
-mod resources;
+pub(super) mod resources;
 mod security;
 mod throttles;
 
 use super::bounded::Repeats;
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::{outcome, text};
 use bytes::Bytes;
 use flumen_connection::TopicChange;
@@ -119,207 +119,207 @@ impl ConfigEntry {
     }
 }
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn describe_configs(
-        &self,
-        request: DescribeConfigsRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
-        let (mut results, mut repeats) = (EncodedList::new(header), Repeats::new());
-        // Every group name has settings, so only this limit bounds the response. It allows all groups, and as
-        // many again that have only settings.
-        let mut groups_left = 2 * self.shard().limits().consumer_groups_max;
-        for (done, resource) in request.resources.into_iter().enumerate() {
-            self.pace(done).await;
-            let kind = resource.resource_type;
-            // Normalize the broker id, which has many spellings.
-            let number = resource
-                .resource_name
-                .parse::<i32>()
-                .ok()
-                .filter(|_| [BROKER, BROKER_LOGGER].contains(&kind));
-            let key =
-                (kind, number.map_or_else(|| resource.resource_name.clone(), |id| text(id.to_string())));
-            if !repeats.allows(&key) {
-                continue;
+pub(super) async fn describe_configs<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeConfigsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
+    let (mut results, mut repeats) = (EncodedList::new(header), Repeats::new());
+    // Every group name has settings, so only this limit bounds the response. It allows all groups, and as
+    // many again that have only settings.
+    let mut groups_left = 2 * context.shard().limits().consumer_groups_max;
+    for (done, resource) in request.resources.into_iter().enumerate() {
+        context.pace(done).await;
+        let kind = resource.resource_type;
+        // Normalize the broker id, which has many spellings.
+        let number =
+            resource.resource_name.parse::<i32>().ok().filter(|_| [BROKER, BROKER_LOGGER].contains(&kind));
+        let key = (kind, number.map_or_else(|| resource.resource_name.clone(), |id| text(id.to_string())));
+        if !repeats.allows(&key) {
+            continue;
+        }
+        let found = match kind {
+            GROUP if groups_left == 0 => {
+                Err(Error::new(Code::InvalidRequest, "too many groups in one request"))
             }
-            let found = match kind {
-                GROUP if groups_left == 0 => {
-                    Err(Error::new(Code::InvalidRequest, "too many groups in one request"))
-                }
-                _ => self.requested_settings(&resource).await,
-            };
-            groups_left = groups_left.saturating_sub(usize::from(kind == GROUP));
-            let (exists, (code, message)) = (found.is_ok(), outcome(Api::DescribeConfigs, &found));
-            let settings =
-                selected(found.unwrap_or_default(), &resource.configuration_keys.unwrap_or_default());
-            let configs =
-                settings.map(|setting| setting.result(synonyms, documentation && header.version >= 3));
-            let result = DescribeConfigsResult::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(kind)
-                .with_resource_name(resource.resource_name)
-                .with_configs(configs.collect());
-            let bytes = results.push(&result);
-            if exists {
-                repeats.record(key, bytes);
+            _ => requested_settings(context, &resource).await,
+        };
+        groups_left = groups_left.saturating_sub(usize::from(kind == GROUP));
+        let (exists, (code, message)) = (found.is_ok(), outcome(Api::DescribeConfigs, &found));
+        let settings = selected(found.unwrap_or_default(), &resource.configuration_keys.unwrap_or_default());
+        let configs = settings.map(|setting| setting.result(synonyms, documentation && header.version >= 3));
+        let result = DescribeConfigsResult::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(kind)
+            .with_resource_name(resource.resource_name)
+            .with_configs(configs.collect());
+        let bytes = results.push(&result);
+        if exists {
+            repeats.record(key, bytes);
+        }
+    }
+    results.finish(|results| DescribeConfigsResponse::default().with_results(results))
+}
+
+async fn requested_settings<B: IoBackend>(
+    context: &RequestContext<B>,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<ConfigEntry>> {
+    let name = resource.resource_name.as_str();
+    authorize_resource(context, Api::DescribeConfigs, resource.resource_type, name)?;
+    match resource.resource_type {
+        TOPIC => {
+            let topic = context.topic(&TopicRef::Name(name.to_owned())).map_err(|_| unknown_topic(name))?;
+            Ok(settings_of(context, &topic).into_iter().map(ConfigEntry::of_topic).collect())
+        }
+        BROKER => {
+            let view = context.view();
+            let (defaults, limits) = (context.shard().topic_defaults(), context.shard().limits());
+            let mut settings = broker::settings(name, &context.setup, view.size(), defaults, limits)?;
+            settings.extend(
+                view.node(context.setup.node)
+                    .filter(|_| !name.is_empty())
+                    .into_iter()
+                    .flat_map(throttles::settings),
+            );
+            if !name.is_empty() {
+                settings.extend(security::security_settings(context));
             }
+            settings.extend(live::live_settings(context, !name.is_empty()));
+            Ok(settings)
         }
-        results.finish(|results| DescribeConfigsResponse::default().with_results(results))
+        BROKER_LOGGER => live::loggers(context, name),
+        GROUP => group::group_settings(context, name).await,
+        other => Err(unsupported(other)),
     }
+}
 
-    async fn requested_settings(&self, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>> {
-        let name = resource.resource_name.as_str();
-        self.authorize_resource(Api::DescribeConfigs, resource.resource_type, name)?;
-        match resource.resource_type {
-            TOPIC => {
-                let topic = self.topic(&TopicRef::Name(name.to_owned())).map_err(|_| unknown_topic(name))?;
-                Ok(self.settings_of(&topic).into_iter().map(ConfigEntry::of_topic).collect())
+/// Brokers, and resources of unsupported types, belong to the cluster.
+fn authorize_resource<B: IoBackend>(
+    context: &RequestContext<B>,
+    api: Api,
+    kind: i8,
+    name: &str,
+) -> Result<()> {
+    match kind {
+        TOPIC => context.authorize_topic(api, name),
+        GROUP => context.authorize_group(api, name),
+        _ => context.authorize_cluster(api),
+    }
+}
+
+/// The effective settings of a topic on this node.
+pub(super) fn settings_of<B: IoBackend>(context: &RequestContext<B>, topic: &Topic) -> Vec<Effective> {
+    let shard = context.shard();
+    topic.settings.effective_over(shard.topic_defaults(), shard.limits())
+}
+
+/// Replaces all settings: those that the request omits are reset to their defaults.
+pub(super) async fn alter_configs<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: AlterConfigsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let mut results = EncodedList::new(header);
+    for resource in request.resources {
+        let changes = resource.configs.iter().map(|config| {
+            let value = config.value.as_ref().map(|value| value.as_str().to_owned());
+            (config.name.as_str().to_owned(), value.map_or(Change::Unset, Change::Set))
+        });
+        let requested = ConfigChange {
+            kind: resource.resource_type,
+            name: resource.resource_name.as_str().to_owned(),
+            changes: changes.collect(),
+            replace: true,
+            validate_only: request.validate_only,
+        };
+        let (code, message) = outcome(Api::AlterConfigs, &alter(context, header.api, requested).await);
+        let result = alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name);
+        context.push(&mut results, result).await;
+    }
+    results.finish(|results| AlterConfigsResponse::default().with_responses(results))
+}
+
+pub(super) async fn alter_configs_incrementally<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: IncrementalAlterConfigsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let mut results = EncodedList::new(header);
+    for resource in request.resources {
+        let changes = resource.configs.iter().map(|config| {
+            let (key, value) = (config.name.as_str().to_owned(), config.value.as_ref());
+            let change = change(config.config_operation, value.map(|value| value.as_str().to_owned()));
+            change.map(|change| (key.clone(), change)).ok_or_else(|| {
+                let message = format!("{key} needs a value and an operation from {SET} to {SUBTRACT}");
+                Error::new(Code::InvalidRequest, message)
+            })
+        });
+        let altered = match changes.collect::<Result<Vec<_>>>() {
+            Err(error) => Err(error),
+            Ok(changes) => {
+                let requested = ConfigChange {
+                    kind: resource.resource_type,
+                    name: resource.resource_name.as_str().to_owned(),
+                    changes,
+                    replace: false,
+                    validate_only: request.validate_only,
+                };
+                alter(context, header.api, requested).await
             }
-            BROKER => {
-                let view = self.view();
-                let (defaults, limits) = (self.shard().topic_defaults(), self.shard().limits());
-                let mut settings = broker::settings(name, &self.setup, view.size(), defaults, limits)?;
-                settings.extend(
-                    view.node(self.setup.node)
-                        .filter(|_| !name.is_empty())
-                        .into_iter()
-                        .flat_map(throttles::settings),
-                );
-                if !name.is_empty() {
-                    settings.extend(self.security_settings());
-                }
-                settings.extend(self.live_settings(!name.is_empty()));
-                Ok(settings)
-            }
-            BROKER_LOGGER => self.loggers(name),
-            GROUP => self.group_settings(name).await,
-            other => Err(unsupported(other)),
-        }
+        };
+        let (code, message) = outcome(Api::IncrementalAlterConfigs, &altered);
+        let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name);
+        context.push(&mut results, result).await;
     }
+    results.finish(|results| IncrementalAlterConfigsResponse::default().with_responses(results))
+}
 
-    /// Brokers, and resources of unsupported types, belong to the cluster.
-    fn authorize_resource(&self, api: Api, kind: i8, name: &str) -> Result<()> {
-        match kind {
-            TOPIC => self.authorize_topic(api, name),
-            GROUP => self.authorize_group(api, name),
-            _ => self.authorize_cluster(api),
-        }
+/// Changes the settings of one resource. A topic's settings change atomically.
+async fn alter<B: IoBackend>(context: &RequestContext<B>, api: Api, requested: ConfigChange) -> Result<()> {
+    authorize_resource(context, api, requested.kind, &requested.name)?;
+    if requested.kind == BROKER {
+        return live::alter_broker(context, requested).await;
     }
-
-    /// The effective settings of a topic on this node.
-    pub(super) fn settings_of(&self, topic: &Topic) -> Vec<Effective> {
-        let shard = self.shard();
-        topic.settings.effective_over(shard.topic_defaults(), shard.limits())
+    if requested.kind == BROKER_LOGGER {
+        return live::alter_loggers(context, requested).await;
     }
-
-    /// Replaces all settings: those that the request omits are reset to their defaults.
-    pub(super) async fn alter_configs(
-        &self,
-        request: AlterConfigsRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let mut results = EncodedList::new(header);
-        for resource in request.resources {
-            let changes = resource.configs.iter().map(|config| {
-                let value = config.value.as_ref().map(|value| value.as_str().to_owned());
-                (config.name.as_str().to_owned(), value.map_or(Change::Unset, Change::Set))
-            });
-            let requested = ConfigChange {
-                kind: resource.resource_type,
-                name: resource.resource_name.as_str().to_owned(),
-                changes: changes.collect(),
-                replace: true,
-                validate_only: request.validate_only,
-            };
-            let (code, message) = outcome(Api::AlterConfigs, &self.alter(header.api, requested).await);
-            let result = alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name);
-            self.push(&mut results, result).await;
-        }
-        results.finish(|results| AlterConfigsResponse::default().with_responses(results))
-    }
-
-    pub(super) async fn alter_configs_incrementally(
-        &self,
-        request: IncrementalAlterConfigsRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let mut results = EncodedList::new(header);
-        for resource in request.resources {
-            let changes = resource.configs.iter().map(|config| {
-                let (key, value) = (config.name.as_str().to_owned(), config.value.as_ref());
-                let change = change(config.config_operation, value.map(|value| value.as_str().to_owned()));
-                change.map(|change| (key.clone(), change)).ok_or_else(|| {
-                    let message = format!("{key} needs a value and an operation from {SET} to {SUBTRACT}");
-                    Error::new(Code::InvalidRequest, message)
-                })
-            });
-            let altered = match changes.collect::<Result<Vec<_>>>() {
-                Err(error) => Err(error),
-                Ok(changes) => {
-                    let requested = ConfigChange {
-                        kind: resource.resource_type,
-                        name: resource.resource_name.as_str().to_owned(),
-                        changes,
-                        replace: false,
-                        validate_only: request.validate_only,
-                    };
-                    self.alter(header.api, requested).await
-                }
-            };
-            let (code, message) = outcome(Api::IncrementalAlterConfigs, &altered);
-            let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name);
-            self.push(&mut results, result).await;
-        }
-        results.finish(|results| IncrementalAlterConfigsResponse::default().with_responses(results))
-    }
-
-    /// Changes the settings of one resource. A topic's settings change atomically.
-    async fn alter(&self, api: Api, requested: ConfigChange) -> Result<()> {
-        self.authorize_resource(api, requested.kind, &requested.name)?;
-        if requested.kind == BROKER {
-            return self.alter_broker(requested).await;
-        }
-        if requested.kind == BROKER_LOGGER {
-            return self.alter_loggers(requested).await;
-        }
-        let ConfigChange { kind, name, changes, replace, validate_only } = requested;
-        if kind == GROUP {
-            self.alter_group(&name, changes, replace, validate_only).await?;
-            if !validate_only {
-                self.access.audit("alter group settings", &name);
-            }
-            return Ok(());
-        }
-        if kind != TOPIC {
-            return Err(unsupported(kind));
-        }
-        let mut keys = BTreeSet::new();
-        if !changes.iter().all(|(key, _)| keys.insert(key)) {
-            return Err(Error::new(Code::InvalidRequest, "the request names a topic setting more than once"));
-        }
-        if !self.view().topic(&name).is_some_and(|topic| self.shard().settings_of(topic).is_queue()) {
-            // The controller rejects invalid changes.
-            let settings = TopicSettings::default().changed(self.shard().topic_defaults(), &changes);
-            self.authorize_dead_letters(&name, &settings.unwrap_or_default())?;
-        }
-        let alter = AlterTopic { name: name.clone(), changes: changes.clone(), replace, validate_only };
-        self.router().call_controller(alter).await?;
+    let ConfigChange { kind, name, changes, replace, validate_only } = requested;
+    if kind == GROUP {
+        group::alter_group(context, &name, changes, replace, validate_only).await?;
         if !validate_only {
-            self.log_topic_change(&name, TopicChange::Altered { changes: &changes, resets_others: replace });
+            context.access.audit("alter group settings", &name);
         }
-        Ok(())
+        return Ok(());
     }
+    if kind != TOPIC {
+        return Err(unsupported(kind));
+    }
+    let mut keys = BTreeSet::new();
+    if !changes.iter().all(|(key, _)| keys.insert(key)) {
+        return Err(Error::new(Code::InvalidRequest, "the request names a topic setting more than once"));
+    }
+    if !context.view().topic(&name).is_some_and(|topic| context.shard().settings_of(topic).is_queue()) {
+        // The controller rejects invalid changes.
+        let settings = TopicSettings::default().changed(context.shard().topic_defaults(), &changes);
+        context.authorize_dead_letters(&name, &settings.unwrap_or_default())?;
+    }
+    let alter = AlterTopic { name: name.clone(), changes: changes.clone(), replace, validate_only };
+    context.router().call_controller(alter).await?;
+    if !validate_only {
+        context.log_topic_change(&name, TopicChange::Altered { changes: &changes, resets_others: replace });
+    }
+    Ok(())
 }
 
 /// The requested changes to one topic, broker or group.

@@ -1,6 +1,6 @@
 //! ListOffsets and OffsetForLeaderEpoch.
 
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::{known_epoch, signed};
 use crate::{KafkaResult, kafka_code};
 use flumen_io::IoBackend;
@@ -14,7 +14,6 @@ use flumen_kafka::{Api, codes};
 use flumen_model::{RaftGroupId, ShardId};
 use flumen_rpc::{EpochEnds, EpochsAt, OffsetsByTime};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 /// The earliest local offset (KIP-405). Without tiered storage it is the log start offset.
 const EARLIEST_LOCAL: i64 = -4;
@@ -43,114 +42,111 @@ impl Lookups {
     }
 }
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn list_offsets(
-        self: &Rc<Self>,
-        request: ListOffsetsRequest,
-        version: i16,
-    ) -> ListOffsetsResponse {
-        let (mut requested, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
-        let mut topics = Vec::with_capacity(request.topics.len());
-        for topic in request.topics {
-            let authorized = self.check_topic(Api::ListOffsets, &topic.name);
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for part in topic.partitions {
-                let mut response = ListOffsetsPartitionResponse::default()
-                    .with_partition_index(part.partition_index)
-                    .with_timestamp(-1)
-                    .with_offset(-1);
-                let location = authorized.and_then(|()| self.locate(&topic.name, part.partition_index));
-                match location.and_then(|at| lookups.admit(at)) {
-                    Ok(_) if !is_valid_timestamp(part.timestamp, version) => {
-                        response.error_code = codes::UNSUPPORTED_VERSION;
-                    }
-                    Ok((shard, raft_group)) => {
-                        let known = known_epoch(part.current_leader_epoch);
-                        requested.push((shard, (raft_group, known, without_tiering(part.timestamp))));
-                        times.push((part.timestamp, shard, raft_group));
-                    }
-                    Err(code) => response.error_code = code,
+pub(super) async fn list_offsets<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: ListOffsetsRequest,
+    version: i16,
+) -> ListOffsetsResponse {
+    let (mut requested, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let authorized = context.check_topic(Api::ListOffsets, &topic.name);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for part in topic.partitions {
+            let mut response = ListOffsetsPartitionResponse::default()
+                .with_partition_index(part.partition_index)
+                .with_timestamp(-1)
+                .with_offset(-1);
+            let location = authorized.and_then(|()| context.locate(&topic.name, part.partition_index));
+            match location.and_then(|at| lookups.admit(at)) {
+                Ok(_) if !is_valid_timestamp(part.timestamp, version) => {
+                    response.error_code = codes::UNSUPPORTED_VERSION;
                 }
-                partitions.push(response);
-            }
-            topics
-                .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
-        }
-        let lookup = |queries| OffsetsByTime(queries, isolation_of(request.isolation_level));
-        let mut found = times.into_iter().zip(self.call_shards(requested, lookup).await);
-        let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
-        for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            if part.error_code != codes::NONE {
-                continue;
-            }
-            match found.next().expect("every known partition was queried") {
-                ((LATEST_TIERED, ..), Ok(_)) => {}
-                ((_, shard, raft_group), Ok((offset, timestamp))) => {
-                    part.offset = offset.map_or(-1, |offset| signed(offset.0));
-                    part.timestamp = timestamp.0;
-                    if let Some(offset) = offset.filter(|_| version >= EPOCHS_FROM) {
-                        offsets.push((shard, (raft_group, offset)));
-                        epochs.push(&mut part.leader_epoch);
-                    }
+                Ok((shard, raft_group)) => {
+                    let known = known_epoch(part.current_leader_epoch);
+                    requested.push((shard, (raft_group, known, without_tiering(part.timestamp))));
+                    times.push((part.timestamp, shard, raft_group));
                 }
-                (_, Err(error)) => {
-                    part.error_code = match kafka_code(Api::ListOffsets, &error) {
-                        codes::OFFSET_NOT_AVAILABLE if version < OFFSET_NOT_AVAILABLE_FROM => {
-                            codes::LEADER_NOT_AVAILABLE
-                        }
-                        code => code,
-                    }
-                }
+                Err(code) => response.error_code = code,
             }
+            partitions.push(response);
         }
-        for (epoch, found) in epochs.into_iter().zip(self.call_shards(offsets, EpochsAt).await) {
-            // The offset is valid even without an epoch.
-            *epoch = found.ok().flatten().map_or(-1, |found| found as i32);
-        }
-        ListOffsetsResponse::default().with_topics(topics)
+        topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
+    let lookup = |queries| OffsetsByTime(queries, isolation_of(request.isolation_level));
+    let mut found = times.into_iter().zip(context.call_shards(requested, lookup).await);
+    let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
+    for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if part.error_code != codes::NONE {
+            continue;
+        }
+        match found.next().expect("every known partition was queried") {
+            ((LATEST_TIERED, ..), Ok(_)) => {}
+            ((_, shard, raft_group), Ok((offset, timestamp))) => {
+                part.offset = offset.map_or(-1, |offset| signed(offset.0));
+                part.timestamp = timestamp.0;
+                if let Some(offset) = offset.filter(|_| version >= EPOCHS_FROM) {
+                    offsets.push((shard, (raft_group, offset)));
+                    epochs.push(&mut part.leader_epoch);
+                }
+            }
+            (_, Err(error)) => {
+                part.error_code = match kafka_code(Api::ListOffsets, &error) {
+                    codes::OFFSET_NOT_AVAILABLE if version < OFFSET_NOT_AVAILABLE_FROM => {
+                        codes::LEADER_NOT_AVAILABLE
+                    }
+                    code => code,
+                }
+            }
+        }
+    }
+    for (epoch, found) in epochs.into_iter().zip(context.call_shards(offsets, EpochsAt).await) {
+        // The offset is valid even without an epoch.
+        *epoch = found.ok().flatten().map_or(-1, |found| found as i32);
+    }
+    ListOffsetsResponse::default().with_topics(topics)
+}
 
-    pub(super) async fn epoch_ends(
-        self: &Rc<Self>,
-        request: OffsetForLeaderEpochRequest,
-        _version: i16,
-    ) -> OffsetForLeaderEpochResponse {
-        let (mut requested, mut lookups) = (Vec::new(), Lookups::default());
-        let mut topics = Vec::with_capacity(request.topics.len());
-        for topic in request.topics {
-            let authorized = self.check_topic(Api::OffsetForLeaderEpoch, &topic.topic);
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for part in topic.partitions {
-                let mut response = EpochEndOffset::default().with_partition(part.partition);
-                let location = authorized.and_then(|()| self.locate(&topic.topic, part.partition));
-                match location.and_then(|at| lookups.admit(at)) {
-                    Ok((shard, raft_group)) => {
-                        // A negative epoch wraps around to one that no leader has had.
-                        let epoch = part.leader_epoch as u32;
-                        requested.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
-                    }
-                    Err(code) => response.error_code = code,
+pub(super) async fn epoch_ends<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: OffsetForLeaderEpochRequest,
+    _version: i16,
+) -> OffsetForLeaderEpochResponse {
+    let (mut requested, mut lookups) = (Vec::new(), Lookups::default());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let authorized = context.check_topic(Api::OffsetForLeaderEpoch, &topic.topic);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for part in topic.partitions {
+            let mut response = EpochEndOffset::default().with_partition(part.partition);
+            let location = authorized.and_then(|()| context.locate(&topic.topic, part.partition));
+            match location.and_then(|at| lookups.admit(at)) {
+                Ok((shard, raft_group)) => {
+                    // A negative epoch wraps around to one that no leader has had.
+                    let epoch = part.leader_epoch as u32;
+                    requested.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
                 }
-                partitions.push(response);
+                Err(code) => response.error_code = code,
             }
-            let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
-            topics.push(result.with_partitions(partitions));
+            partitions.push(response);
         }
-        let mut found = self.call_shards(requested, EpochEnds).await.into_iter();
-        for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            if part.error_code != codes::NONE {
-                continue;
-            }
-            match found.next().expect("every known partition was queried") {
-                Ok(end) => {
-                    let end = end.map_or((-1, -1), |(epoch, offset)| (epoch as i32, signed(offset.0)));
-                    (part.leader_epoch, part.end_offset) = end;
-                }
-                Err(error) => part.error_code = kafka_code(Api::OffsetForLeaderEpoch, &error),
-            }
-        }
-        OffsetForLeaderEpochResponse::default().with_topics(topics)
+        let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
+        topics.push(result.with_partitions(partitions));
     }
+    let mut found = context.call_shards(requested, EpochEnds).await.into_iter();
+    for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if part.error_code != codes::NONE {
+            continue;
+        }
+        match found.next().expect("every known partition was queried") {
+            Ok(end) => {
+                let end = end.map_or((-1, -1), |(epoch, offset)| (epoch as i32, signed(offset.0)));
+                (part.leader_epoch, part.end_offset) = end;
+            }
+            Err(error) => part.error_code = kafka_code(Api::OffsetForLeaderEpoch, &error),
+        }
+    }
+    OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
 /// Maps the special timestamps of tiered storage to their local equivalents.

@@ -1,8 +1,9 @@
 //! Metadata and DescribeTopicPartitions, served from the core's own copy of the metadata. Only topic
 //! auto-creation waits for the controller.
 
+use super::wait_for_topic;
 use crate::brokers::Brokers;
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::{name_of, text};
 use crate::{KafkaResult, kafka_code};
 use flumen_access::Resource;
@@ -24,7 +25,6 @@ use flumen_model::node::topic::{TopicSettings, check_name, check_not_reserved};
 use flumen_model::{Code, TopicId};
 use flumen_rpc::CreateTopic;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// The handler yields after this many partitions.
@@ -37,192 +37,193 @@ const PAGE_PARTITIONS_MAX: i32 = 2000;
 /// A requested topic, or its error entry.
 type Lookup = Result<Arc<Topic>, MetadataResponseTopic>;
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn metadata(
-        self: &Rc<Self>,
-        request: MetadataRequest,
-        version: i16,
-    ) -> MetadataResponse {
-        let with_operations = request.include_topic_authorized_operations;
-        let create = request.allow_auto_topic_creation && self.setup.config.auto_create_topics;
-        // Version 0 has no null list, and an empty one means all topics.
-        let wanted = request.topics.filter(|topics| version > 0 || !topics.is_empty());
-        let found = match wanted {
-            None => self.visible_topics().await.into_iter().map(Ok).collect(),
-            Some(wanted) => self.find_all(wanted, create, version).await,
-        };
-        let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
-        let bytes = found.iter().map(entries).sum::<usize>() * ENTRY_BYTES;
-        // Building a response yields to other tasks. Without a budget, all concurrent responses would be in
-        // memory at once.
-        let _memory = self.server.budgets().metadata.reserve(bytes).await;
-        // Use one snapshot of the brokers, so that every leader in the response is also in its broker list.
-        let known = self.brokers();
-        let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
-        for topic in found {
-            partitions += entries(&topic);
-            topics.push(topic.map_or_else(
-                |refused| refused,
-                |topic| {
-                    let operations =
-                        self.operations_on(Resource::Topic(topic.name.as_str()), with_operations);
-                    describe(&known, &topic, operations)
-                },
-            ));
-            if partitions >= PARTITIONS_AT_ONCE {
-                partitions = 0;
-                self.server.backend().yield_now().await;
-            }
-        }
-        let brokers = known.all().iter().map(|broker| {
-            MetadataResponseBroker::default()
-                .with_node_id(BrokerId(broker.id))
-                .with_rack(known.rack(broker).filter(|_| version > 0))
-                .with_host(text(broker.host.as_str()))
-                .with_port(i32::from(broker.port))
-        });
-        let operations = self
-            .operations_on(Resource::Cluster, request.include_cluster_authorized_operations && version <= 10);
-        MetadataResponse::default()
-            .with_brokers(brokers.collect())
-            .with_cluster_id(Some(text(self.setup.cluster.as_str())))
-            .with_controller_id(known.admin_broker())
-            .with_topics(topics)
-            .with_cluster_authorized_operations(operations)
-    }
-
-    /// The topics that the client may describe.
-    async fn visible_topics(&self) -> Vec<Arc<Topic>> {
-        let (view, mut visible) = (self.view(), Vec::new());
-        for (done, topic) in view.topics().enumerate() {
-            if self.may_describe_topic(topic.name.as_str()) {
-                visible.push(topic.clone());
-            }
-            if self.access.is_enabled() {
-                self.pace(done).await;
-            }
-        }
-        visible
-    }
-
-    /// Looks up the requested topics, without duplicates.
-    async fn find_all(
-        &self,
-        wanted: Vec<MetadataRequestTopic>,
-        mut create: bool,
-        version: i16,
-    ) -> Vec<Lookup> {
-        let (mut found, mut named, mut described) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for (count, requested) in (1..).zip(wanted) {
-            if count % PARTITIONS_AT_ONCE == 0 {
-                self.server.backend().yield_now().await;
-            }
-            if !named.insert((requested_name(&requested).cloned(), requested.topic_id)) {
-                continue;
-            }
-            let topic = self.find(&requested, create).await;
-            // Without a controller, each further creation would wait for its own timeout.
-            create &= !matches!(topic, Err(codes::LEADER_NOT_AVAILABLE));
-            // A topic may be named once by name and once by id.
-            if topic.as_ref().map_or(true, |topic| described.insert(topic.id)) {
-                found.push(topic.map_err(|code| refused(requested, code, version)));
-            }
-        }
-        found
-    }
-
-    /// Looks up a topic by name or id, and creates it if `create` is set.
-    async fn find(&self, requested: &MetadataRequestTopic, create: bool) -> KafkaResult<Arc<Topic>> {
-        let Some(name) = requested_name(requested) else {
-            return self.authorized_topic(Api::Metadata, &TopicRef::Id(TopicId(requested.topic_id)));
-        };
-        let named = TopicRef::Name(name.as_str().to_owned());
-        match self.authorized_topic(Api::Metadata, &named) {
-            Err(codes::TOPIC_AUTHORIZATION_FAILED) => Err(codes::TOPIC_AUTHORIZATION_FAILED),
-            Err(_) if create && check_not_reserved(name.as_str()).is_ok() => {
-                self.auto_create_topic(name.as_str()).await?;
-                // The topic exists now, and this error makes the client retry.
-                self.topic(&named).map_err(|_| codes::LEADER_NOT_AVAILABLE)
-            }
-            // An invalid name gets a different error than an unknown one.
-            Err(code) => Err(check_name("topic", name.as_str())
-                .map_or_else(|error| kafka_code(Api::Metadata, &error), |()| code)),
-            found => found,
+pub(super) async fn metadata<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: MetadataRequest,
+    version: i16,
+) -> MetadataResponse {
+    let with_operations = request.include_topic_authorized_operations;
+    let create = request.allow_auto_topic_creation && context.setup.config.auto_create_topics;
+    // Version 0 has no null list, and an empty one means all topics.
+    let wanted = request.topics.filter(|topics| version > 0 || !topics.is_empty());
+    let found = match wanted {
+        None => visible_topics(context).await.into_iter().map(Ok).collect(),
+        Some(wanted) => find_all(context, wanted, create, version).await,
+    };
+    let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
+    let bytes = found.iter().map(entries).sum::<usize>() * ENTRY_BYTES;
+    // Building a response yields to other tasks. Without a budget, all concurrent responses would be in
+    // memory at once.
+    let _memory = context.server.budgets().metadata.reserve(bytes).await;
+    // Use one snapshot of the brokers, so that every leader in the response is also in its broker list.
+    let known = context.brokers();
+    let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
+    for topic in found {
+        partitions += entries(&topic);
+        topics.push(topic.map_or_else(
+            |refused| refused,
+            |topic| {
+                let operations = context.operations_on(Resource::Topic(topic.name.as_str()), with_operations);
+                describe(&known, &topic, operations)
+            },
+        ));
+        if partitions >= PARTITIONS_AT_ONCE {
+            partitions = 0;
+            context.server.backend().yield_now().await;
         }
     }
+    let brokers = known.all().iter().map(|broker| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(broker.id))
+            .with_rack(known.rack(broker).filter(|_| version > 0))
+            .with_host(text(broker.host.as_str()))
+            .with_port(i32::from(broker.port))
+    });
+    let operations = context
+        .operations_on(Resource::Cluster, request.include_cluster_authorized_operations && version <= 10);
+    MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(text(context.setup.cluster.as_str())))
+        .with_controller_id(known.admin_broker())
+        .with_topics(topics)
+        .with_cluster_authorized_operations(operations)
+}
 
-    /// Auto-creates a topic, and waits until this core knows it.
-    async fn auto_create_topic(&self, name: &str) -> KafkaResult<()> {
-        self.authorize_creation(name, &TopicSettings::default()).map_err(|error| error.code.kafka())?;
-        let partitions = self.setup.config.default_partitions;
-        let wanted = CreateTopic {
-            name: name.to_owned(),
-            partitions,
-            replicas: -1,
-            settings: Vec::new(),
-            validate_only: false,
-        };
-        match self.router().call_controller(wanted).await {
-            // Another client has just created it.
-            Err(error) if error.code == Code::TopicExists => {}
-            Err(error) => return Err(kafka_code(Api::Metadata, &error)),
-            Ok(()) => self.log_topic_change(name, TopicChange::AutoCreated { partitions }),
+/// The topics that the client may describe.
+async fn visible_topics<B: IoBackend>(context: &RequestContext<B>) -> Vec<Arc<Topic>> {
+    let (view, mut visible) = (context.view(), Vec::new());
+    for (done, topic) in view.topics().enumerate() {
+        if context.may_describe_topic(topic.name.as_str()) {
+            visible.push(topic.clone());
         }
-        self.wait_for_topic(name, 1).await;
-        Ok(())
+        if context.access.is_enabled() {
+            context.pace(done).await;
+        }
     }
+    visible
+}
 
-    /// Lists topics in name order, one page of partitions per response.
-    pub(super) async fn describe_topic_partitions(
-        &self,
-        request: DescribeTopicPartitionsRequest,
-        _version: i16,
-    ) -> DescribeTopicPartitionsResponse {
-        let mut names: Vec<_> = match request.topics.is_empty() {
-            true => self.visible_topics().await.iter().map(|topic| name_of(topic)).collect(),
-            false => request.topics.into_iter().map(|topic| topic.name).collect(),
-        };
-        names.sort();
-        names.dedup();
-        let (from_topic, mut from) = match request.cursor {
-            Some(cursor) => (Some(cursor.topic_name), cursor.partition_index.max(0) as usize),
-            None => (None, 0),
-        };
-        let mut remaining = request.response_partition_limit.clamp(1, PAGE_PARTITIONS_MAX) as usize;
-        let mut response = DescribeTopicPartitionsResponse::default();
-        for name in names.into_iter().filter(|name| from_topic.as_ref().is_none_or(|from| name >= from)) {
-            if from_topic.as_ref() != Some(&name) {
-                from = 0;
-            }
-            // Unknown topics have no partitions, but also count towards the page size.
-            if remaining == 0 || response.topics.len() >= PAGE_PARTITIONS_MAX as usize {
-                response.next_cursor = Some(Cursor::default().with_topic_name(name));
-                break;
-            }
-            let mut page = DescribeTopicPartitionsResponseTopic::default().with_name(Some(name.clone()));
-            match self
-                .authorized_topic(Api::DescribeTopicPartitions, &TopicRef::Name(name.as_str().to_owned()))
-            {
-                Err(code) => page.error_code = code,
-                Ok(topic) => {
-                    let operations = self.operations_on(Resource::Topic(&name), true);
-                    page = page.with_topic_id(topic.id.0).with_topic_authorized_operations(operations);
-                    page.partitions = page_of(&self.brokers(), &topic, from, remaining);
-                    remaining -= page.partitions.len();
-                    let end = from + page.partitions.len();
-                    if end < topic.partitions.len() {
-                        let cursor = Cursor::default().with_topic_name(name).with_partition_index(end as i32);
-                        response.next_cursor = Some(cursor);
-                    }
+/// Looks up the requested topics, without duplicates.
+async fn find_all<B: IoBackend>(
+    context: &RequestContext<B>,
+    wanted: Vec<MetadataRequestTopic>,
+    mut create: bool,
+    version: i16,
+) -> Vec<Lookup> {
+    let (mut found, mut named, mut described) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    for (count, requested) in (1..).zip(wanted) {
+        if count % PARTITIONS_AT_ONCE == 0 {
+            context.server.backend().yield_now().await;
+        }
+        if !named.insert((requested_name(&requested).cloned(), requested.topic_id)) {
+            continue;
+        }
+        let topic = find(context, &requested, create).await;
+        // Without a controller, each further creation would wait for its own timeout.
+        create &= !matches!(topic, Err(codes::LEADER_NOT_AVAILABLE));
+        // A topic may be named once by name and once by id.
+        if topic.as_ref().map_or(true, |topic| described.insert(topic.id)) {
+            found.push(topic.map_err(|code| refused(requested, code, version)));
+        }
+    }
+    found
+}
+
+/// Looks up a topic by name or id, and creates it if `create` is set.
+async fn find<B: IoBackend>(
+    context: &RequestContext<B>,
+    requested: &MetadataRequestTopic,
+    create: bool,
+) -> KafkaResult<Arc<Topic>> {
+    let Some(name) = requested_name(requested) else {
+        return context.authorized_topic(Api::Metadata, &TopicRef::Id(TopicId(requested.topic_id)));
+    };
+    let named = TopicRef::Name(name.as_str().to_owned());
+    match context.authorized_topic(Api::Metadata, &named) {
+        Err(codes::TOPIC_AUTHORIZATION_FAILED) => Err(codes::TOPIC_AUTHORIZATION_FAILED),
+        Err(_) if create && check_not_reserved(name.as_str()).is_ok() => {
+            auto_create_topic(context, name.as_str()).await?;
+            // The topic exists now, and this error makes the client retry.
+            context.topic(&named).map_err(|_| codes::LEADER_NOT_AVAILABLE)
+        }
+        // An invalid name gets a different error than an unknown one.
+        Err(code) => Err(check_name("topic", name.as_str())
+            .map_or_else(|error| kafka_code(Api::Metadata, &error), |()| code)),
+        found => found,
+    }
+}
+
+/// Auto-creates a topic, and waits until this core knows it.
+async fn auto_create_topic<B: IoBackend>(context: &RequestContext<B>, name: &str) -> KafkaResult<()> {
+    context.authorize_creation(name, &TopicSettings::default()).map_err(|error| error.code.kafka())?;
+    let partitions = context.setup.config.default_partitions;
+    let wanted = CreateTopic {
+        name: name.to_owned(),
+        partitions,
+        replicas: -1,
+        settings: Vec::new(),
+        validate_only: false,
+    };
+    match context.router().call_controller(wanted).await {
+        // Another client has just created it.
+        Err(error) if error.code == Code::TopicExists => {}
+        Err(error) => return Err(kafka_code(Api::Metadata, &error)),
+        Ok(()) => context.log_topic_change(name, TopicChange::AutoCreated { partitions }),
+    }
+    wait_for_topic(context, name, 1).await;
+    Ok(())
+}
+
+/// Lists topics in name order, one page of partitions per response.
+pub(super) async fn describe_topic_partitions<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeTopicPartitionsRequest,
+    _version: i16,
+) -> DescribeTopicPartitionsResponse {
+    let mut names: Vec<_> = match request.topics.is_empty() {
+        true => visible_topics(context).await.iter().map(|topic| name_of(topic)).collect(),
+        false => request.topics.into_iter().map(|topic| topic.name).collect(),
+    };
+    names.sort();
+    names.dedup();
+    let (from_topic, mut from) = match request.cursor {
+        Some(cursor) => (Some(cursor.topic_name), cursor.partition_index.max(0) as usize),
+        None => (None, 0),
+    };
+    let mut remaining = request.response_partition_limit.clamp(1, PAGE_PARTITIONS_MAX) as usize;
+    let mut response = DescribeTopicPartitionsResponse::default();
+    for name in names.into_iter().filter(|name| from_topic.as_ref().is_none_or(|from| name >= from)) {
+        if from_topic.as_ref() != Some(&name) {
+            from = 0;
+        }
+        // Unknown topics have no partitions, but also count towards the page size.
+        if remaining == 0 || response.topics.len() >= PAGE_PARTITIONS_MAX as usize {
+            response.next_cursor = Some(Cursor::default().with_topic_name(name));
+            break;
+        }
+        let mut page = DescribeTopicPartitionsResponseTopic::default().with_name(Some(name.clone()));
+        match context
+            .authorized_topic(Api::DescribeTopicPartitions, &TopicRef::Name(name.as_str().to_owned()))
+        {
+            Err(code) => page.error_code = code,
+            Ok(topic) => {
+                let operations = context.operations_on(Resource::Topic(&name), true);
+                page = page.with_topic_id(topic.id.0).with_topic_authorized_operations(operations);
+                page.partitions = page_of(&context.brokers(), &topic, from, remaining);
+                remaining -= page.partitions.len();
+                let end = from + page.partitions.len();
+                if end < topic.partitions.len() {
+                    let cursor = Cursor::default().with_topic_name(name).with_partition_index(end as i32);
+                    response.next_cursor = Some(cursor);
                 }
             }
-            response.topics.push(page);
-            if response.next_cursor.is_some() {
-                break;
-            }
         }
-        response
+        response.topics.push(page);
+        if response.next_cursor.is_some() {
+            break;
+        }
     }
+    response
 }
 
 /// Clients that request a topic by id send an arbitrary name with it, and match the response by id.

@@ -2,7 +2,7 @@
 
 use super::bounded::Repeats;
 use super::{name_of, signed, text};
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
 use flumen_engine::groups::FetchOffsets;
@@ -57,148 +57,150 @@ macro_rules! partition_entry {
     };
 }
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn fetch_offsets(
-        &self,
-        request: OffsetFetchRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        if header.version < 8 {
-            return self.fetch_offsets_of_one(request, header).await;
-        }
-        let (view, mut repeats, mut groups) = (self.view(), Repeats::new(), EncodedList::new(header));
-        for group in request.groups {
-            self.server.backend().yield_now().await;
-            let (id, is_for_all) = (group.group_id, group.topics.is_none());
-            if is_for_all && !repeats.allows(&(id.clone(), None)) {
-                continue;
-            }
-            let named = group.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
-            let mut offsets = GroupOffsets::new(id.clone(), named.collect(), request.require_stable);
-            let entry = OffsetFetchResponseGroup::default().with_group_id(id.clone());
-            if let Err(code) = self.load_offsets(&view, &mut offsets, is_for_all).await {
-                groups.push(&entry.with_error_code(code));
-                continue;
-            }
-            if is_for_all && !offsets.committed.is_empty() {
-                // Its partitions count their own bytes.
-                repeats.record((id, None), 0);
-            }
-            let partition = partition_entry!(OffsetFetchResponsePartitions, codes::NONE);
-            let topic =
-                |name, parts| OffsetFetchResponseTopics::default().with_name(name).with_partitions(parts);
-            let topics = self.encode_offsets(header, (&view, offsets), &mut repeats, partition, topic).await;
-            groups.push_nested(topics, |topics| entry.clone().with_topics(topics));
-        }
-        groups.finish(|groups| OffsetFetchResponse::default().with_groups(groups))
+pub(super) async fn fetch_offsets<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: OffsetFetchRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    if header.version < 8 {
+        return fetch_offsets_of_one(context, request, header).await;
     }
+    let (view, mut repeats, mut groups) = (context.view(), Repeats::new(), EncodedList::new(header));
+    for group in request.groups {
+        context.server.backend().yield_now().await;
+        let (id, is_for_all) = (group.group_id, group.topics.is_none());
+        if is_for_all && !repeats.allows(&(id.clone(), None)) {
+            continue;
+        }
+        let named = group.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
+        let mut offsets = GroupOffsets::new(id.clone(), named.collect(), request.require_stable);
+        let entry = OffsetFetchResponseGroup::default().with_group_id(id.clone());
+        if let Err(code) = load_offsets(context, &view, &mut offsets, is_for_all).await {
+            groups.push(&entry.with_error_code(code));
+            continue;
+        }
+        if is_for_all && !offsets.committed.is_empty() {
+            // Its partitions count their own bytes.
+            repeats.record((id, None), 0);
+        }
+        let partition = partition_entry!(OffsetFetchResponsePartitions, codes::NONE);
+        let topic = |name, parts| OffsetFetchResponseTopics::default().with_name(name).with_partitions(parts);
+        let topics = encode_offsets(context, header, (&view, offsets), &mut repeats, partition, topic).await;
+        groups.push_nested(topics, |topics| entry.clone().with_topics(topics));
+    }
+    groups.finish(|groups| OffsetFetchResponse::default().with_groups(groups))
+}
 
-    /// Before version 8 a request names one group. Before version 2 an error is repeated in each partition.
-    async fn fetch_offsets_of_one(&self, request: OffsetFetchRequest, header: Header) -> Result<Vec<Bytes>> {
-        let (view, is_for_all) = (self.view(), request.topics.is_none());
-        let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
-        let mut offsets = GroupOffsets::new(request.group_id, named.collect(), request.require_stable);
-        let code = self.load_offsets(&view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
-        if code != codes::NONE && header.version >= 2 {
-            let response = OffsetFetchResponse::default().with_error_code(code);
-            return Ok(vec![flumen_kafka::encode_reply(header, &response)?]);
-        }
-        let partition = partition_entry!(OffsetFetchResponsePartition, code);
-        let topic = |name, parts| OffsetFetchResponseTopic::default().with_name(name).with_partitions(parts);
-        let topics =
-            self.encode_offsets(header, (&view, offsets), &mut Repeats::new(), partition, topic).await;
-        topics.finish(|topics| OffsetFetchResponse::default().with_topics(topics))
+/// Before version 8 a request names one group. Before version 2 an error is repeated in each partition.
+async fn fetch_offsets_of_one<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: OffsetFetchRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let (view, is_for_all) = (context.view(), request.topics.is_none());
+    let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
+    let mut offsets = GroupOffsets::new(request.group_id, named.collect(), request.require_stable);
+    let code = load_offsets(context, &view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
+    if code != codes::NONE && header.version >= 2 {
+        let response = OffsetFetchResponse::default().with_error_code(code);
+        return Ok(vec![flumen_kafka::encode_reply(header, &response)?]);
     }
+    let partition = partition_entry!(OffsetFetchResponsePartition, code);
+    let topic = |name, parts| OffsetFetchResponseTopic::default().with_name(name).with_partitions(parts);
+    let topics =
+        encode_offsets(context, header, (&view, offsets), &mut Repeats::new(), partition, topic).await;
+    topics.finish(|topics| OffsetFetchResponse::default().with_topics(topics))
+}
 
-    /// Requests the named partitions from the coordinator, or all of them.
-    async fn load_offsets(
-        &self,
-        view: &MetadataView,
-        offsets: &mut GroupOffsets,
-        is_for_all: bool,
-    ) -> KafkaResult<()> {
-        self.authorize_group(Api::OffsetFetch, &offsets.group).map_err(|error| error.code.kafka())?;
-        let mut wanted = BTreeSet::new();
-        for (name, numbers) in &offsets.named {
-            if self.authorize_topic(Api::OffsetFetch, name).is_err() {
-                offsets.denied.insert(name.clone());
-                continue;
-            }
-            let Some(topic) = view.topic(name.as_str()) else { continue };
-            for (done, number) in numbers.iter().filter_map(|number| u32::try_from(*number).ok()).enumerate()
-            {
-                // The coordinator may know of a new partition before this node does.
-                let number = PartitionNumber(number);
-                if topic.partition(number).is_some() || wanted.len() < TOPIC_PARTITIONS_MAX as usize {
-                    wanted.insert((topic.id, number));
-                }
-                self.pace(done).await;
-            }
+/// Requests the named partitions from the coordinator, or all of them.
+async fn load_offsets<B: IoBackend>(
+    context: &RequestContext<B>,
+    view: &MetadataView,
+    offsets: &mut GroupOffsets,
+    is_for_all: bool,
+) -> KafkaResult<()> {
+    context.authorize_group(Api::OffsetFetch, &offsets.group).map_err(|error| error.code.kafka())?;
+    let mut wanted = BTreeSet::new();
+    for (name, numbers) in &offsets.named {
+        if context.authorize_topic(Api::OffsetFetch, name).is_err() {
+            offsets.denied.insert(name.clone());
+            continue;
         }
-        let of = (!is_for_all).then(|| Vec::from_iter(wanted));
-        let request = FetchOffsets { group: offsets.group.as_str().to_owned(), partitions: of };
-        let (found, unstable) = self
-            .committed_offsets(request, offsets.requires_stable)
-            .await
-            .map_err(|error| kafka_code(Api::OffsetFetch, &error))?;
-        offsets.committed =
-            found.into_iter().map(|one| ((one.topic, one.partition), one.committed)).collect();
-        offsets.unstable = unstable.into_iter().collect();
-        if is_for_all {
-            let mut by_topic = BTreeMap::<TopicId, Vec<i32>>::new();
-            for (topic, number) in BTreeSet::from_iter(offsets.committed.keys().chain(&offsets.unstable)) {
-                by_topic.entry(*topic).or_default().push(number.0 as i32);
+        let Some(topic) = view.topic(name.as_str()) else { continue };
+        for (done, number) in numbers.iter().filter_map(|number| u32::try_from(*number).ok()).enumerate() {
+            // The coordinator may know of a new partition before this node does.
+            let number = PartitionNumber(number);
+            if topic.partition(number).is_some() || wanted.len() < TOPIC_PARTITIONS_MAX as usize {
+                wanted.insert((topic.id, number));
             }
-            let named = |(id, numbers)| Some((name_of(view.topic_by_id(id)?), numbers));
-            offsets.named = by_topic.into_iter().filter_map(named).collect();
-            offsets.named.retain(|(name, _)| self.may_describe_topic(name));
-            offsets.named.sort_unstable();
+            context.pace(done).await;
         }
-        Ok(())
     }
+    let of = (!is_for_all).then(|| Vec::from_iter(wanted));
+    let request = FetchOffsets { group: offsets.group.as_str().to_owned(), partitions: of };
+    let (found, unstable) = committed_offsets(context, request, offsets.requires_stable)
+        .await
+        .map_err(|error| kafka_code(Api::OffsetFetch, &error))?;
+    offsets.committed = found.into_iter().map(|one| ((one.topic, one.partition), one.committed)).collect();
+    offsets.unstable = unstable.into_iter().collect();
+    if is_for_all {
+        let mut by_topic = BTreeMap::<TopicId, Vec<i32>>::new();
+        for (topic, number) in BTreeSet::from_iter(offsets.committed.keys().chain(&offsets.unstable)) {
+            by_topic.entry(*topic).or_default().push(number.0 as i32);
+        }
+        let named = |(id, numbers)| Some((name_of(view.topic_by_id(id)?), numbers));
+        offsets.named = by_topic.into_iter().filter_map(named).collect();
+        offsets.named.retain(|(name, _)| context.may_describe_topic(name));
+        offsets.named.sort_unstable();
+    }
+    Ok(())
+}
 
-    async fn committed_offsets(&self, request: FetchOffsets, requires_stable: bool) -> Result<StableOffsets> {
-        if requires_stable {
-            match self.router().call_transaction_coordinator(FetchStableOffsets(request.clone())).await {
-                // A coordinator of an older release has no transactions.
-                Err(error) if error.code == Code::Unsupported => {}
-                found => return found,
-            }
+async fn committed_offsets<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: FetchOffsets,
+    requires_stable: bool,
+) -> Result<StableOffsets> {
+    if requires_stable {
+        match context.router().call_transaction_coordinator(FetchStableOffsets(request.clone())).await {
+            // A coordinator of an older release has no transactions.
+            Err(error) if error.code == Code::Unsupported => {}
+            found => return found,
         }
-        Ok((self.router().call_coordinator(request).await?, Vec::new()))
     }
+    Ok((context.router().call_coordinator(request).await?, Vec::new()))
+}
 
-    async fn encode_offsets<P: Encodable + Default, T: Encodable + Default>(
-        &self,
-        header: Header,
-        (view, offsets): (&MetadataView, GroupOffsets),
-        repeats: &mut Repeats<ResponseKey>,
-        partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>, Option<i16>) -> P,
-        topic_entry: impl Fn(TopicName, Vec<P>) -> T,
-    ) -> EncodedList<T> {
-        let mut topics = EncodedList::new(header);
-        for (name, numbers) in offsets.named {
-            let denial = offsets.denied.contains(&name).then_some(codes::TOPIC_AUTHORIZATION_FAILED);
-            let (id, mut partitions) =
-                (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
-            for (done, number) in numbers.into_iter().enumerate() {
-                let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
-                let committed_offset = partition.and_then(|partition| offsets.committed.get(&partition));
-                let key = (offsets.group.clone(), partition);
-                let unstable = partition.filter(|partition| offsets.unstable.contains(partition));
-                let error = denial.or(unstable.map(|_| codes::UNSTABLE_OFFSET_COMMIT));
-                if committed_offset.is_none() || error.is_some() {
-                    partitions.push(&partition_entry(number, None, error));
-                } else if repeats.allows(&key) {
-                    repeats.record(key, partitions.push(&partition_entry(number, committed_offset, None)));
-                }
-                self.pace(done).await;
+async fn encode_offsets<B: IoBackend, P: Encodable + Default, T: Encodable + Default>(
+    context: &RequestContext<B>,
+    header: Header,
+    (view, offsets): (&MetadataView, GroupOffsets),
+    repeats: &mut Repeats<ResponseKey>,
+    partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>, Option<i16>) -> P,
+    topic_entry: impl Fn(TopicName, Vec<P>) -> T,
+) -> EncodedList<T> {
+    let mut topics = EncodedList::new(header);
+    for (name, numbers) in offsets.named {
+        let denial = offsets.denied.contains(&name).then_some(codes::TOPIC_AUTHORIZATION_FAILED);
+        let (id, mut partitions) =
+            (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
+        for (done, number) in numbers.into_iter().enumerate() {
+            let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
+            let committed_offset = partition.and_then(|partition| offsets.committed.get(&partition));
+            let key = (offsets.group.clone(), partition);
+            let unstable = partition.filter(|partition| offsets.unstable.contains(partition));
+            let error = denial.or(unstable.map(|_| codes::UNSTABLE_OFFSET_COMMIT));
+            if committed_offset.is_none() || error.is_some() {
+                partitions.push(&partition_entry(number, None, error));
+            } else if repeats.allows(&key) {
+                repeats.record(key, partitions.push(&partition_entry(number, committed_offset, None)));
             }
-            topics.push_nested(partitions, |partitions| topic_entry(name.clone(), partitions));
-            self.pace(topics.count()).await;
+            context.pace(done).await;
         }
-        topics
+        topics.push_nested(partitions, |partitions| topic_entry(name.clone(), partitions));
+        context.pace(topics.count()).await;
     }
+    topics
 }
 
 impl GroupOffsets {

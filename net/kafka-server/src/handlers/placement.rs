@@ -2,8 +2,8 @@
 //! partitions with its usual placement, and the empty partitions are reassigned before the client gets its
 //! response.
 
-use super::reassignments::{PREFERRED, listed_count};
-use crate::connection::Connection;
+use super::reassignments::{PREFERRED, elect, listed_count, reassign};
+use crate::context::RequestContext;
 use crate::setup::Setup;
 use flumen_engine::metadata::{MetadataView, Node, Partition, Topic};
 use flumen_io::IoBackend;
@@ -105,67 +105,62 @@ fn misplaced(setup: &Setup) -> StaticError {
     if setup.listener.is_none() { SINGLE_NODE } else { MISPLACED }
 }
 
-impl<B: IoBackend> Connection<B> {
-    /// Reassigns newly created partitions to their requested brokers, with the first as the leader.
-    pub(super) async fn follow_assignments<'a>(
-        &self,
-        topic: &str,
-        assignments: impl Iterator<Item = (i32, &'a [BrokerId])>,
-    ) -> Result<()> {
-        let mut assignments = assignments.peekable();
-        if assignments.peek().is_none() || self.router().is_alone() {
-            return Ok(());
-        }
-        self.router().catch_up(self.shard()).await;
-        let view = self.view();
-        let differing = assignments.filter_map(|(number, brokers)| {
-            let partition = super::partition(view.topic(topic)?, number).ok()?;
-            let is_there = partition
-                .target_replicas()
-                .iter()
-                .zip(brokers)
-                .all(|(has, named)| has.node.0 as i32 == named.0);
-            // In a cluster of two only one node votes, and it leads regardless of the order.
-            let is_fixed = brokers.len() == 2 && view.size() == 2;
-            (!is_there && !is_fixed).then_some((partition.raft_group, brokers))
-        });
-        let differing: BTreeMap<RaftGroupId, &[BrokerId]> = differing.collect();
-        if differing.is_empty() {
-            return Ok(());
-        }
-        let moved = self.reassign(&view, &differing).await;
-        moved.and_then(|results| results.into_values().collect::<Result<()>>()).map_err(|error| {
-            let message = format!(
-                "created the partitions of topic {topic}, but failed to reassign them to the requested \
-                 brokers: {}; reassign them manually",
-                error.message
-            );
-            Error::new(error.code, message)
-        })?;
-        self.await_arrival(&Vec::from_iter(differing.into_keys())).await;
-        Ok(())
+/// Reassigns newly created partitions to their requested brokers, with the first as the leader.
+pub(super) async fn follow_assignments<'a, B: IoBackend>(
+    context: &RequestContext<B>,
+    topic: &str,
+    assignments: impl Iterator<Item = (i32, &'a [BrokerId])>,
+) -> Result<()> {
+    let mut assignments = assignments.peekable();
+    if assignments.peek().is_none() || context.router().is_alone() {
+        return Ok(());
     }
+    context.router().catch_up(context.shard()).await;
+    let view = context.view();
+    let differing = assignments.filter_map(|(number, brokers)| {
+        let partition = super::partition(view.topic(topic)?, number).ok()?;
+        let is_there =
+            partition.target_replicas().iter().zip(brokers).all(|(has, named)| has.node.0 as i32 == named.0);
+        // In a cluster of two only one node votes, and it leads regardless of the order.
+        let is_fixed = brokers.len() == 2 && view.size() == 2;
+        (!is_there && !is_fixed).then_some((partition.raft_group, brokers))
+    });
+    let differing: BTreeMap<RaftGroupId, &[BrokerId]> = differing.collect();
+    if differing.is_empty() {
+        return Ok(());
+    }
+    let moved = reassign(context, &view, &differing).await;
+    moved.and_then(|results| results.into_values().collect::<Result<()>>()).map_err(|error| {
+        let message = format!(
+            "created the partitions of topic {topic}, but failed to reassign them to the requested \
+             brokers: {}; reassign them manually",
+            error.message
+        );
+        Error::new(error.code, message)
+    })?;
+    await_arrival(context, &Vec::from_iter(differing.into_keys())).await;
+    Ok(())
+}
 
-    /// Waits until the reassignments are complete and the preferred replicas lead, unless a replica is
-    /// offline.
-    async fn await_arrival(&self, raft_groups: &[RaftGroupId]) {
-        let backend = self.server.backend();
-        let deadline = backend.now().plus(ARRIVAL_TIMEOUT);
-        let is_pending = |view: &MetadataView, partition: &Partition| {
-            let leader = self.router().leader_of(view, partition.raft_group).map(|(node, _)| node);
-            let has_arrived = partition.reassignment.is_none() && leader == Some(partition.replicas[0].node);
-            !has_arrived && !view.is_any_offline(&partition.places())
-        };
-        while backend.now() < deadline {
-            let view = self.view();
-            let partitions = raft_groups.iter().filter_map(|raft_group| Some(view.partition(*raft_group)?.1));
-            let pending: Vec<_> = partitions.filter(|partition| is_pending(&view, partition)).collect();
-            if pending.is_empty() {
-                return;
-            }
-            self.elect(pending.into_iter().filter(|partition| partition.reassignment.is_none()), PREFERRED)
-                .await;
-            backend.sleep(POLL_EVERY).await;
+/// Waits until the reassignments are complete and the preferred replicas lead, unless a replica is
+/// offline.
+async fn await_arrival<B: IoBackend>(context: &RequestContext<B>, raft_groups: &[RaftGroupId]) {
+    let backend = context.server.backend();
+    let deadline = backend.now().plus(ARRIVAL_TIMEOUT);
+    let is_pending = |view: &MetadataView, partition: &Partition| {
+        let leader = context.router().leader_of(view, partition.raft_group).map(|(node, _)| node);
+        let has_arrived = partition.reassignment.is_none() && leader == Some(partition.replicas[0].node);
+        !has_arrived && !view.is_any_offline(&partition.places())
+    };
+    while backend.now() < deadline {
+        let view = context.view();
+        let partitions = raft_groups.iter().filter_map(|raft_group| Some(view.partition(*raft_group)?.1));
+        let pending: Vec<_> = partitions.filter(|partition| is_pending(&view, partition)).collect();
+        if pending.is_empty() {
+            return;
         }
+        elect(context, pending.into_iter().filter(|partition| partition.reassignment.is_none()), PREFERRED)
+            .await;
+        backend.sleep(POLL_EVERY).await;
     }
 }

@@ -7,6 +7,7 @@ mod transactional;
 
 use crate::budget::Reservation;
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use bytes::BytesMut;
@@ -66,138 +67,148 @@ impl<B: IoBackend> Connection<B> {
         body: BytesMut,
         received: Option<Reservation>,
     ) -> Result<()> {
-        let (since, bytes) = (self.server.backend().recent(), body.len());
-        let mut state = self.server.spare_produces.take();
+        let (since, bytes) = (self.context.server.backend().recent(), body.len());
+        let mut state = self.context.server.spare_produces.take();
         let mut request = ProduceRequest::read_over(header, body, state.topics)?;
-        let (transaction, acks) = (self.transaction_of(&mut request), acks_of(request.acks));
+        let (transaction, acks) =
+            (transactional::transaction_of(&self.context, &mut request), acks_of(request.acks));
         state.topics = request.topics;
-        let (throttle_ms, rights) = (self.charge(QuotaKind::Produce, bytes), self.access.version());
+        let (throttle_ms, rights) =
+            (self.context.charge(QuotaKind::Produce, bytes), self.context.access.version());
         let refused = transaction.as_ref().err().or(acks.as_ref().err());
-        self.route_batches(header.version, &mut state, refused).await;
+        route_batches(&self.context, header.version, &mut state, refused).await;
         if let Ok(Some((id, producer))) = transaction {
-            Box::pin(self.join_transaction(header.version, &id, producer, &mut state)).await;
+            Box::pin(transactional::join_transaction(
+                &self.context,
+                header.version,
+                &id,
+                producer,
+                &mut state,
+            ))
+            .await;
         }
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
-        let reservation = self.server.budgets().appends.reserve(bytes + overhead(&state.results)).await;
+        let reservation =
+            self.context.server.budgets().appends.reserve(bytes + overhead(&state.results)).await;
         drop(received);
-        if self.access.version() != rights {
-            self.drop_revoked_batches(&mut state)?;
+        if self.context.access.version() != rights {
+            drop_revoked_batches(&self.context, &mut state)?;
         }
         let acks = acks.unwrap_or(Acks::Leader);
         // A producer with acks=0 gains no latency from migrating to the owning core.
         if acks != Acks::None {
-            self.record_owners(state.routes.iter().map(|route| route.shard), bytes);
+            self.context.record_owners(state.routes.iter().map(|route| route.shard), bytes);
         }
         PendingProduce::submit(self, (header, throttle_ms), acks, since, state, reservation);
         Ok(())
     }
+}
 
-    /// Validates the batches and groups them by shard. Errors that are already known go into the results;
-    /// `all` rejects every batch.
-    async fn route_batches(
-        &self,
-        version: i16,
-        state: &mut ProduceState,
-        all: Option<&ProducePartitionResult>,
-    ) {
-        let ProduceState { topics, results, routes, .. } = state;
-        results.resize_with(topics.len(), Default::default);
-        routes.clear();
-        // One limit for the whole request bounds the response. A batch beyond it fails without per-record errors.
-        let mut record_errors_left = KEYLESS_INDEXES_MAX;
-        for (at, (requested, (named, parts))) in topics.iter_mut().zip(results).enumerate() {
-            let topic = self.authorized_topic(Api::Produce, &requested.topic);
-            let needs_keys = topic.as_ref().is_ok_and(|topic| topic.settings.is_compacted());
-            std::mem::swap(named, &mut requested.topic);
-            parts.clear();
-            parts.reserve_exact(requested.partitions.len());
-            for &mut ProducePartition { number, ref mut records } in &mut requested.partitions {
-                let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
-                let known = known.map_err(unavailable);
-                let here = known.and_then(|to| {
-                    let shard =
-                        self.shard_of(to).map_err(|code| refusal(code, NO_LOCAL_REPLICA.to_owned()))?;
-                    Ok((shard, to.raft_group))
-                });
-                let validated = match (all, here) {
-                    (Some(denied), _) if denied.error == codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
-                        Err(denied.clone())
-                    }
-                    (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
-                    (Some(refused), _) => Err(refused.clone()),
-                    (None, Ok(to)) => {
-                        self.traffic.received(self.shard(), to.1, records);
-                        let prepared = self.prepare(version, to.1, needs_keys, records).await.map(|()| to);
-                        prepared.inspect_err(|_| self.traffic.sent(self.shard(), to.1, Traffic::ERROR))
-                    }
-                    (None, refused) => refused,
-                };
-                parts.push(match validated {
-                    Err(mut refused) => {
-                        refused.keyless_records.truncate(record_errors_left);
-                        refused.keyless_records.shrink_to_fit();
-                        record_errors_left -= refused.keyless_records.len();
-                        ProducePartitionResult { number, ..refused }
-                    }
-                    Ok((shard, raft_group)) => {
-                        let client = || (self.client_id.borrow().clone(), self.transport.peer_addr());
-                        self.shard().jobs().retention.warn_of_future_timestamp(raft_group, records, client);
-                        routes.push(Route { shard, raft_group, topic: at, partition: parts.len() });
-                        ProducePartitionResult { number, ..refusal(codes::NONE, String::new()) }
-                    }
-                });
-            }
+/// Validates the batches and groups them by shard. Errors that are already known go into the results;
+/// `all` rejects every batch.
+async fn route_batches<B: IoBackend>(
+    context: &RequestContext<B>,
+    version: i16,
+    state: &mut ProduceState,
+    all: Option<&ProducePartitionResult>,
+) {
+    let ProduceState { topics, results, routes, .. } = state;
+    results.resize_with(topics.len(), Default::default);
+    routes.clear();
+    // One limit for the whole request bounds the response. A batch beyond it fails without per-record errors.
+    let mut record_errors_left = KEYLESS_INDEXES_MAX;
+    for (at, (requested, (named, parts))) in topics.iter_mut().zip(results).enumerate() {
+        let topic = context.authorized_topic(Api::Produce, &requested.topic);
+        let needs_keys = topic.as_ref().is_ok_and(|topic| topic.settings.is_compacted());
+        std::mem::swap(named, &mut requested.topic);
+        parts.clear();
+        parts.reserve_exact(requested.partitions.len());
+        for &mut ProducePartition { number, ref mut records } in &mut requested.partitions {
+            let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
+            let known = known.map_err(unavailable);
+            let here = known.and_then(|to| {
+                let shard =
+                    context.shard_of(to).map_err(|code| refusal(code, NO_LOCAL_REPLICA.to_owned()))?;
+                Ok((shard, to.raft_group))
+            });
+            let validated = match (all, here) {
+                (Some(denied), _) if denied.error == codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
+                    Err(denied.clone())
+                }
+                (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
+                (Some(refused), _) => Err(refused.clone()),
+                (None, Ok(to)) => {
+                    context.traffic.received(context.shard(), to.1, records);
+                    let prepared = prepare(context, version, to.1, needs_keys, records).await.map(|()| to);
+                    prepared.inspect_err(|_| context.traffic.sent(context.shard(), to.1, Traffic::ERROR))
+                }
+                (None, refused) => refused,
+            };
+            parts.push(match validated {
+                Err(mut refused) => {
+                    refused.keyless_records.truncate(record_errors_left);
+                    refused.keyless_records.shrink_to_fit();
+                    record_errors_left -= refused.keyless_records.len();
+                    ProducePartitionResult { number, ..refused }
+                }
+                Ok((shard, raft_group)) => {
+                    let client = || (context.client_id.borrow().clone(), context.peer);
+                    context.shard().jobs().retention.warn_of_future_timestamp(raft_group, records, client);
+                    routes.push(Route { shard, raft_group, topic: at, partition: parts.len() });
+                    ProducePartitionResult { number, ..refusal(codes::NONE, String::new()) }
+                }
+            });
         }
-        routes.sort_by_key(|route| route.shard);
     }
+    routes.sort_by_key(|route| route.shard);
+}
 
-    /// Rejects the batches whose right was revoked while the request waited for validation or memory.
-    fn drop_revoked_batches(&self, state: &mut ProduceState) -> Result<()> {
-        self.access.check_session()?;
-        state.routes.retain(|route| {
-            let (topic, parts) = &mut state.results[route.topic];
-            let Err(code) = self.authorized_topic(Api::Produce, topic) else { return true };
-            let part = &mut parts[route.partition];
-            *part = ProducePartitionResult { number: part.number, ..unavailable(code) };
-            false
-        });
-        Ok(())
-    }
+/// Rejects the batches whose right was revoked while the request waited for validation or memory.
+fn drop_revoked_batches<B: IoBackend>(context: &RequestContext<B>, state: &mut ProduceState) -> Result<()> {
+    context.access.check_session()?;
+    state.routes.retain(|route| {
+        let (topic, parts) = &mut state.results[route.topic];
+        let Err(code) = context.authorized_topic(Api::Produce, topic) else { return true };
+        let part = &mut parts[route.partition];
+        *part = ProducePartitionResult { number: part.number, ..unavailable(code) };
+        false
+    });
+    Ok(())
+}
 
-    /// Applies Kafka's own rules to a batch, then the log's validation. Resets the base offset, which some
-    /// clients do not start at 0 and which the checksum does not cover.
-    async fn prepare(
-        &self,
-        version: i16,
-        raft_group: RaftGroupId,
-        needs_keys: bool,
-        records: &mut [u8],
-    ) -> std::result::Result<(), ProducePartitionResult> {
-        let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
-        if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
-            let message = format!(
-                "zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec"
-            );
-            return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
-        }
-        let is_left_to_leader = batch.compression() == Compression::None && !needs_keys;
-        flumen_model::batch::assign(records, Offset(0), 0);
-        if is_left_to_leader {
-            return Ok(());
-        }
-        let refuse = |error: Error| {
-            self.metrics().error_sent(&error);
-            produced(0, Err(error))
-        };
-        let keyless = match self.router().validate_batch(self.shard(), raft_group, records).await {
-            Ok(keyless) if needs_keys && keyless.is_empty() => uncompressed_keyless(records),
-            validated => validated.map_err(refuse)?,
-        };
-        keyless.check().map_err(|error| ProducePartitionResult {
-            keyless_records: keyless.into_indexes(),
-            ..refuse(self.shard().partition_name(raft_group).error(error.code, &error.message))
-        })
+/// Applies Kafka's own rules to a batch, then the log's validation. Resets the base offset, which some
+/// clients do not start at 0 and which the checksum does not cover.
+async fn prepare<B: IoBackend>(
+    context: &RequestContext<B>,
+    version: i16,
+    raft_group: RaftGroupId,
+    needs_keys: bool,
+    records: &mut [u8],
+) -> std::result::Result<(), ProducePartitionResult> {
+    let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
+    if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
+        let message = format!(
+            "zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec"
+        );
+        return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
     }
+    let is_left_to_leader = batch.compression() == Compression::None && !needs_keys;
+    flumen_model::batch::assign(records, Offset(0), 0);
+    if is_left_to_leader {
+        return Ok(());
+    }
+    let refuse = |error: Error| {
+        context.metrics().error_sent(&error);
+        produced(0, Err(error))
+    };
+    let keyless = match context.router().validate_batch(context.shard(), raft_group, records).await {
+        Ok(keyless) if needs_keys && keyless.is_empty() => uncompressed_keyless(records),
+        validated => validated.map_err(refuse)?,
+    };
+    keyless.check().map_err(|error| ProducePartitionResult {
+        keyless_records: keyless.into_indexes(),
+        ..refuse(context.shard().partition_name(raft_group).error(error.code, &error.message))
+    })
 }
 
 /// The leader refuses these records too, but its error cannot name them. A batch with another fault is left to the leader, so

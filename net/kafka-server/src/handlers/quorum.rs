@@ -1,6 +1,6 @@
 //! DescribeQuorum: the state of the metadata Raft group, as each node reports it now. Offsets are indexes of the Raft log.
 
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::{signed, text};
 use flumen_engine::metadata::Node;
 use flumen_io::IoBackend;
@@ -20,53 +20,54 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 /// A node that takes longer to respond is shown with an unknown log end offset.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn describe_quorum(
-        &self,
-        request: DescribeQuorumRequest,
-        version: i16,
-    ) -> DescribeQuorumResponse {
-        if let Err(error) = self.authorize_cluster(Api::DescribeQuorum) {
-            let response = DescribeQuorumResponse::default().with_error_code(error.code.kafka());
-            return response.with_error_message(Some(text(error.message)));
-        }
-        let is_metadata = matches!(&request.topics[..], [topic] if topic.topic_name.as_str() == METADATA_TOPIC
-            && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
-        if !is_metadata {
-            return DescribeQuorumResponse::default()
-                .with_error_code(codes::UNKNOWN_TOPIC_OR_PARTITION)
-                .with_error_message(Some(text(format!(
-                    "only partition 0 of {METADATA_TOPIC} can be described"
-                ))));
-        }
-        let view = self.view();
-        let reports = self.metadata_replicas(view.nodes()).await;
-        let partition = quorum(&reports, self.server.backend().wall_ms(), version);
-        let topic = TopicData::default().with_topic_name(TopicName(text(METADATA_TOPIC)));
-        let voters = view.nodes().iter().filter(|node| node.votes && version >= 2);
-        DescribeQuorumResponse::default()
-            .with_error_message(None)
-            .with_topics(vec![topic.with_partitions(vec![partition])])
-            .with_nodes(voters.map(endpoint).collect())
+pub(super) async fn describe_quorum<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeQuorumRequest,
+    version: i16,
+) -> DescribeQuorumResponse {
+    if let Err(error) = context.authorize_cluster(Api::DescribeQuorum) {
+        let response = DescribeQuorumResponse::default().with_error_code(error.code.kafka());
+        return response.with_error_message(Some(text(error.message)));
     }
+    let is_metadata = matches!(&request.topics[..], [topic] if topic.topic_name.as_str() == METADATA_TOPIC
+        && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
+    if !is_metadata {
+        return DescribeQuorumResponse::default()
+            .with_error_code(codes::UNKNOWN_TOPIC_OR_PARTITION)
+            .with_error_message(Some(text(format!(
+                "only partition 0 of {METADATA_TOPIC} can be described"
+            ))));
+    }
+    let view = context.view();
+    let reports = metadata_replicas(context, view.nodes()).await;
+    let partition = quorum(&reports, context.server.backend().wall_ms(), version);
+    let topic = TopicData::default().with_topic_name(TopicName(text(METADATA_TOPIC)));
+    let voters = view.nodes().iter().filter(|node| node.votes && version >= 2);
+    DescribeQuorumResponse::default()
+        .with_error_message(None)
+        .with_topics(vec![topic.with_partitions(vec![partition])])
+        .with_nodes(voters.map(endpoint).collect())
+}
 
-    /// Each node with the report of its metadata replica, if it responds in time.
-    async fn metadata_replicas<'a>(&self, nodes: &'a [Node]) -> Vec<(&'a Node, Option<ReplicaReport>)> {
-        let backend = self.server.backend();
-        let deadline = backend.now().plus(REPORT_TIMEOUT);
-        let request = |node: &Node| {
-            backend.spawn(self.router().call_node(node.id, CONTROLLER, ReplicaReportScope::Moving))
-        };
-        let mut reports = Vec::new();
-        for (node, pending) in nodes.iter().zip(nodes.iter().map(request).collect::<Vec<_>>()) {
-            let replicas =
-                timeout(backend, deadline.since(backend.now()), pending).await.ok().and_then(Result::ok);
-            let is_metadata =
-                |replica: &ReplicaReport| replica.group == RaftGroupId::METADATA && !replica.is_damaged;
-            reports.push((node, replicas.into_iter().flatten().find(is_metadata)));
-        }
-        reports
+/// Each node with the report of its metadata replica, if it responds in time.
+async fn metadata_replicas<'a, B: IoBackend>(
+    context: &RequestContext<B>,
+    nodes: &'a [Node],
+) -> Vec<(&'a Node, Option<ReplicaReport>)> {
+    let backend = context.server.backend();
+    let deadline = backend.now().plus(REPORT_TIMEOUT);
+    let request = |node: &Node| {
+        backend.spawn(context.router().call_node(node.id, CONTROLLER, ReplicaReportScope::Moving))
+    };
+    let mut reports = Vec::new();
+    for (node, pending) in nodes.iter().zip(nodes.iter().map(request).collect::<Vec<_>>()) {
+        let replicas =
+            timeout(backend, deadline.since(backend.now()), pending).await.ok().and_then(Result::ok);
+        let is_metadata =
+            |replica: &ReplicaReport| replica.group == RaftGroupId::METADATA && !replica.is_damaged;
+        reports.push((node, replicas.into_iter().flatten().find(is_metadata)));
     }
+    reports
 }
 
 fn quorum(reports: &[(&Node, Option<ReplicaReport>)], now_ms: i64, version: i16) -> PartitionData {

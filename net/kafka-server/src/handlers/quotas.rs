@@ -2,7 +2,7 @@
 //! any other quota is an error, since it would not be enforced.
 
 use super::{outcome, text};
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use bytes::Bytes;
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
@@ -37,82 +37,78 @@ struct Filter<'a> {
     is_strict: bool,
 }
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn describe_quotas(
-        &self,
-        request: DescribeClientQuotasRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let filter = self.authorize_quota_admin(header).and_then(|()| Filter::of(&request));
-        let (code, message) = outcome(header.api, &filter);
-        let response =
-            DescribeClientQuotasResponse::default().with_error_code(code).with_error_message(message);
-        let Ok(filter) = filter else { return Ok(vec![encode_reply(header, &response)?]) };
-        let (view, mut by_entity) = (self.view(), BTreeMap::<&QuotaEntity, Vec<_>>::new());
-        for (done, (entity, kind, rate)) in view.security().quotas().enumerate() {
-            if filter.matches(entity) {
-                let value =
-                    described::ValueData::default().with_key(text(kind.name())).with_value(rate as f64);
-                by_entity.entry(entity).or_default().push(value);
+pub(super) async fn describe_quotas<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeClientQuotasRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let filter = authorize_quota_admin(context, header).and_then(|()| Filter::of(&request));
+    let (code, message) = outcome(header.api, &filter);
+    let response = DescribeClientQuotasResponse::default().with_error_code(code).with_error_message(message);
+    let Ok(filter) = filter else { return Ok(vec![encode_reply(header, &response)?]) };
+    let (view, mut by_entity) = (context.view(), BTreeMap::<&QuotaEntity, Vec<_>>::new());
+    for (done, (entity, kind, rate)) in view.security().quotas().enumerate() {
+        if filter.matches(entity) {
+            let value = described::ValueData::default().with_key(text(kind.name())).with_value(rate as f64);
+            by_entity.entry(entity).or_default().push(value);
+        }
+        context.pace(done).await;
+    }
+    let mut entries = EncodedList::new(header);
+    for (entity, values) in by_entity {
+        let entity = components_of(entity).map(|(entity_type, name)| {
+            let name = if let QuotaName::Named(name) = name { Some(text(name)) } else { None };
+            described::EntityData::default().with_entity_type(text(entity_type)).with_entity_name(name)
+        });
+        let entry = described::EntryData::default().with_entity(entity.collect()).with_values(values);
+        context.push(&mut entries, entry).await;
+    }
+    entries.finish(|entries| response.clone().with_entries(Some(entries)))
+}
+
+pub(super) async fn alter_quotas<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: AlterClientQuotasRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let authorized = authorize_quota_admin(context, header);
+    let (mut entries, mut seen) = (EncodedList::new(header), BTreeSet::new());
+    for entry in request.entries {
+        let change = authorized.clone().and_then(|()| {
+            let entity = entity_of(&entry.entity)?;
+            if !seen.insert(entity.clone()) {
+                return Err(invalid("the request names the entity more than once"));
             }
-            self.pace(done).await;
-        }
-        let mut entries = EncodedList::new(header);
-        for (entity, values) in by_entity {
-            let entity = components_of(entity).map(|(entity_type, name)| {
-                let name = if let QuotaName::Named(name) = name { Some(text(name)) } else { None };
-                described::EntityData::default().with_entity_type(text(entity_type)).with_entity_name(name)
-            });
-            let entry = described::EntryData::default().with_entity(entity.collect()).with_values(values);
-            self.push(&mut entries, entry).await;
-        }
-        entries.finish(|entries| response.clone().with_entries(Some(entries)))
+            let change = SecurityChange::AlterQuota { entity, rates: rates_of(&entry.ops)? };
+            change.check().map(|()| change)
+        });
+        let result = match change {
+            Ok(change) if !request.validate_only => {
+                context.access.change_security(context.router(), change).await.map(drop)
+            }
+            change => change.map(drop),
+        };
+        let (code, message) = outcome(header.api, &result);
+        let entity = entry.entity.into_iter().map(|part| {
+            altered::EntityData::default()
+                .with_entity_type(part.entity_type)
+                .with_entity_name(part.entity_name)
+        });
+        let entry = altered::EntryData::default().with_error_code(code).with_error_message(message);
+        context.push(&mut entries, entry.with_entity(entity.collect())).await;
     }
+    entries.finish(|entries| AlterClientQuotasResponse::default().with_entries(entries))
+}
 
-    pub(super) async fn alter_quotas(
-        &self,
-        request: AlterClientQuotasRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let authorized = self.authorize_quota_admin(header);
-        let (mut entries, mut seen) = (EncodedList::new(header), BTreeSet::new());
-        for entry in request.entries {
-            let change = authorized.clone().and_then(|()| {
-                let entity = entity_of(&entry.entity)?;
-                if !seen.insert(entity.clone()) {
-                    return Err(invalid("the request names the entity more than once"));
-                }
-                let change = SecurityChange::AlterQuota { entity, rates: rates_of(&entry.ops)? };
-                change.check().map(|()| change)
-            });
-            let result = match change {
-                Ok(change) if !request.validate_only => {
-                    self.access.change_security(self.router(), change).await.map(drop)
-                }
-                change => change.map(drop),
-            };
-            let (code, message) = outcome(header.api, &result);
-            let entity = entry.entity.into_iter().map(|part| {
-                altered::EntityData::default()
-                    .with_entity_type(part.entity_type)
-                    .with_entity_name(part.entity_name)
-            });
-            let entry = altered::EntryData::default().with_error_code(code).with_error_message(message);
-            self.push(&mut entries, entry.with_entity(entity.collect())).await;
-        }
-        entries.finish(|entries| AlterClientQuotasResponse::default().with_entries(entries))
-    }
-
-    /// Kafka has no error code for disabled quotas. Clients raise this one themselves when a broker lacks the API.
-    fn authorize_quota_admin(&self, header: Header) -> Result<()> {
-        match self.access.is_enabled() {
-            true => self.authorize_cluster(header.api),
-            false if self.access.has_open_quotas() => Ok(()),
-            false => Err(Error::new(
-                Code::Unsupported,
-                "the cluster has security, but this node does not; manage quotas on another node",
-            )),
-        }
+/// Kafka has no error code for disabled quotas. Clients raise this one themselves when a broker lacks the API.
+fn authorize_quota_admin<B: IoBackend>(context: &RequestContext<B>, header: Header) -> Result<()> {
+    match context.access.is_enabled() {
+        true => context.authorize_cluster(header.api),
+        false if context.access.has_open_quotas() => Ok(()),
+        false => Err(Error::new(
+            Code::Unsupported,
+            "the cluster has security, but this node does not; manage quotas on another node",
+        )),
     }
 }
 

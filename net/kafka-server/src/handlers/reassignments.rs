@@ -2,7 +2,7 @@
 //! the cluster's own balancer.
 
 use super::placement::StaticError;
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
 use flumen_engine::metadata::{
@@ -111,268 +111,259 @@ fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) ->
     changes.collect()
 }
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn alter_reassignments(
-        &self,
-        request: AlterPartitionReassignmentsRequest,
-        _version: i16,
-    ) -> AlterPartitionReassignmentsResponse {
-        let (view, may_resize) = (self.view(), request.allow_replication_factor_change);
-        let mut response = AlterPartitionReassignmentsResponse::default()
-            .with_allow_replication_factor_change(may_resize)
-            .with_error_message(None);
-        let authorized = self.authorize_cluster(Api::AlterPartitionReassignments);
-        (response.error_code, response.error_message) =
-            outcome(Api::AlterPartitionReassignments, &authorized);
-        let authorized = authorized.map_err(|_| NOT_AUTHORIZED);
-        // If a partition is listed twice, the last entry wins.
-        let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
-        for topic in &request.topics {
-            let mut responses = Vec::with_capacity(topic.partitions.len());
-            for requested in &topic.partitions {
-                let mut entry = ReassignablePartitionResponse::default()
-                    .with_partition_index(requested.partition_index)
-                    .with_error_message(None);
-                let found = authorized.and_then(|()| find(&view, &topic.name, requested.partition_index));
-                match found.and_then(|one| {
-                    self.plan_reassignment(&view, one, requested.replicas.as_deref(), may_resize)
-                }) {
-                    Ok(Some((raft_group, brokers))) => {
-                        planned.insert(raft_group, brokers);
-                        response_indexes.push((raft_group, response.responses.len(), responses.len()));
-                    }
-                    Ok(None) => {}
-                    Err((code, message)) => {
-                        (entry.error_code, entry.error_message) =
-                            (code, Some(StrBytes::from_static_str(message)));
-                    }
+pub(super) async fn alter_reassignments<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: AlterPartitionReassignmentsRequest,
+    _version: i16,
+) -> AlterPartitionReassignmentsResponse {
+    let (view, may_resize) = (context.view(), request.allow_replication_factor_change);
+    let mut response = AlterPartitionReassignmentsResponse::default()
+        .with_allow_replication_factor_change(may_resize)
+        .with_error_message(None);
+    let authorized = context.authorize_cluster(Api::AlterPartitionReassignments);
+    (response.error_code, response.error_message) = outcome(Api::AlterPartitionReassignments, &authorized);
+    let authorized = authorized.map_err(|_| NOT_AUTHORIZED);
+    // If a partition is listed twice, the last entry wins.
+    let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
+    for topic in &request.topics {
+        let mut responses = Vec::with_capacity(topic.partitions.len());
+        for requested in &topic.partitions {
+            let mut entry = ReassignablePartitionResponse::default()
+                .with_partition_index(requested.partition_index)
+                .with_error_message(None);
+            let found = authorized.and_then(|()| find(&view, &topic.name, requested.partition_index));
+            match found.and_then(|one| {
+                plan_reassignment(context, &view, one, requested.replicas.as_deref(), may_resize)
+            }) {
+                Ok(Some((raft_group, brokers))) => {
+                    planned.insert(raft_group, brokers);
+                    response_indexes.push((raft_group, response.responses.len(), responses.len()));
                 }
-                responses.push(entry);
-                self.pace(responses.len()).await;
+                Ok(None) => {}
+                Err((code, message)) => {
+                    (entry.error_code, entry.error_message) =
+                        (code, Some(StrBytes::from_static_str(message)));
+                }
             }
-            response.responses.push(
-                ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(responses),
-            );
+            responses.push(entry);
+            context.pace(responses.len()).await;
         }
-        if planned.is_empty() {
-            return response;
-        }
-        let done = self.reassign(&view, &planned).await;
-        (response.error_code, response.error_message) = outcome(Api::AlterPartitionReassignments, &done);
-        if done.as_ref().is_err_and(|error| matches!(error.kind(), Kind::Retry | Kind::NotLeader)) {
-            return response.with_error_code(NOT_CONTROLLER);
-        }
-        let done = done.unwrap_or_default();
-        self.audit_partitions(
-            "reassign partition",
-            &view,
-            done.iter().filter(|(_, result)| result.is_ok()).map(|(raft_group, _)| *raft_group),
+        response.responses.push(
+            ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(responses),
         );
-        for (raft_group, topic, part) in response_indexes {
-            let (Some(result), entry) =
-                (done.get(&raft_group), &mut response.responses[topic].partitions[part])
-            else {
-                continue;
-            };
-            (entry.error_code, entry.error_message) = outcome(Api::AlterPartitionReassignments, result);
-            if result.as_ref().is_err_and(|error| error.code == Code::InvalidReplication) {
-                entry.error_code = codes::INVALID_REPLICA_ASSIGNMENT;
-            }
-        }
-        response
     }
-
-    fn audit_partitions(
-        &self,
-        action: &str,
-        view: &MetadataView,
-        raft_groups: impl Iterator<Item = RaftGroupId>,
-    ) {
-        for (topic, partition) in raft_groups.filter_map(|raft_group| view.partition(raft_group)) {
-            self.access.audit(action, &format!("{}/{}", topic.name.as_str(), partition.number.0));
+    if planned.is_empty() {
+        return response;
+    }
+    let done = reassign(context, &view, &planned).await;
+    (response.error_code, response.error_message) = outcome(Api::AlterPartitionReassignments, &done);
+    if done.as_ref().is_err_and(|error| matches!(error.kind(), Kind::Retry | Kind::NotLeader)) {
+        return response.with_error_code(NOT_CONTROLLER);
+    }
+    let done = done.unwrap_or_default();
+    audit_partitions(
+        context,
+        "reassign partition",
+        &view,
+        done.iter().filter(|(_, result)| result.is_ok()).map(|(raft_group, _)| *raft_group),
+    );
+    for (raft_group, topic, part) in response_indexes {
+        let (Some(result), entry) = (done.get(&raft_group), &mut response.responses[topic].partitions[part])
+        else {
+            continue;
+        };
+        (entry.error_code, entry.error_message) = outcome(Api::AlterPartitionReassignments, result);
+        if result.as_ref().is_err_and(|error| error.code == Code::InvalidReplication) {
+            entry.error_code = codes::INVALID_REPLICA_ASSIGNMENT;
         }
     }
+    response
+}
 
-    /// Starts reassigning partitions to the given brokers; an empty list cancels a reassignment. Returns once
-    /// this core has applied the change.
-    pub(super) async fn reassign(
-        &self,
-        view: &MetadataView,
-        planned: &BTreeMap<RaftGroupId, &[BrokerId]>,
-    ) -> Result<BTreeMap<RaftGroupId, Result<()>>> {
-        let reassignments =
-            planned.iter().map(|(raft_group, brokers)| (*raft_group, targets(view, *raft_group, brokers)));
-        let results = self.router().call_controller(Reassign(reassignments.collect())).await?;
-        let started = planned
+fn audit_partitions<B: IoBackend>(
+    context: &RequestContext<B>,
+    action: &str,
+    view: &MetadataView,
+    raft_groups: impl Iterator<Item = RaftGroupId>,
+) {
+    for (topic, partition) in raft_groups.filter_map(|raft_group| view.partition(raft_group)) {
+        context.access.audit(action, &format!("{}/{}", topic.name.as_str(), partition.number.0));
+    }
+}
+
+/// Starts reassigning partitions to the given brokers; an empty list cancels a reassignment. Returns once
+/// this core has applied the change.
+pub(super) async fn reassign<B: IoBackend>(
+    context: &RequestContext<B>,
+    view: &MetadataView,
+    planned: &BTreeMap<RaftGroupId, &[BrokerId]>,
+) -> Result<BTreeMap<RaftGroupId, Result<()>>> {
+    let reassignments =
+        planned.iter().map(|(raft_group, brokers)| (*raft_group, targets(view, *raft_group, brokers)));
+    let results = context.router().call_controller(Reassign(reassignments.collect())).await?;
+    let started =
+        planned.iter().zip(&results).filter(|((_, brokers), result)| result.is_ok() && !brokers.is_empty());
+    let counts = started.map(|((raft_group, brokers), _)| (*raft_group, brokers.len())).collect();
+    for change in factor_changes(view, &counts) {
+        context.router().call_controller(ChangeMetadata(Box::new(change.into()))).await?;
+    }
+    // Otherwise a client that lists reassignments next would see none and consider them complete.
+    context.router().catch_up(context.shard()).await;
+    Ok(planned.keys().copied().zip(results).collect())
+}
+
+/// Validates one partition's reassignment. Returns what to send to the controller, if anything.
+fn plan_reassignment<'a, B: IoBackend>(
+    context: &RequestContext<B>,
+    view: &MetadataView,
+    partition: &Partition,
+    to: Option<&'a [BrokerId]>,
+    may_resize: bool,
+) -> Checked<Option<(RaftGroupId, &'a [BrokerId])>> {
+    let listed = view.partition(partition.raft_group).map(|(topic, _)| listed_count(topic, partition));
+    let to = match to {
+        None if partition.reassignment.is_none() => return Err(NO_REASSIGNMENT),
+        None => &[],
+        Some(to) if to.is_empty() || to.iter().any(|broker| broker.0 < 0) => return Err(NO_BROKERS),
+        Some(to) if !may_resize && Some(to.len()) != listed => return Err(OTHER_FACTOR),
+        Some(to) if context.router().is_alone() => {
+            return (context.brokers().placement(partition).replicas == to).then_some(None).ok_or(ALONE);
+        }
+        Some(to) if to.len() > REPLICAS_MAX => return Err(NO_BROKERS),
+        Some(to) => to,
+    };
+    Ok(Some((partition.raft_group, to)))
+}
+
+pub(super) fn list_reassignments<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: ListPartitionReassignmentsRequest,
+    _version: i16,
+) -> ListPartitionReassignmentsResponse {
+    if let denied @ Err(_) = context.authorize_cluster(Api::ListPartitionReassignments) {
+        let (code, message) = outcome(Api::ListPartitionReassignments, &denied);
+        return ListPartitionReassignmentsResponse::default()
+            .with_error_code(code)
+            .with_error_message(message);
+    }
+    let (view, brokers) = (context.view(), context.brokers());
+    let requested: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
+        let named = topics
             .iter()
-            .zip(&results)
-            .filter(|((_, brokers), result)| result.is_ok() && !brokers.is_empty());
-        let counts = started.map(|((raft_group, brokers), _)| (*raft_group, brokers.len())).collect();
-        for change in factor_changes(view, &counts) {
-            self.router().call_controller(ChangeMetadata(Box::new(change.into()))).await?;
-        }
-        // Otherwise a client that lists reassignments next would see none and consider them complete.
-        self.router().catch_up(self.shard()).await;
-        Ok(planned.keys().copied().zip(results).collect())
-    }
-
-    /// Validates one partition's reassignment. Returns what to send to the controller, if anything.
-    fn plan_reassignment<'a>(
-        &self,
-        view: &MetadataView,
-        partition: &Partition,
-        to: Option<&'a [BrokerId]>,
-        may_resize: bool,
-    ) -> Checked<Option<(RaftGroupId, &'a [BrokerId])>> {
-        let listed = view.partition(partition.raft_group).map(|(topic, _)| listed_count(topic, partition));
-        let to = match to {
-            None if partition.reassignment.is_none() => return Err(NO_REASSIGNMENT),
-            None => &[],
-            Some(to) if to.is_empty() || to.iter().any(|broker| broker.0 < 0) => return Err(NO_BROKERS),
-            Some(to) if !may_resize && Some(to.len()) != listed => return Err(OTHER_FACTOR),
-            Some(to) if self.router().is_alone() => {
-                return (self.brokers().placement(partition).replicas == to).then_some(None).ok_or(ALONE);
-            }
-            Some(to) if to.len() > REPLICAS_MAX => return Err(NO_BROKERS),
-            Some(to) => to,
-        };
-        Ok(Some((partition.raft_group, to)))
-    }
-
-    pub(super) fn list_reassignments(
-        &self,
-        request: ListPartitionReassignmentsRequest,
-        _version: i16,
-    ) -> ListPartitionReassignmentsResponse {
-        if let denied @ Err(_) = self.authorize_cluster(Api::ListPartitionReassignments) {
-            let (code, message) = outcome(Api::ListPartitionReassignments, &denied);
-            return ListPartitionReassignmentsResponse::default()
-                .with_error_code(code)
-                .with_error_message(message);
-        }
-        let (view, brokers) = (self.view(), self.brokers());
-        let requested: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
-            let named = topics.iter().flat_map(|topic| {
-                topic.partition_indexes.iter().map(|number| find(&view, &topic.name, *number))
-            });
-            named.flatten().map(|partition| partition.raft_group).collect()
-        });
-        let ongoing = |partition: &Partition| {
-            let moving = partition.reassignment.as_ref().filter(|_| {
-                requested.as_ref().is_none_or(|requested| requested.contains(&partition.raft_group))
-            })?;
-            let all = brokers.placement(partition).replicas;
-            let without = |brokers: &[BrokerId], places: &[ShardAddress]| {
-                brokers
-                    .iter()
-                    .copied()
-                    .filter(|broker| places.iter().all(|(node, _)| node.0 as i32 != broker.0))
-                    .collect()
-            };
-            let ongoing = OngoingPartitionReassignment::default()
-                .with_partition_index(partition.number.0 as i32)
-                .with_adding_replicas(without(&all[..moving.target_len], &moving.original))
-                .with_removing_replicas(without(&all, &partition.places()));
-            Some(ongoing.with_replicas(all))
-        };
-        let topics = view.topics().filter_map(|topic| {
-            let partitions: Vec<_> = topic.partitions.iter().filter_map(ongoing).collect();
-            (!partitions.is_empty()).then(|| {
-                OngoingTopicReassignment::default().with_name(name_of(topic)).with_partitions(partitions)
-            })
-        });
-        ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics.collect())
-    }
-
-    pub(super) async fn elect_leaders(
-        &self,
-        request: ElectLeadersRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let (view, is_for_all) = (self.view(), request.topic_partitions.is_none());
-        let authorized = self.authorize_cluster(Api::ElectLeaders).map_err(|_| NOT_AUTHORIZED);
-        let find = |topic: &TopicName, number| authorized.and_then(|()| find(&view, topic, number));
-        let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
-        let requested: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
-            None if authorized.is_err() => Vec::new(),
-            None => view.topics().map(|topic| whole(topic)).collect(),
-            Some(topics) => topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
-        };
-        let named =
-            requested.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
-        let mut distinct = BTreeMap::new();
-        for (done, (topic, number)) in named.enumerate() {
-            distinct.extend(find(topic, number).map(|partition| (partition.raft_group, partition)));
-            self.pace(done).await;
-        }
-        let refused = self.elect(distinct.values().copied(), request.election_type).await;
-        let elected = distinct.into_keys().filter(|raft_group| !refused.contains_key(raft_group));
-        self.audit_partitions("elect preferred leader", &view, elected);
-        let mut topics = EncodedList::new(header);
-        for (topic, numbers) in requested {
-            let mut results = EncodedList::new(header);
-            for number in numbers {
-                let refusal =
-                    find(&topic, number).map_or_else(Some, |one| refused.get(&one.raft_group).copied());
-                let result = PartitionResult::default()
-                    .with_partition_id(number)
-                    .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
-                    .with_error_message(refusal.map(|(_, message)| StrBytes::from_static_str(message)));
-                // A request for all partitions reports only those that needed an election.
-                if !is_for_all || refusal != Some(NOT_NEEDED) {
-                    self.push(&mut results, result).await;
-                }
-            }
-            let entry = ReplicaElectionResult::default().with_topic(topic);
-            topics.push_nested(results, |results| entry.clone().with_partition_result(results));
-            self.pace(topics.count()).await;
-        }
-        // Version 0 has no top-level error code.
-        let code = authorized.err().filter(|_| header.version >= 1).map_or(codes::NONE, |(code, _)| code);
-        topics.finish(|topics| {
-            ElectLeadersResponse::default().with_error_code(code).with_replica_election_results(topics)
-        })
-    }
-
-    /// Runs leader elections. Returns the partitions whose leader did not change, with the reason.
-    pub(super) async fn elect(
-        &self,
-        partitions: impl Iterator<Item = &Partition>,
-        kind: i8,
-    ) -> BTreeMap<RaftGroupId, StaticError> {
-        let (mut refused, mut by_leader) =
-            (BTreeMap::new(), BTreeMap::<ShardAddress, Vec<RaftGroupId>>::new());
-        for Partition { raft_group, replicas, .. } in partitions {
-            let only = || {
-                Some(replicas[0].place())
-                    .filter(|_| replicas.len() == 1)
-                    .and(self.view().first_place(*raft_group)?)
-            };
-            let leader = self.router().leaders().of(*raft_group).and_then(|known| known.leader).or_else(only);
-            let refusal = match (kind, leader) {
-                (PREFERRED, Some(leader)) if leader.0 != replicas[0].node => {
-                    by_leader.entry(leader).or_default().push(*raft_group);
-                    NOT_PREFERRED
-                }
-                (PREFERRED | UNCLEAN, Some(_)) => NOT_NEEDED,
-                (PREFERRED, None) => NOT_PREFERRED,
-                (UNCLEAN, None) => NOT_UNCLEAN,
-                _ => (codes::INVALID_REQUEST, "the election type must be preferred (0) or unclean (1)"),
-            };
-            refused.insert(*raft_group, refusal);
-        }
-        let requested = by_leader.into_iter().map(|((node, shard), raft_groups)| {
-            (self.router().call_node(node, shard, ElectPreferred(raft_groups.clone())), raft_groups)
-        });
-        for (response, raft_groups) in requested.collect::<Vec<_>>() {
-            for (raft_group, _) in raft_groups
+            .flat_map(|topic| topic.partition_indexes.iter().map(|number| find(&view, &topic.name, *number)));
+        named.flatten().map(|partition| partition.raft_group).collect()
+    });
+    let ongoing = |partition: &Partition| {
+        let moving = partition.reassignment.as_ref().filter(|_| {
+            requested.as_ref().is_none_or(|requested| requested.contains(&partition.raft_group))
+        })?;
+        let all = brokers.placement(partition).replicas;
+        let without = |brokers: &[BrokerId], places: &[ShardAddress]| {
+            brokers
                 .iter()
-                .zip(response.await.unwrap_or_default())
-                .filter(|(_, result)| result.is_ok())
-            {
-                refused.remove(raft_group);
+                .copied()
+                .filter(|broker| places.iter().all(|(node, _)| node.0 as i32 != broker.0))
+                .collect()
+        };
+        let ongoing = OngoingPartitionReassignment::default()
+            .with_partition_index(partition.number.0 as i32)
+            .with_adding_replicas(without(&all[..moving.target_len], &moving.original))
+            .with_removing_replicas(without(&all, &partition.places()));
+        Some(ongoing.with_replicas(all))
+    };
+    let topics = view.topics().filter_map(|topic| {
+        let partitions: Vec<_> = topic.partitions.iter().filter_map(ongoing).collect();
+        (!partitions.is_empty()).then(|| {
+            OngoingTopicReassignment::default().with_name(name_of(topic)).with_partitions(partitions)
+        })
+    });
+    ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics.collect())
+}
+
+pub(super) async fn elect_leaders<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: ElectLeadersRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let (view, is_for_all) = (context.view(), request.topic_partitions.is_none());
+    let authorized = context.authorize_cluster(Api::ElectLeaders).map_err(|_| NOT_AUTHORIZED);
+    let find = |topic: &TopicName, number| authorized.and_then(|()| find(&view, topic, number));
+    let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
+    let requested: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
+        None if authorized.is_err() => Vec::new(),
+        None => view.topics().map(|topic| whole(topic)).collect(),
+        Some(topics) => topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
+    };
+    let named =
+        requested.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
+    let mut distinct = BTreeMap::new();
+    for (done, (topic, number)) in named.enumerate() {
+        distinct.extend(find(topic, number).map(|partition| (partition.raft_group, partition)));
+        context.pace(done).await;
+    }
+    let refused = elect(context, distinct.values().copied(), request.election_type).await;
+    let elected = distinct.into_keys().filter(|raft_group| !refused.contains_key(raft_group));
+    audit_partitions(context, "elect preferred leader", &view, elected);
+    let mut topics = EncodedList::new(header);
+    for (topic, numbers) in requested {
+        let mut results = EncodedList::new(header);
+        for number in numbers {
+            let refusal = find(&topic, number).map_or_else(Some, |one| refused.get(&one.raft_group).copied());
+            let result = PartitionResult::default()
+                .with_partition_id(number)
+                .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
+                .with_error_message(refusal.map(|(_, message)| StrBytes::from_static_str(message)));
+            // A request for all partitions reports only those that needed an election.
+            if !is_for_all || refusal != Some(NOT_NEEDED) {
+                context.push(&mut results, result).await;
             }
         }
-        refused
+        let entry = ReplicaElectionResult::default().with_topic(topic);
+        topics.push_nested(results, |results| entry.clone().with_partition_result(results));
+        context.pace(topics.count()).await;
     }
+    // Version 0 has no top-level error code.
+    let code = authorized.err().filter(|_| header.version >= 1).map_or(codes::NONE, |(code, _)| code);
+    topics.finish(|topics| {
+        ElectLeadersResponse::default().with_error_code(code).with_replica_election_results(topics)
+    })
+}
+
+/// Runs leader elections. Returns the partitions whose leader did not change, with the reason.
+pub(super) async fn elect<B: IoBackend>(
+    context: &RequestContext<B>,
+    partitions: impl Iterator<Item = &Partition>,
+    kind: i8,
+) -> BTreeMap<RaftGroupId, StaticError> {
+    let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<ShardAddress, Vec<RaftGroupId>>::new());
+    for Partition { raft_group, replicas, .. } in partitions {
+        let only = || {
+            Some(replicas[0].place())
+                .filter(|_| replicas.len() == 1)
+                .and(context.view().first_place(*raft_group)?)
+        };
+        let leader = context.router().leaders().of(*raft_group).and_then(|known| known.leader).or_else(only);
+        let refusal = match (kind, leader) {
+            (PREFERRED, Some(leader)) if leader.0 != replicas[0].node => {
+                by_leader.entry(leader).or_default().push(*raft_group);
+                NOT_PREFERRED
+            }
+            (PREFERRED | UNCLEAN, Some(_)) => NOT_NEEDED,
+            (PREFERRED, None) => NOT_PREFERRED,
+            (UNCLEAN, None) => NOT_UNCLEAN,
+            _ => (codes::INVALID_REQUEST, "the election type must be preferred (0) or unclean (1)"),
+        };
+        refused.insert(*raft_group, refusal);
+    }
+    let requested = by_leader.into_iter().map(|((node, shard), raft_groups)| {
+        (context.router().call_node(node, shard, ElectPreferred(raft_groups.clone())), raft_groups)
+    });
+    for (response, raft_groups) in requested.collect::<Vec<_>>() {
+        for (raft_group, _) in
+            raft_groups.iter().zip(response.await.unwrap_or_default()).filter(|(_, result)| result.is_ok())
+        {
+            refused.remove(raft_group);
+        }
+    }
+    refused
 }

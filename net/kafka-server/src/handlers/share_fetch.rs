@@ -7,7 +7,8 @@ pub(super) mod isolation;
 use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
 use crate::KafkaResult;
-use crate::connection::Connection;
+use crate::context::RequestContext;
+use crate::sessions::Sessions;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use bytes::Bytes;
 use flumen_access::Resource;
@@ -27,7 +28,6 @@ use flumen_rpc::{
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// How often a session refreshes its group's settings, and how long it waits before continuing with the old
@@ -35,266 +35,308 @@ use std::time::Duration;
 const SETTINGS_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const SETTINGS_REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
 
-impl<B: IoBackend> Connection<B> {
-    /// Handles a ShareFetch or ShareAcknowledge request.
-    ///
-    /// # Errors
-    /// The request is malformed, or the client's login ended during the wait.
-    pub(super) async fn share(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
-        let request = ShareRequest::read(header, body)?;
-        let rights = self.access.version();
-        let reply = self.in_session(request, header.api).await;
-        if self.access.version() != rights {
-            self.access.check_session()?;
-        }
-        let mut reply = reply
-            .unwrap_or_else(|code| ShareReply { error: KafkaError(code, None), ..ShareReply::default() });
-        let (brokers, mut leaders) = (LazyCell::new(|| self.brokers()), Vec::new());
-        for (topic, parts) in &mut reply.topics {
-            for (number, part) in parts {
-                let moved = codes::NOT_LEADER_OR_FOLLOWER;
-                if [part.fetched.0, part.acknowledged.0].contains(&moved) {
-                    let location = self.locate_share_partition((*topic, *number));
-                    part.leader =
-                        location.ok().and_then(|(_, raft_group)| brokers.new_leader(raft_group, moved));
-                    leaders.extend(part.leader);
-                }
-            }
-        }
-        let endpoints = if leaders.is_empty() { Vec::new() } else { brokers.endpoints(leaders) };
-        Ok(reply.finish(header, &endpoints))
+/// Handles a ShareFetch or ShareAcknowledge request.
+///
+/// # Errors
+/// The request is malformed, or the client's login ended during the wait.
+pub(super) async fn share<B: IoBackend>(
+    context: &RequestContext<B>,
+    sessions: &Sessions<B>,
+    header: Header,
+    body: &[u8],
+) -> Result<Vec<Bytes>> {
+    let request = ShareRequest::read(header, body)?;
+    let rights = context.access.version();
+    let reply = in_session(context, sessions, request, header.api).await;
+    if context.access.version() != rights {
+        context.access.check_session()?;
     }
-
-    async fn in_session(&self, request: ShareRequest, api: Api) -> KafkaResult<ShareReply> {
-        let (backend, is_fetch, rights) =
-            (self.server.backend(), api == Api::ShareFetch, self.access.version());
-        self.authorize_share_session(api, &request).await?;
-        let mut session =
-            self.share_sessions.borrow_mut().check_out(&request, is_fetch, || backend.entropy())?;
-        let bytes = self.share_sessions.borrow().bytes() + session.bytes();
-        if !self.share_session_memory.borrow_mut().resize(bytes) {
-            self.end_share_session(session).await;
-            backend.sleep(wait_of(&request)).await;
-            return Err(codes::SHARE_SESSION_LIMIT_REACHED);
-        }
-        let mut reply = self.acknowledge(api, &request, &session).await;
-        if request.epoch == FINAL_EPOCH {
-            self.end_share_session(session).await;
-            return Ok(reply);
-        }
-        if request.records_max > 0 && request.bytes_max > 0 {
-            match self.throttle_before_fetch() {
-                Some(throttle_ms) => reply.throttle_ms = throttle_ms,
-                None => self.acquire(&request, &mut session, &mut reply).await,
-            }
-        } else if request.records_max > 0 {
-            // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
-            backend.sleep(wait_of(&request)).await;
-        }
-        reply.lock_ms = session.lock_ms;
-        if self.access.version() != rights {
-            // Nothing may wait between the last check and the response, so the releases are not awaited.
-            if let Err(error) = self.authorize_group(api, &request.group) {
-                session.acquired_from.iter().for_each(|location| self.release(&session, *location));
-                return Err(error.code.kafka());
-            }
-            self.release_revoked_records(&session, &mut reply);
-        }
-        let records = reply.topics.values().flat_map(BTreeMap::values).flat_map(|part| &part.records);
-        reply.throttle_ms += self.charge(QuotaKind::Fetch, records.map(Bytes::len).sum());
-        self.share_sessions.borrow_mut().check_in(request, session);
-        Ok(reply)
-    }
-
-    /// Checks the right on the group. Without it the member's session ends, so that other members get its records.
-    async fn authorize_share_session(&self, api: Api, request: &ShareRequest) -> KafkaResult<()> {
-        let Err(error) = self.authorize_group(api, &request.group) else { return Ok(()) };
-        let session = self.share_sessions.borrow_mut().remove(request);
-        if let Some(session) = session {
-            self.end_share_session(session).await;
-        }
-        // Back off here, because clients retry immediately after any error.
-        self.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
-        Err(error.code.kafka())
-    }
-
-    /// Takes the records out of a response whose topics' rights were revoked while the fetch waited.
-    fn release_revoked_records(&self, session: &ShareSession, reply: &mut ShareReply) {
-        for (topic, parts) in &mut reply.topics {
-            let Err(code) = self.authorized_topic(Api::ShareFetch, &TopicRef::Id(*topic)) else { continue };
-            for (number, part) in parts.iter_mut().filter(|(_, part)| !part.acquired.is_empty()) {
-                (part.fetched, part.records, part.acquired) =
-                    (KafkaError(code, None), Vec::new(), Vec::new());
-                if let Ok(location) = self.locate_share_partition((*topic, *number)) {
-                    self.release(session, location);
-                }
+    let mut reply =
+        reply.unwrap_or_else(|code| ShareReply { error: KafkaError(code, None), ..ShareReply::default() });
+    let (brokers, mut leaders) = (LazyCell::new(|| context.brokers()), Vec::new());
+    for (topic, parts) in &mut reply.topics {
+        for (number, part) in parts {
+            let moved = codes::NOT_LEADER_OR_FOLLOWER;
+            if [part.fetched.0, part.acknowledged.0].contains(&moved) {
+                let location = locate_share_partition(context, (*topic, *number));
+                part.leader = location.ok().and_then(|(_, raft_group)| brokers.new_leader(raft_group, moved));
+                leaders.extend(part.leader);
             }
         }
     }
+    let endpoints = if leaders.is_empty() { Vec::new() } else { brokers.endpoints(leaders) };
+    Ok(reply.finish(header, &endpoints))
+}
 
-    /// Releases the member's records in one partition in the background.
-    fn release(&self, session: &ShareSession, (shard, raft_group): (ShardId, RaftGroupId)) {
-        let leave = LeaveQueue { raft_group, connection: session.holder.connection };
-        drop(self.server.backend().spawn(self.router().call(shard, leave)));
+async fn in_session<B: IoBackend>(
+    context: &RequestContext<B>,
+    sessions: &Sessions<B>,
+    request: ShareRequest,
+    api: Api,
+) -> KafkaResult<ShareReply> {
+    let (backend, is_fetch, rights) =
+        (context.server.backend(), api == Api::ShareFetch, context.access.version());
+    authorize_share_session(context, sessions, api, &request).await?;
+    let mut session = sessions.share.borrow_mut().check_out(&request, is_fetch, || backend.entropy())?;
+    let bytes = sessions.share.borrow().bytes() + session.bytes();
+    if !sessions.share_memory.borrow_mut().resize(bytes) {
+        end_share_session(context, session).await;
+        backend.sleep(wait_of(&request)).await;
+        return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
-
-    /// Releases the member's acquired records, so that other members get them at once.
-    pub(crate) async fn end_share_session(&self, session: ShareSession) {
-        for (shard, raft_group) in session.acquired_from {
-            // If this request fails, the acquisition locks expire soon anyway.
-            let _ = self
-                .router()
-                .call(shard, LeaveQueue { raft_group, connection: session.holder.connection })
-                .await;
+    let mut reply = acknowledge(context, api, &request, &session).await;
+    if request.epoch == FINAL_EPOCH {
+        end_share_session(context, session).await;
+        return Ok(reply);
+    }
+    if request.records_max > 0 && request.bytes_max > 0 {
+        match context.throttle_before_fetch() {
+            Some(throttle_ms) => reply.throttle_ms = throttle_ms,
+            None => acquire(context, sessions, &request, &mut session, &mut reply).await,
         }
+    } else if request.records_max > 0 {
+        // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
+        backend.sleep(wait_of(&request)).await;
     }
-
-    fn locate_share_partition(&self, (topic, number): SharePartition) -> KafkaResult<(ShardId, RaftGroupId)> {
-        let topic = self.topic(&TopicRef::Id(topic))?;
-        let partition = partition(&topic, number)?;
-        Ok((self.shard_of(partition)?, partition.raft_group))
-    }
-
-    fn authorized_share_partition(
-        &self,
-        api: Api,
-        named: SharePartition,
-    ) -> KafkaResult<(ShardId, RaftGroupId)> {
-        let topic = self.authorized_topic(api, &TopicRef::Id(named.0))?;
-        let partition = partition(&topic, named.1)?;
-        Ok((self.shard_of(partition)?, partition.raft_group))
-    }
-
-    /// Acknowledges all partitions concurrently, so that they share a journal write.
-    async fn acknowledge(&self, api: Api, request: &ShareRequest, session: &ShareSession) -> ShareReply {
-        let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
-        for (named, acknowledgements) in &request.partitions {
-            let part = reply.part(*named);
-            if acknowledgements.is_empty() {
-                continue;
-            }
-            match (self.authorized_share_partition(api, *named), session.verdicts(acknowledgements)) {
-                (Err(code), _) => part.acknowledged = KafkaError(code, None),
-                (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
-                (Ok((shard, raft_group)), Ok(verdicts)) => {
-                    let acknowledge =
-                        Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
-                    let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
-                    requested
-                        .push((*named, self.server.backend().spawn(self.router().call(shard, acknowledge))));
-                }
-            }
+    reply.lock_ms = session.lock_ms;
+    if context.access.version() != rights {
+        // Nothing may wait between the last check and the response, so the releases are not awaited.
+        if let Err(error) = context.authorize_group(api, &request.group) {
+            session.acquired_from.iter().for_each(|location| release(context, &session, *location));
+            return Err(error.code.kafka());
         }
-        for (named, acknowledged) in requested {
-            if let Err(error) = acknowledged.await {
-                reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
-            }
-        }
-        reply
+        release_revoked_records(context, &session, &mut reply);
     }
+    let records = reply.topics.values().flat_map(BTreeMap::values).flat_map(|part| &part.records);
+    reply.throttle_ms += context.charge(QuotaKind::Fetch, records.map(Bytes::len).sum());
+    sessions.share.borrow_mut().check_in(request, session);
+    Ok(reply)
+}
 
-    async fn acquire(&self, request: &ShareRequest, session: &mut ShareSession, reply: &mut ShareReply) {
-        let is_new = self.refresh_group(&request.group, session).await;
-        let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
-        for named in &session.partitions.clone() {
-            match (self.authorized_share_partition(Api::ShareFetch, *named), &is_new) {
-                (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
-                    if let Err(error) =
-                        self.open_if_added(&request.group, session, *named, (shard, raft_group)).await
-                    {
-                        reply.part(*named).fetched = refusal(Api::ShareFetch, &error);
-                        continue;
-                    }
-                    by_shard.entry(shard).or_default().push(raft_group);
-                    names.insert(raft_group, *named);
-                }
-                (Err(code), _) => reply.part(*named).fetched = KafkaError(code, None),
-                (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
-                // This core learned of the topic only after the group was refreshed.
-                _ => {}
+/// Checks the right on the group. Without it the member's session ends, so that other members get its records.
+async fn authorize_share_session<B: IoBackend>(
+    context: &RequestContext<B>,
+    sessions: &Sessions<B>,
+    api: Api,
+    request: &ShareRequest,
+) -> KafkaResult<()> {
+    let Err(error) = context.authorize_group(api, &request.group) else { return Ok(()) };
+    let session = sessions.share.borrow_mut().remove(request);
+    if let Some(session) = session {
+        end_share_session(context, session).await;
+    }
+    // Back off here, because clients retry immediately after any error.
+    context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
+    Err(error.code.kafka())
+}
+
+/// Takes the records out of a response whose topics' rights were revoked while the fetch waited.
+fn release_revoked_records<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &ShareSession,
+    reply: &mut ShareReply,
+) {
+    for (topic, parts) in &mut reply.topics {
+        let Err(code) = context.authorized_topic(Api::ShareFetch, &TopicRef::Id(*topic)) else { continue };
+        for (number, part) in parts.iter_mut().filter(|(_, part)| !part.acquired.is_empty()) {
+            (part.fetched, part.records, part.acquired) = (KafkaError(code, None), Vec::new(), Vec::new());
+            if let Ok(location) = locate_share_partition(context, (*topic, *number)) {
+                release(context, session, location);
             }
         }
-        session.rotation = session.rotation.wrapping_add(1);
-        let terms = session.group.terms_at(UnixMillis(self.server.backend().wall_ms()));
-        let acquire_request = ShareAcquireParams {
-            share: Share { name: request.group.as_str().into(), terms },
-            holder: session.holder,
-            raft_groups: rotated(by_shard, session.rotation),
-            records_max: request.records_max.unsigned_abs(),
-            bytes_max: self.fetch_bytes_max(request.bytes_max),
-            whole_batches: request.whole_batches,
-        };
-        if is_new == Ok(true) {
-            self.router().wait_for_any(&acquire_request, Duration::ZERO).await;
-        }
-        let is_whole = !names.is_empty() && names.len() == session.partitions.len();
-        let mut found = self
+    }
+}
+
+/// Releases the member's records in one partition in the background.
+fn release<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &ShareSession,
+    (shard, raft_group): (ShardId, RaftGroupId),
+) {
+    let leave = LeaveQueue { raft_group, connection: session.holder.connection };
+    drop(context.server.backend().spawn(context.router().call(shard, leave)));
+}
+
+/// Releases the member's acquired records, so that other members get them at once.
+pub(crate) async fn end_share_session<B: IoBackend>(context: &RequestContext<B>, session: ShareSession) {
+    for (shard, raft_group) in session.acquired_from {
+        // If this request fails, the acquisition locks expire soon anyway.
+        let _ = context
             .router()
-            .acquire_shared(&acquire_request, if is_whole { wait_of(request) } else { Duration::ZERO })
+            .call(shard, LeaveQueue { raft_group, connection: session.holder.connection })
             .await;
-        let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
-        self.confirm_isolation(&request.group, session, &mut found.acquired, &names).await;
-        let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
-        self.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
-        for (raft_group, error) in found.refused {
-            self.traffic.sent(self.shard(), raft_group, Traffic::ERROR);
-            self.metrics().error_sent(&error);
-            reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
-        }
-        for AcquiredRecords { raft_group, acquired, records } in found.acquired {
-            session.acquired_from.extend(self.locate_share_partition(names[&raft_group]));
-            let part = reply.part(names[&raft_group]);
-            part.acquired =
-                acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
-            let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
-            self.traffic.sent(self.shard(), raft_group, Traffic::acquired(&records, count));
-            part.records = records;
-        }
-        // Back off here, because clients retry immediately after any error.
-        if self.last_fetch_failed.replace(is_refused) && is_refused {
-            self.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
-        }
     }
+}
 
-    /// Registers the session's new topics with the coordinator, and refreshes the group's settings. Returns
-    /// whether there were new topics.
-    async fn refresh_group(&self, name: &str, session: &mut ShareSession) -> Result<bool> {
-        let (backend, view) = (self.server.backend(), self.view());
-        let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
-        topics.dedup();
-        let is_readable =
-            |topic: &Topic| self.access.allows(Operation::Read, Resource::Topic(topic.name.as_str()));
-        topics.retain(|topic| view.topic_by_id(*topic).is_some_and(|topic| is_readable(topic)));
-        let is_new = !topics.iter().all(|topic| session.may_read(*topic));
-        if is_new {
-            let read =
-                AlterShareGroup { group: name.to_owned(), change: ShareChange::AddTopics(topics.clone()) };
-            session.group = self.router().call_coordinator(read).await?;
-        } else if backend.now() < session.refresh_at {
-            return Ok(false);
-        } else {
-            self.load_group(name, session, SETTINGS_REFRESH_TIMEOUT).await;
-        }
-        session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
-        let terms = session.group.terms();
-        let locks = topics.iter().filter_map(|topic| view.topic_by_id(*topic)).map(|topic| {
-            let own = (topic.name.as_str() == name).then(|| self.shard().settings_of(topic));
-            Rules::of(&terms, own.as_ref().filter(|settings| settings.is_queue())).lock
-        });
-        session.lock_ms = locks.min().unwrap_or(Rules::KAFKA.lock).as_millis() as i32;
-        Ok(is_new)
-    }
+fn locate_share_partition<B: IoBackend>(
+    context: &RequestContext<B>,
+    (topic, number): SharePartition,
+) -> KafkaResult<(ShardId, RaftGroupId)> {
+    let topic = context.topic(&TopicRef::Id(topic))?;
+    let partition = partition(&topic, number)?;
+    Ok((context.shard_of(partition)?, partition.raft_group))
+}
 
-    /// Requests the group's settings, and returns whether the coordinator responded in time.
-    async fn load_group(&self, name: &str, session: &mut ShareSession, wait: Duration) -> bool {
-        let backend = self.server.backend();
-        let valid_until = backend.now().plus(isolation::ISOLATION_LEASE);
-        let requested = self.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
-        let Ok(Ok(described)) = timeout(backend, wait, backend.spawn(requested)).await else { return false };
-        session.group = single_result(described).map(|group| group.stored).unwrap_or_default();
-        session.isolation_valid_until = valid_until;
-        true
+fn authorized_share_partition<B: IoBackend>(
+    context: &RequestContext<B>,
+    api: Api,
+    named: SharePartition,
+) -> KafkaResult<(ShardId, RaftGroupId)> {
+    let topic = context.authorized_topic(api, &TopicRef::Id(named.0))?;
+    let partition = partition(&topic, named.1)?;
+    Ok((context.shard_of(partition)?, partition.raft_group))
+}
+
+/// Acknowledges all partitions concurrently, so that they share a journal write.
+async fn acknowledge<B: IoBackend>(
+    context: &RequestContext<B>,
+    api: Api,
+    request: &ShareRequest,
+    session: &ShareSession,
+) -> ShareReply {
+    let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
+    for (named, acknowledgements) in &request.partitions {
+        let part = reply.part(*named);
+        if acknowledgements.is_empty() {
+            continue;
+        }
+        match (authorized_share_partition(context, api, *named), session.verdicts(acknowledgements)) {
+            (Err(code), _) => part.acknowledged = KafkaError(code, None),
+            (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
+            (Ok((shard, raft_group)), Ok(verdicts)) => {
+                let acknowledge =
+                    Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
+                let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
+                requested.push((
+                    *named,
+                    context.server.backend().spawn(context.router().call(shard, acknowledge)),
+                ));
+            }
+        }
     }
+    for (named, acknowledged) in requested {
+        if let Err(error) = acknowledged.await {
+            reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
+        }
+    }
+    reply
+}
+
+async fn acquire<B: IoBackend>(
+    context: &RequestContext<B>,
+    sessions: &Sessions<B>,
+    request: &ShareRequest,
+    session: &mut ShareSession,
+    reply: &mut ShareReply,
+) {
+    let is_new = refresh_group(context, &request.group, session).await;
+    let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
+    for named in &session.partitions.clone() {
+        match (authorized_share_partition(context, Api::ShareFetch, *named), &is_new) {
+            (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
+                if let Err(error) =
+                    added::open_if_added(context, &request.group, session, *named, (shard, raft_group)).await
+                {
+                    reply.part(*named).fetched = refusal(Api::ShareFetch, &error);
+                    continue;
+                }
+                by_shard.entry(shard).or_default().push(raft_group);
+                names.insert(raft_group, *named);
+            }
+            (Err(code), _) => reply.part(*named).fetched = KafkaError(code, None),
+            (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
+            // This core learned of the topic only after the group was refreshed.
+            _ => {}
+        }
+    }
+    session.rotation = session.rotation.wrapping_add(1);
+    let terms = session.group.terms_at(UnixMillis(context.server.backend().wall_ms()));
+    let acquire_request = ShareAcquireParams {
+        share: Share { name: request.group.as_str().into(), terms },
+        holder: session.holder,
+        raft_groups: rotated(by_shard, session.rotation),
+        records_max: request.records_max.unsigned_abs(),
+        bytes_max: context.fetch_bytes_max(request.bytes_max),
+        whole_batches: request.whole_batches,
+    };
+    if is_new == Ok(true) {
+        context.router().wait_for_any(&acquire_request, Duration::ZERO).await;
+    }
+    let is_whole = !names.is_empty() && names.len() == session.partitions.len();
+    let mut found = context
+        .router()
+        .acquire_shared(&acquire_request, if is_whole { wait_of(request) } else { Duration::ZERO })
+        .await;
+    let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
+    isolation::confirm_isolation(context, &request.group, session, &mut found.acquired, &names).await;
+    let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
+    context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
+    for (raft_group, error) in found.refused {
+        context.traffic.sent(context.shard(), raft_group, Traffic::ERROR);
+        context.metrics().error_sent(&error);
+        reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
+    }
+    for AcquiredRecords { raft_group, acquired, records } in found.acquired {
+        session.acquired_from.extend(locate_share_partition(context, names[&raft_group]));
+        let part = reply.part(names[&raft_group]);
+        part.acquired =
+            acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
+        let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
+        context.traffic.sent(context.shard(), raft_group, Traffic::acquired(&records, count));
+        part.records = records;
+    }
+    // Back off here, because clients retry immediately after any error.
+    if sessions.last_fetch_failed.replace(is_refused) && is_refused {
+        context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
+    }
+}
+
+/// Registers the session's new topics with the coordinator, and refreshes the group's settings. Returns
+/// whether there were new topics.
+async fn refresh_group<B: IoBackend>(
+    context: &RequestContext<B>,
+    name: &str,
+    session: &mut ShareSession,
+) -> Result<bool> {
+    let (backend, view) = (context.server.backend(), context.view());
+    let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
+    topics.dedup();
+    let is_readable =
+        |topic: &Topic| context.access.allows(Operation::Read, Resource::Topic(topic.name.as_str()));
+    topics.retain(|topic| view.topic_by_id(*topic).is_some_and(|topic| is_readable(topic)));
+    let is_new = !topics.iter().all(|topic| session.may_read(*topic));
+    if is_new {
+        let read = AlterShareGroup { group: name.to_owned(), change: ShareChange::AddTopics(topics.clone()) };
+        session.group = context.router().call_coordinator(read).await?;
+    } else if backend.now() < session.refresh_at {
+        return Ok(false);
+    } else {
+        load_group(context, name, session, SETTINGS_REFRESH_TIMEOUT).await;
+    }
+    session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
+    let terms = session.group.terms();
+    let locks = topics.iter().filter_map(|topic| view.topic_by_id(*topic)).map(|topic| {
+        let own = (topic.name.as_str() == name).then(|| context.shard().settings_of(topic));
+        Rules::of(&terms, own.as_ref().filter(|settings| settings.is_queue())).lock
+    });
+    session.lock_ms = locks.min().unwrap_or(Rules::KAFKA.lock).as_millis() as i32;
+    Ok(is_new)
+}
+
+/// Requests the group's settings, and returns whether the coordinator responded in time.
+async fn load_group<B: IoBackend>(
+    context: &RequestContext<B>,
+    name: &str,
+    session: &mut ShareSession,
+    wait: Duration,
+) -> bool {
+    let backend = context.server.backend();
+    let valid_until = backend.now().plus(isolation::ISOLATION_LEASE);
+    let requested = context.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
+    let Ok(Ok(described)) = timeout(backend, wait, backend.spawn(requested)).await else { return false };
+    session.group = single_result(described).map(|group| group.stored).unwrap_or_default();
+    session.isolation_valid_until = valid_until;
+    true
 }
 
 fn wait_of(request: &ShareRequest) -> Duration {

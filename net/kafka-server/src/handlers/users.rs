@@ -2,7 +2,7 @@
 //! which the node derives the keys that it stores.
 
 use super::{outcome, refusal, text};
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use bytes::Bytes;
 use flumen_engine::security::{SecurityChange, User};
 use flumen_io::IoBackend;
@@ -35,109 +35,100 @@ enum Alteration<'a> {
     Repeated,
 }
 
-impl<B: IoBackend> Connection<B> {
-    pub(super) async fn describe_users(
-        &self,
-        request: DescribeUserScramCredentialsRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let authorized = self.authorize_user_admin(header);
-        let (code, message) = outcome(header.api, &authorized);
-        let response =
-            DescribeUserScramCredentialsResponse::default().with_error_code(code).with_error_message(message);
-        if authorized.is_err() {
-            return Ok(vec![encode_reply(header, &response)?]);
-        }
-        let mut is_repeated = BTreeMap::<StrBytes, bool>::new();
-        for (done, user) in request.users.into_iter().flatten().enumerate() {
-            is_repeated.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_default();
-            self.pace(done).await;
-        }
-        let (view, mut results) = (self.view(), EncodedList::new(header));
-        if is_repeated.is_empty() {
-            for user in view.security().users() {
-                self.push(&mut results, description_of(user)).await;
-            }
-        }
-        for (name, is_repeated) in is_repeated {
-            let refused = |code, message| {
-                let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
-                result.with_error_code(code).with_error_message(Some(StrBytes::from_static_str(message)))
-            };
-            let result = match view.security().user(&name) {
-                _ if is_repeated => {
-                    refused(codes::DUPLICATE_RESOURCE, "the request names the user more than once")
-                }
-                None => refused(codes::RESOURCE_NOT_FOUND, "the user does not exist"),
-                Some(user) => description_of(user),
-            };
-            self.push(&mut results, result).await;
-        }
-        results.finish(|results| response.clone().with_results(results))
+pub(super) async fn describe_users<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeUserScramCredentialsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let authorized = authorize_user_admin(context, header);
+    let (code, message) = outcome(header.api, &authorized);
+    let response =
+        DescribeUserScramCredentialsResponse::default().with_error_code(code).with_error_message(message);
+    if authorized.is_err() {
+        return Ok(vec![encode_reply(header, &response)?]);
     }
-
-    pub(super) async fn alter_users(
-        &self,
-        request: AlterUserScramCredentialsRequest,
-        header: Header,
-    ) -> Result<Vec<Bytes>> {
-        let deletions = request.deletions.iter().map(|one| (&one.name, Alteration::Delete(one)));
-        let upsertions = request.upsertions.iter().map(|one| (&one.name, Alteration::Upsert(one)));
-        let mut by_user = BTreeMap::new();
-        for (done, (name, alteration)) in deletions.chain(upsertions).enumerate() {
-            by_user.entry(name).and_modify(|known| *known = Alteration::Repeated).or_insert(alteration);
-            self.pace(done).await;
-        }
-        let (authorized, mut results) = (self.authorize_user_admin(header), EncodedList::new(header));
-        for (name, alteration) in by_user {
-            let KafkaError(code, message) = match &authorized {
-                Ok(()) => self.alter_user(name, alteration).await.err().unwrap_or_default(),
-                Err(error) => refusal(header.api, error),
-            };
-            let result = AlterUserScramCredentialsResult::default().with_user(name.clone());
-            self.push(&mut results, result.with_error_code(code).with_error_message(message.map(text))).await;
-        }
-        results.finish(|results| AlterUserScramCredentialsResponse::default().with_results(results))
+    let mut is_repeated = BTreeMap::<StrBytes, bool>::new();
+    for (done, user) in request.users.into_iter().flatten().enumerate() {
+        is_repeated.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_default();
+        context.pace(done).await;
     }
-
-    async fn alter_user(
-        &self,
-        name: &str,
-        alteration: Alteration<'_>,
-    ) -> std::result::Result<(), KafkaError> {
-        let to_kafka = |error: Error| refusal(Api::AlterUserScramCredentials, &error);
-        let (upsert, delete) = match alteration {
-            Alteration::Repeated => {
-                return Err(KafkaError(codes::DUPLICATE_RESOURCE, Some(REPEATED.to_owned())));
-            }
-            Alteration::Delete(deletion) => (Vec::new(), vec![mechanism_of(deletion.mechanism)?]),
-            Alteration::Upsert(ScramCredentialUpsertion {
-                mechanism,
-                iterations,
-                salt,
-                salted_password,
-                ..
-            }) => {
-                let (mechanism, iterations) =
-                    (mechanism_of(*mechanism)?, u32::try_from(*iterations).unwrap_or(0));
-                let credential =
-                    credential_from_salted_password(mechanism, salted_password, salt, iterations);
-                (vec![credential.map_err(to_kafka)?], Vec::new())
-            }
+    let (view, mut results) = (context.view(), EncodedList::new(header));
+    if is_repeated.is_empty() {
+        for user in view.security().users() {
+            context.push(&mut results, description_of(user)).await;
+        }
+    }
+    for (name, is_repeated) in is_repeated {
+        let refused = |code, message| {
+            let result = DescribeUserScramCredentialsResult::default().with_user(name.clone());
+            result.with_error_code(code).with_error_message(Some(StrBytes::from_static_str(message)))
         };
-        let change = SecurityChange::AlterUser { name: name.to_owned(), upsert, delete, must_be_new: false };
-        change.check().map_err(to_kafka)?;
-        self.access.change_security(self.router(), change).await.map(drop).map_err(to_kafka)
-    }
-
-    /// Without security the error is the one that clients raise themselves when a broker lacks the API.
-    fn authorize_user_admin(&self, header: Header) -> Result<()> {
-        match self.access.is_enabled() {
-            true => self.authorize_cluster(header.api),
-            false => {
-                Err(Error::new(Code::Unsupported, "users are not enabled; start the nodes with --security"))
+        let result = match view.security().user(&name) {
+            _ if is_repeated => {
+                refused(codes::DUPLICATE_RESOURCE, "the request names the user more than once")
             }
+            None => refused(codes::RESOURCE_NOT_FOUND, "the user does not exist"),
+            Some(user) => description_of(user),
+        };
+        context.push(&mut results, result).await;
+    }
+    results.finish(|results| response.clone().with_results(results))
+}
+
+pub(super) async fn alter_users<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: AlterUserScramCredentialsRequest,
+    header: Header,
+) -> Result<Vec<Bytes>> {
+    let deletions = request.deletions.iter().map(|one| (&one.name, Alteration::Delete(one)));
+    let upsertions = request.upsertions.iter().map(|one| (&one.name, Alteration::Upsert(one)));
+    let mut by_user = BTreeMap::new();
+    for (done, (name, alteration)) in deletions.chain(upsertions).enumerate() {
+        by_user.entry(name).and_modify(|known| *known = Alteration::Repeated).or_insert(alteration);
+        context.pace(done).await;
+    }
+    let (authorized, mut results) = (authorize_user_admin(context, header), EncodedList::new(header));
+    for (name, alteration) in by_user {
+        let KafkaError(code, message) = match &authorized {
+            Ok(()) => alter_user(context, name, alteration).await.err().unwrap_or_default(),
+            Err(error) => refusal(header.api, error),
+        };
+        let result = AlterUserScramCredentialsResult::default().with_user(name.clone());
+        context.push(&mut results, result.with_error_code(code).with_error_message(message.map(text))).await;
+    }
+    results.finish(|results| AlterUserScramCredentialsResponse::default().with_results(results))
+}
+
+async fn alter_user<B: IoBackend>(
+    context: &RequestContext<B>,
+    name: &str,
+    alteration: Alteration<'_>,
+) -> std::result::Result<(), KafkaError> {
+    let to_kafka = |error: Error| refusal(Api::AlterUserScramCredentials, &error);
+    let (upsert, delete) = match alteration {
+        Alteration::Repeated => {
+            return Err(KafkaError(codes::DUPLICATE_RESOURCE, Some(REPEATED.to_owned())));
         }
+        Alteration::Delete(deletion) => (Vec::new(), vec![mechanism_of(deletion.mechanism)?]),
+        Alteration::Upsert(ScramCredentialUpsertion {
+            mechanism, iterations, salt, salted_password, ..
+        }) => {
+            let (mechanism, iterations) =
+                (mechanism_of(*mechanism)?, u32::try_from(*iterations).unwrap_or(0));
+            let credential = credential_from_salted_password(mechanism, salted_password, salt, iterations);
+            (vec![credential.map_err(to_kafka)?], Vec::new())
+        }
+    };
+    let change = SecurityChange::AlterUser { name: name.to_owned(), upsert, delete, must_be_new: false };
+    change.check().map_err(to_kafka)?;
+    context.access.change_security(context.router(), change).await.map(drop).map_err(to_kafka)
+}
+
+/// Without security the error is the one that clients raise themselves when a broker lacks the API.
+fn authorize_user_admin<B: IoBackend>(context: &RequestContext<B>, header: Header) -> Result<()> {
+    match context.access.is_enabled() {
+        true => context.authorize_cluster(header.api),
+        false => Err(Error::new(Code::Unsupported, "users are not enabled; start the nodes with --security")),
     }
 }
 

@@ -2,8 +2,9 @@
 //! share setting creates the share group.
 
 use super::ConfigEntry;
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::handlers::share_fetch::isolation::ISOLATION_LEASE;
+use crate::handlers::share_groups::{alter_share_group, stored_share_group};
 use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
@@ -28,77 +29,82 @@ fn config_entry(
     ConfigEntry { name: key.to_owned(), setting_type: default.1, values, about, read_only: false }
 }
 
-impl<B: IoBackend> Connection<B> {
-    /// The effective settings of a group.
-    pub(super) async fn group_settings(&self, name: &str) -> Result<Vec<ConfigEntry>> {
-        let (consumer, share) =
-            (self.consumer_settings_of(name).await?, self.stored_share_group(name).await?);
-        let of_consumers = CONSUMER_SETTINGS.iter().map(|setting| {
-            let own = consumer.get(setting.key).map(|value| value.to_string());
-            config_entry(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
-        });
-        let of_share_group = SHARE_SETTINGS.iter().map(|setting| {
-            config_entry(
-                setting.key,
-                share.setting(setting.key).map(str::to_owned),
-                setting.default_value(),
-                setting.about,
-            )
-        });
-        Ok(of_consumers.chain(of_share_group).collect())
-    }
+/// The effective settings of a group.
+pub(super) async fn group_settings<B: IoBackend>(
+    context: &RequestContext<B>,
+    name: &str,
+) -> Result<Vec<ConfigEntry>> {
+    let (consumer, share) =
+        (consumer_settings_of(context, name).await?, stored_share_group(context, name).await?);
+    let of_consumers = CONSUMER_SETTINGS.iter().map(|setting| {
+        let own = consumer.get(setting.key).map(|value| value.to_string());
+        config_entry(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
+    });
+    let of_share_group = SHARE_SETTINGS.iter().map(|setting| {
+        config_entry(
+            setting.key,
+            share.setting(setting.key).map(str::to_owned),
+            setting.default_value(),
+            setting.about,
+        )
+    });
+    Ok(of_consumers.chain(of_share_group).collect())
+}
 
-    /// The stored `consumer.*` settings of one group or of all groups.
-    pub(super) async fn consumer_settings(
-        &self,
-        group: Option<&str>,
-    ) -> Result<Vec<(String, ConsumerSettings)>> {
-        match self.router().call_coordinator(ListGroupSettings { group: group.map(str::to_owned) }).await {
-            // A coordinator of an older release stores none.
-            Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
-            listed => listed,
-        }
+/// The stored `consumer.*` settings of one group or of all groups.
+pub(super) async fn consumer_settings<B: IoBackend>(
+    context: &RequestContext<B>,
+    group: Option<&str>,
+) -> Result<Vec<(String, ConsumerSettings)>> {
+    match context.router().call_coordinator(ListGroupSettings { group: group.map(str::to_owned) }).await {
+        // A coordinator of an older release stores none.
+        Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
+        listed => listed,
     }
+}
 
-    async fn consumer_settings_of(&self, group: &str) -> Result<ConsumerSettings> {
-        Ok(self.consumer_settings(Some(group)).await?.pop().map(|(_, settings)| settings).unwrap_or_default())
-    }
+async fn consumer_settings_of<B: IoBackend>(
+    context: &RequestContext<B>,
+    group: &str,
+) -> Result<ConsumerSettings> {
+    Ok(consumer_settings(context, Some(group)).await?.pop().map(|(_, settings)| settings).unwrap_or_default())
+}
 
-    /// Changes a group's settings. A request that is invalid or changes nothing creates no group and enables no feature.
-    pub(super) async fn alter_group(
-        &self,
-        name: &str,
-        changes: Vec<(String, Change)>,
-        replace: bool,
-        validate_only: bool,
-    ) -> Result<()> {
-        let keys = CONSUMER_SETTINGS.iter().map(|setting| setting.key);
-        let keys = keys.chain(SHARE_SETTINGS.iter().map(|setting| setting.key));
-        let unset = keys.filter(|_| replace).map(|key| (key.to_owned(), Change::Unset));
-        let (of_consumers, of_share_group): (Vec<_>, Vec<_>) =
-            unset.chain(changes).partition(|(key, _)| key.starts_with(CONSUMER_SETTINGS_PREFIX));
-        let updates = self.consumer_settings_of(name).await?.updates_for(&of_consumers)?;
-        if !updates.is_empty() {
-            check_named(name)?;
-            SubscriptionName::of_group(name)?;
-        }
-        let (before, change) = (self.stored_share_group(name).await?, ShareChange::Settings(of_share_group));
-        let after = before.clone().altered(&change)?;
-        if after != before && !validate_only {
-            self.alter_share_group(name, change).await?;
-            if after.terms().reads_committed && !before.terms().reads_committed {
-                self.server.backend().sleep(ISOLATION_LEASE).await;
-            }
-        }
-        if updates.is_empty() || validate_only {
-            return Ok(());
-        }
-        let (view, features) = (self.view(), Feature::GroupSettings as u64);
-        if view.is_cluster() && view.features() & features == 0 {
-            self.router()
-                .call_controller(ChangeMetadata(Box::new(Command::FinalizeFeatures { features })))
-                .await?;
-        }
-        self.router().call_coordinator(AlterGroupSettings { group: name.to_owned(), updates }).await
+/// Changes a group's settings. A request that is invalid or changes nothing creates no group and enables no feature.
+pub(super) async fn alter_group<B: IoBackend>(
+    context: &RequestContext<B>,
+    name: &str,
+    changes: Vec<(String, Change)>,
+    replace: bool,
+    validate_only: bool,
+) -> Result<()> {
+    let keys = CONSUMER_SETTINGS.iter().map(|setting| setting.key);
+    let keys = keys.chain(SHARE_SETTINGS.iter().map(|setting| setting.key));
+    let unset = keys.filter(|_| replace).map(|key| (key.to_owned(), Change::Unset));
+    let (of_consumers, of_share_group): (Vec<_>, Vec<_>) =
+        unset.chain(changes).partition(|(key, _)| key.starts_with(CONSUMER_SETTINGS_PREFIX));
+    let updates = consumer_settings_of(context, name).await?.updates_for(&of_consumers)?;
+    if !updates.is_empty() {
+        check_named(name)?;
+        SubscriptionName::of_group(name)?;
     }
+    let (before, change) = (stored_share_group(context, name).await?, ShareChange::Settings(of_share_group));
+    let after = before.clone().altered(&change)?;
+    if after != before && !validate_only {
+        alter_share_group(context, name, change).await?;
+        if after.terms().reads_committed && !before.terms().reads_committed {
+            context.server.backend().sleep(ISOLATION_LEASE).await;
+        }
+    }
+    if updates.is_empty() || validate_only {
+        return Ok(());
+    }
+    let (view, features) = (context.view(), Feature::GroupSettings as u64);
+    if view.is_cluster() && view.features() & features == 0 {
+        context
+            .router()
+            .call_controller(ChangeMetadata(Box::new(Command::FinalizeFeatures { features })))
+            .await?;
+    }
+    context.router().call_coordinator(AlterGroupSettings { group: name.to_owned(), updates }).await
 }

@@ -61,7 +61,8 @@ impl<B: IoBackend> PendingProduce<B> {
             _memory: memory,
         });
         // Other cores get their batches first, so that they work while this one validates its own.
-        let is_local = |shard| connection.router().core_of(shard) == connection.router().core();
+        let is_local =
+            |shard| connection.context.router().core_of(shard) == connection.context.router().core();
         this.shards()
             .filter(|(shard, _)| !is_local(*shard))
             .for_each(|(shard, slots)| this.call(shard, slots));
@@ -91,7 +92,8 @@ impl<B: IoBackend> PendingProduce<B> {
     }
 
     fn propose(self: &Rc<Self>, shard: ShardId, slots: Range<usize>) {
-        let (handler, acks, received) = (self.connection.router().handler(shard), self.acks, self.received);
+        let (handler, acks, received) =
+            (self.connection.context.router().handler(shard), self.acks, self.received);
         for ((raft_group, batch), slot) in slots.map(|slot| (self.take_batch(slot), slot as u64)) {
             match &handler {
                 Ok(handler) => {
@@ -103,7 +105,7 @@ impl<B: IoBackend> PendingProduce<B> {
     }
 
     fn call(self: &Rc<Self>, shard: ShardId, slots: Range<usize>) {
-        let (this, router) = (self.clone(), self.connection.router());
+        let (this, router) = (self.clone(), self.connection.context.router());
         let batches = slots.clone().map(|slot| self.take_batch(slot)).collect();
         let done = router.call(shard, Append { batches, acks: self.acks, received: Some(self.received) });
         drop(router.backend().spawn(async move {
@@ -125,7 +127,7 @@ impl<B: IoBackend> PendingProduce<B> {
             let state = &mut *self.state.borrow_mut();
             let Route { topic, partition, .. } = state.routes[slot];
             let part = &mut state.results[topic].1[partition];
-            let result = result.inspect_err(|error| self.connection.metrics().error_sent(error));
+            let result = result.inspect_err(|error| self.connection.context.metrics().error_sent(error));
             if result.is_ok() || part.error == codes::NONE {
                 *part = produced(part.number, result);
             }
@@ -146,26 +148,26 @@ impl<B: IoBackend> PendingProduce<B> {
                 let response =
                     encode_reply(self.header, &state.results, &[], self.throttle_ms, &mut state.encoded);
                 let (metrics, accepted, durable) =
-                    (connection.metrics(), self.accepted.get(), self.durable.get());
+                    (connection.context.metrics(), self.accepted.get(), self.durable.get());
                 connection.respond_to_produce(slot, response, durable);
-                metrics.appended(connection.server.backend().recent().since(self.received));
+                metrics.appended(connection.context.server.backend().recent().since(self.received));
                 metrics.stage_completed(Stage::Accept, accepted.since(self.received));
                 metrics.stage_completed(Stage::Commit, durable.since(accepted));
             }
             None => connection.transport.finish_one_way_request(),
         }
         let entries = state.topics.len() + state.routes.len();
-        connection.server.spare_produces.put(state, entries);
+        connection.context.server.spare_produces.put(state, entries);
     }
 
     /// Ends a request of which some batches have failed.
     #[cold]
     fn fail(&self, ProduceState { mut results, routes, mut encoded, .. }: ProduceState) {
-        let (connection, brokers) = (&self.connection, self.connection.brokers());
+        let (connection, brokers) = (&self.connection, self.connection.context.brokers());
         for Route { raft_group, topic, partition, .. } in routes {
             let part = &mut results[topic].1[partition];
             if part.error != codes::NONE {
-                connection.traffic.sent(connection.shard(), raft_group, Traffic::ERROR);
+                connection.context.traffic.sent(connection.context.shard(), raft_group, Traffic::ERROR);
                 part.leader = brokers.new_leader(raft_group, part.error);
             }
         }
@@ -185,7 +187,7 @@ impl<B: IoBackend> PendingProduce<B> {
 
 impl<B: IoBackend> AckSink for PendingProduce<B> {
     fn appended(&self, slot: u64, result: Result<Appended>) {
-        self.complete(slot as usize, result, self.connection.server.backend().recent());
+        self.complete(slot as usize, result, self.connection.context.server.backend().recent());
     }
 }
 

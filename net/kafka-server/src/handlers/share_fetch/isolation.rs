@@ -1,8 +1,8 @@
 //! The change of a running share group to `read_committed`. A session holds a short lease on `read_uncommitted`,
 //! and the request that changes the setting responds only after all leases have expired.
 
-use super::SETTINGS_REFRESH_INTERVAL;
-use crate::connection::Connection;
+use super::{SETTINGS_REFRESH_INTERVAL, load_group, locate_share_partition};
+use crate::context::RequestContext;
 use crate::share_session::ShareSession;
 use flumen_engine::shares::AcknowledgeType;
 use flumen_io::IoBackend;
@@ -17,40 +17,38 @@ pub(crate) const ISOLATION_LEASE: Duration = Duration::from_millis(250);
 /// Without a response from the coordinator in this time, the member continues with its last known level.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl<B: IoBackend> Connection<B> {
-    /// Returns the records to their partitions if some may be uncommitted, and the group no longer reads those.
-    pub(super) async fn confirm_isolation(
-        &self,
-        name: &str,
-        session: &mut ShareSession,
-        acquired: &mut Vec<AcquiredRecords>,
-        partitions: &BTreeMap<RaftGroupId, SharePartition>,
-    ) {
-        let backend = self.server.backend();
-        if backend.now() < session.isolation_valid_until
-            || session.group.terms().reads_committed
-            || !acquired.iter().any(|records| self.may_be_uncommitted(records))
-        {
-            return;
-        }
-        if !self.load_group(name, session, RENEWAL_TIMEOUT).await {
-            session.isolation_valid_until = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
-        }
-        if !session.group.terms().reads_committed {
-            return;
-        }
-        for AcquiredRecords { raft_group, acquired, .. } in acquired.drain(..) {
-            let Ok((shard, _)) = self.locate_share_partition(partitions[&raft_group]) else { continue };
-            let acknowledgements =
-                acquired.iter().map(|range| (range.first, range.end, AcknowledgeType::Return)).collect();
-            let acknowledge = Acknowledge { raft_group, member: session.holder.member, acknowledgements };
-            // If this request fails, the acquisition locks expire.
-            let _ = self.router().call(shard, AcknowledgeShared { share: name.into(), acknowledge }).await;
-        }
+/// Returns the records to their partitions if some may be uncommitted, and the group no longer reads those.
+pub(super) async fn confirm_isolation<B: IoBackend>(
+    context: &RequestContext<B>,
+    name: &str,
+    session: &mut ShareSession,
+    acquired: &mut Vec<AcquiredRecords>,
+    partitions: &BTreeMap<RaftGroupId, SharePartition>,
+) {
+    let backend = context.server.backend();
+    if backend.now() < session.isolation_valid_until
+        || session.group.terms().reads_committed
+        || !acquired.iter().any(|records| may_be_uncommitted(context, records))
+    {
+        return;
     }
+    if !load_group(context, name, session, RENEWAL_TIMEOUT).await {
+        session.isolation_valid_until = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
+    }
+    if !session.group.terms().reads_committed {
+        return;
+    }
+    for AcquiredRecords { raft_group, acquired, .. } in acquired.drain(..) {
+        let Ok((shard, _)) = locate_share_partition(context, partitions[&raft_group]) else { continue };
+        let acknowledgements =
+            acquired.iter().map(|range| (range.first, range.end, AcknowledgeType::Return)).collect();
+        let acknowledge = Acknowledge { raft_group, member: session.holder.member, acknowledgements };
+        // If this request fails, the acquisition locks expire.
+        let _ = context.router().call(shard, AcknowledgeShared { share: name.into(), acknowledge }).await;
+    }
+}
 
-    fn may_be_uncommitted(&self, acquired: &AcquiredRecords) -> bool {
-        acquired.records.iter().flat_map(|run| Batches::new(run)).any(|batch| batch.is_transactional())
-            && self.view().partition(acquired.raft_group).is_none_or(|(topic, _)| !topic.settings.is_queue())
-    }
+fn may_be_uncommitted<B: IoBackend>(context: &RequestContext<B>, acquired: &AcquiredRecords) -> bool {
+    acquired.records.iter().flat_map(|run| Batches::new(run)).any(|batch| batch.is_transactional())
+        && context.view().partition(acquired.raft_group).is_none_or(|(topic, _)| !topic.settings.is_queue())
 }

@@ -1,0 +1,18 @@
+//! The state that Fetch and ShareFetch keep between the requests of one connection.
+
+use crate::budget::Reservation;
+use crate::fetch_session::FetchSession;
+use crate::share_session::ShareSessions;
+use flumen_io::IoBackend;
+use std::cell::{Cell, RefCell};
+
+pub(crate) struct Sessions<B: IoBackend> {
+    /// The fetch session and its memory.
+    pub(crate) fetch: RefCell<Option<(FetchSession, Reservation)>>,
+    pub(crate) share: RefCell<ShareSessions>,
+    pub(crate) share_memory: RefCell<Reservation>,
+    /// They do not migrate with the connection.
+    pub(crate) watched_fetches: Cell<Option<(flumen_rpc::WatchedFetches<B>, Reservation)>>,
+    /// The last fetch returned only errors.
+    pub(crate) last_fetch_failed: Cell<bool>,
+}
