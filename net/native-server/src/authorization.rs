@@ -2,6 +2,7 @@
 //! before they are handled or forwarded, and before it is known whether their topic or group exists.
 
 use crate::connection::{Connection, disconnected};
+use crate::context::RequestContext;
 use flumen_access::Resource::{Cluster, Group, Topic, TransactionalId};
 use flumen_io::IoBackend;
 use flumen_model::cluster::AdminOperation;
@@ -13,6 +14,30 @@ use flumen_wire::node::{AnyRequest, CheckRightRequest};
 use flumen_wire::{CommitAsMemberRequest, OffsetCommit};
 
 impl<B: IoBackend> Connection<B> {
+    /// Completes when the connection closes, or when `authorize` fails after a change of rights.
+    pub(crate) async fn interruption(&self, authorize: impl Fn() -> Result<()>) -> Error {
+        while !self.is_closed() {
+            self.ended.notified().await;
+            if let Err(error) = authorize() {
+                return error;
+            }
+        }
+        disconnected()
+    }
+
+    /// After a change of rights, ends the subscriptions and waiting requests that have lost theirs, and releases such
+    /// workers' records. Until then they get no more records, but nothing else would notice on an idle partition.
+    pub(crate) fn end_revoked_reads(&self) {
+        let version = self.context.access.version();
+        if self.checked_version.replace(version) != version && !self.is_closed() {
+            self.end_revoked_subscriptions();
+            self.release_revoked_workers();
+            self.ended.notify_all();
+        }
+    }
+}
+
+impl<B: IoBackend> RequestContext<B> {
     /// The rule of every request kind; keep the table in `net/wire/FORMAT.md` in step. The match has no default, so
     /// that a new kind does not compile without a rule.
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -199,28 +224,6 @@ impl<B: IoBackend> Connection<B> {
         match is_named {
             true => self.access.authorize(Describe, Topic(topic)).is_ok(),
             false => self.access.allows(Describe, Topic(topic)),
-        }
-    }
-
-    /// Completes when the connection closes, or when `authorize` fails after a change of rights.
-    pub(crate) async fn interruption(&self, authorize: impl Fn() -> Result<()>) -> Error {
-        while !self.is_closed() {
-            self.ended.notified().await;
-            if let Err(error) = authorize() {
-                return error;
-            }
-        }
-        disconnected()
-    }
-
-    /// After a change of rights, ends the subscriptions and waiting requests that have lost theirs, and releases such
-    /// workers' records. Until then they get no more records, but nothing else would notice on an idle partition.
-    pub(crate) fn end_revoked_reads(&self) {
-        let version = self.access.version();
-        if self.checked_version.replace(version) != version && !self.is_closed() {
-            self.end_revoked_subscriptions();
-            self.release_revoked_workers();
-            self.ended.notify_all();
         }
     }
 }

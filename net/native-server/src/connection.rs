@@ -1,9 +1,11 @@
 //! The state of one native connection, on its shard's core: subscriptions, acquired queue records, and the memory that its
 //! requests hold. A connection never outlives its shard.
 
+use crate::context::RequestContext;
 use crate::framing::{PendingRequest, Response};
+use crate::handlers::BackupCopy;
 use crate::push::Subscriptions;
-use crate::routes::FollowedTopic;
+use crate::routes::leader_hint;
 use bytes::Bytes;
 use flumen_access::Access;
 use flumen_connection::{SendBuffer, Transport};
@@ -11,38 +13,23 @@ use flumen_engine::activity::{Client, ClientActivity, ClientIdentity, ClientTraf
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::Router;
 use flumen_wire::node::FrameKind;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// How many responses of unknown size a connection may build at a time.
-const UNSIZED_REPLIES_MAX: usize = 4;
-
 /// One native connection.
 pub(crate) struct Connection<B: IoBackend> {
     pub(crate) transport: Transport<Self>,
-    pub(crate) shard: Rc<Shard<B>>,
-    pub(crate) router: Rc<Router<B>>,
-    pub(crate) access: Access<B>,
-    /// A random id, which identifies the connection as a holder of queue records or as a reader.
-    pub(crate) id: u64,
-    /// The negotiated protocol version.
-    pub(crate) version: u16,
-    /// The feature bits that both sides support.
-    pub(crate) features: u64,
-    pub(crate) traffic: ClientTraffic,
+    pub(crate) context: RequestContext<B>,
     pub(crate) subscriptions: RefCell<Subscriptions<B>>,
-    /// The leaders that the client knows, once it has sent a Routes request.
-    pub(crate) followed: RefCell<Option<Vec<FollowedTopic>>>,
     /// The queue partitions from which this connection's workers have acquired records.
     pub(crate) acquired_from: RefCell<BTreeSet<RaftGroupId>>,
     /// Whether the client has registered as a reader of a subscription name.
     pub(crate) is_reader: Cell<bool>,
-    /// The copy that a backup is fetching, and the end offset of its records.
-    pub(crate) backup_copy: Cell<Option<(Bytes, Offset)>>,
+    pub(crate) backup_copy: BackupCopy,
     /// Wakes the pusher.
     pub(crate) pushable: Notify,
     /// Wakes the tasks that wait on behalf of the client, when the connection closes or its rights may have changed.
@@ -68,16 +55,19 @@ impl<B: IoBackend> Connection<B> {
         (version, features): (u16, u64),
     ) -> Connection<B> {
         Connection {
+            context: RequestContext {
+                peer: transport.peer_addr(),
+                id: shard.backend().entropy(),
+                traffic: ClientTraffic::new(shard.backend().now()),
+                shard,
+                router,
+                access,
+                version,
+                features,
+                followed: RefCell::default(),
+            },
             transport,
-            id: shard.backend().entropy(),
-            traffic: ClientTraffic::new(shard.backend().now()),
-            shard,
-            router,
-            access,
-            version,
-            features,
             subscriptions: RefCell::default(),
-            followed: RefCell::default(),
             acquired_from: RefCell::default(),
             is_reader: Cell::new(false),
             backup_copy: Cell::new(Some(Default::default())),
@@ -127,12 +117,12 @@ impl<B: IoBackend> Connection<B> {
 
     /// Completes a request with an error.
     pub(crate) fn respond_error(&self, slot: u64, error: &Error) {
-        self.shard.metrics().native.error_sent(error);
+        self.context.shard.metrics().native.error_sent(error);
         let request = *self.transport.responses().pending(slot);
         if let Some(partition) = request.raft_group {
-            self.traffic.sent(&self.shard, partition, Traffic::ERROR);
+            self.context.traffic.sent(&self.context.shard, partition, Traffic::ERROR);
         }
-        let leader = self.leader_hint(error, request.raft_group);
+        let leader = leader_hint(&self.context, error, request.raft_group);
         self.complete(slot, request.error(error, leader.as_ref()));
     }
 
@@ -146,25 +136,20 @@ impl<B: IoBackend> Connection<B> {
     /// Backpressure: waits while the client is not reading its responses, the journal is full, or too much is being forwarded.
     pub(crate) async fn wait_for_capacity(&self, frame_bytes: usize) {
         while !self.has_capacity() && !self.is_closed() {
-            self.shard.flush();
+            self.context.shard.flush();
             self.transport.drained.notified().await;
         }
-        while !self.shard.admits(frame_bytes) && !self.is_closed() {
-            self.shard.flush();
-            self.shard.wait_for_capacity().await;
+        while !self.context.shard.admits(frame_bytes) && !self.is_closed() {
+            self.context.shard.flush();
+            self.context.shard.wait_for_capacity().await;
         }
         self.wait_for_forwarding_capacity().await;
     }
 
     fn has_capacity(&self) -> bool {
-        let limits = self.shard.limits();
+        let limits = self.context.shard.limits();
         self.transport.has_capacity(limits)
             && self.running_bytes.get() < limits.reply_bytes_per_connection_max
-    }
-
-    /// The memory reserved for a response of unknown size until it is built.
-    pub(crate) fn reply_reservation(&self) -> usize {
-        self.shard.limits().reply_bytes_per_connection_max / UNSIZED_REPLIES_MAX
     }
 
     /// Runs `read` once there is capacity for the records that it may return, and passes it the milliseconds spent waiting. The
@@ -176,8 +161,8 @@ impl<B: IoBackend> Connection<B> {
         read: impl AsyncFnOnce(u32) -> Result<T>,
     ) -> Result<T> {
         // A read returns a whole batch, however few bytes it requests.
-        let bytes = bytes_max.max(self.reply_reservation());
-        let queue_bytes_max = self.shard.limits().reply_bytes_per_connection_max;
+        let bytes = bytes_max.max(self.context.reply_reservation());
+        let queue_bytes_max = self.context.shard.limits().reply_bytes_per_connection_max;
         let may_run = || {
             let responses = self.transport.responses();
             match responses.is_next(slot) {
@@ -185,7 +170,7 @@ impl<B: IoBackend> Connection<B> {
                 false => responses.held_bytes() + self.fetching_bytes.get() + bytes <= queue_bytes_max,
             }
         };
-        let started = self.shard.backend().now();
+        let started = self.context.shard.backend().now();
         while !self.is_closed() && !may_run() {
             self.transport.drained.notified().await;
         }
@@ -193,7 +178,7 @@ impl<B: IoBackend> Connection<B> {
             return Err(disconnected());
         }
         self.fetching_bytes.set(self.fetching_bytes.get() + bytes);
-        let waited_ms = self.shard.backend().now().since(started).as_millis();
+        let waited_ms = self.context.shard.backend().now().since(started).as_millis();
         let result = Box::pin(read(u32::try_from(waited_ms).unwrap_or(u32::MAX))).await;
         self.fetching_bytes.set(self.fetching_bytes.get() - bytes);
         self.transport.drained.notify_all();
@@ -213,7 +198,11 @@ impl<B: IoBackend> AckSink for Connection<B> {
             Ok(appended) => {
                 let PendingRequest { correlation, received_at, .. } =
                     *self.transport.responses().pending(slot);
-                self.shard.metrics().native.appended(self.shard.backend().recent().since(received_at));
+                self.context
+                    .shard
+                    .metrics()
+                    .native
+                    .appended(self.context.shard.backend().recent().since(received_at));
                 self.complete(slot, Response::Appended { correlation, appended });
             }
             Err(error) => self.respond_error(slot, &error),
@@ -232,11 +221,12 @@ impl<B: IoBackend> Watcher for Connection<B> {
 impl<B: IoBackend> Client for Connection<B> {
     fn activity(&self) -> Option<ClientActivity> {
         let identity = ClientIdentity {
-            client_id: self.access.client_id(),
-            principal: self.access.principal(),
+            client_id: self.context.access.client_id(),
+            principal: self.context.access.principal(),
             protocol: "native".to_owned(),
             software: crate::protocol::SOFTWARE.to_owned(),
         };
-        (!self.is_closed()).then(|| self.traffic.report(&self.shard, identity, self.transport.peer_addr()))
+        (!self.is_closed())
+            .then(|| self.context.traffic.report(&self.context.shard, identity, self.context.peer))
     }
 }

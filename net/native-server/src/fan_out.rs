@@ -1,6 +1,6 @@
 //! Parallel calls to the shards that lead or store some partitions.
 
-use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::forward::ShardAddress;
 use flumen_engine::metadata::Partition;
 use flumen_io::IoBackend;
@@ -16,7 +16,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The partitions to ask each shard about, each with the key of its result.
 pub(crate) type Calls<K> = BTreeMap<ShardAddress, Vec<(K, RaftGroupId)>>;
 
-impl<B: IoBackend> Connection<B> {
+impl<B: IoBackend> RequestContext<B> {
     pub(crate) fn leader_of(&self, partition: &Partition) -> Result<ShardAddress> {
         match self.router.is_alone() {
             true => Ok((self.shard.node(), partition.shard())),

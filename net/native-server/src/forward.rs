@@ -3,6 +3,7 @@
 //! send produce and fetch requests directly to the leader.
 
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use bytes::BytesMut;
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
@@ -21,6 +22,65 @@ const FORWARDED_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) type ShardAddress = (NodeId, ShardId);
 
 impl<B: IoBackend> Connection<B> {
+    /// Waits until the connection is below its limit of forwarded bytes.
+    pub(crate) async fn wait_for_forwarding_capacity(&self) {
+        while self.forwarded_bytes.get() > FORWARDED_BYTES_MAX && !self.is_closed() {
+            self.transport.drained.notified().await;
+        }
+    }
+
+    /// Forwards a batch, in order with earlier ones. Without a response slot (acks=0), failures are not
+    /// reported.
+    pub(crate) fn forward_produce(
+        self: &Rc<Self>,
+        (node, shard): ShardAddress,
+        raft_group: RaftGroupId,
+        batch: BytesMut,
+        (acks, slot): (Acks, Option<u64>),
+    ) {
+        let bytes = batch.len();
+        self.forwarded_bytes.set(self.forwarded_bytes.get() + bytes);
+        let done = self.context.router.call_node(
+            node,
+            shard,
+            Append { batches: vec![(raft_group, batch)], acks, received: None },
+        );
+        let this = self.clone();
+        drop(self.context.shard.backend().spawn(async move {
+            let appended = done.await.and_then(|done| single_result(done.results));
+            this.forwarded_bytes.set(this.forwarded_bytes.get() - bytes);
+            this.transport.drained.notify_all();
+            if let Some(slot) = slot {
+                this.appended(slot, appended);
+            }
+        }));
+    }
+
+    /// Fetches from the partition's leader, which waits for `bytes_min`. Fails early if the client
+    /// disconnects or loses its right to read.
+    pub(crate) async fn fetch_from(
+        &self,
+        leader: ShardAddress,
+        (raft_group, offset): (RaftGroupId, Offset),
+        (bytes_max, bytes_min): (usize, usize),
+        wait: Duration,
+    ) -> Result<FetchedPart> {
+        let bounds =
+            FetchBounds { bytes_max, bytes_min, wait, was_refused: false, isolation: Isolation::Filtered };
+        let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
+        let interruption = self.interruption(|| self.context.authorize_read(raft_group));
+        // A task of its own, because a fetch from this core's shard must run to its end to unregister itself.
+        let router = self.context.router.clone();
+        let fetch =
+            self.context.shard.backend().spawn(async move { router.fetch_at(leader, bounds, part).await });
+        match select2(fetch, interruption).await {
+            Either::Left(fetched) => fetched,
+            Either::Right(error) => Err(error),
+        }
+    }
+}
+
+impl<B: IoBackend> RequestContext<B> {
     /// The partition's leader, or `None` if this shard should handle the request. An error while the
     /// partition has no leader.
     pub(crate) fn remote_leader(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
@@ -43,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Like [`Connection::remote_leader`], for requests that carry records: a client that follows leaders is
+    /// Like [`RequestContext::remote_leader`], for requests that carry records: a client that follows leaders is
     /// redirected with `NotLeader`.
     pub(crate) fn remote_leader_or_redirect(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
         let leader = self.remote_leader(raft_group)?;
@@ -65,61 +125,5 @@ impl<B: IoBackend> Connection<B> {
         let here = (self.shard.node(), self.shard.id());
         let (node, shard) = self.remote_leader(raft_group).unwrap_or(Ok(here))?;
         self.router.call_node(node, shard, request).await
-    }
-
-    /// Waits until the connection is below its limit of forwarded bytes.
-    pub(crate) async fn wait_for_forwarding_capacity(&self) {
-        while self.forwarded_bytes.get() > FORWARDED_BYTES_MAX && !self.is_closed() {
-            self.transport.drained.notified().await;
-        }
-    }
-
-    /// Forwards a batch, in order with earlier ones. Without a response slot (acks=0), failures are not
-    /// reported.
-    pub(crate) fn forward_produce(
-        self: &Rc<Self>,
-        (node, shard): ShardAddress,
-        raft_group: RaftGroupId,
-        batch: BytesMut,
-        (acks, slot): (Acks, Option<u64>),
-    ) {
-        let bytes = batch.len();
-        self.forwarded_bytes.set(self.forwarded_bytes.get() + bytes);
-        let done = self.router.call_node(
-            node,
-            shard,
-            Append { batches: vec![(raft_group, batch)], acks, received: None },
-        );
-        let this = self.clone();
-        drop(self.shard.backend().spawn(async move {
-            let appended = done.await.and_then(|done| single_result(done.results));
-            this.forwarded_bytes.set(this.forwarded_bytes.get() - bytes);
-            this.transport.drained.notify_all();
-            if let Some(slot) = slot {
-                this.appended(slot, appended);
-            }
-        }));
-    }
-
-    /// Fetches from the partition's leader, which waits for `bytes_min`. Fails early if the client
-    /// disconnects or loses its right to read.
-    pub(crate) async fn fetch_from(
-        &self,
-        leader: ShardAddress,
-        (raft_group, offset): (RaftGroupId, Offset),
-        (bytes_max, bytes_min): (usize, usize),
-        wait: Duration,
-    ) -> Result<FetchedPart> {
-        let bounds =
-            FetchBounds { bytes_max, bytes_min, wait, was_refused: false, isolation: Isolation::Filtered };
-        let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
-        let interruption = self.interruption(|| self.authorize_read(raft_group));
-        // A task of its own, because a fetch from this core's shard must run to its end to unregister itself.
-        let router = self.router.clone();
-        let fetch = self.shard.backend().spawn(async move { router.fetch_at(leader, bounds, part).await });
-        match select2(fetch, interruption).await {
-            Either::Left(fetched) => fetched,
-            Either::Right(error) => Err(error),
-        }
     }
 }

@@ -1,38 +1,36 @@
-//! Dispatch and handlers for all requests except Produce. A handler takes a frame body and returns response
-//! frames. A request that has to wait runs in its own task and keeps its slot in the response order.
+//! Dispatch of all requests except Produce. A handler takes the context and a request, and returns the
+//! reply. A request that has to wait runs in its own task and keeps its slot in the response order.
 
-use crate::backup::CHUNK_BYTES_MAX;
+mod backup;
+mod compaction;
+mod describe;
+mod groups;
+mod operations;
+mod partition_health;
+mod security_admin;
+mod topics;
+mod transactions;
+
+pub(crate) use backup::BackupCopy;
+pub(crate) use transactions::join_transaction;
+
 use crate::connection::Connection;
-use crate::forward::ShardAddress;
+use crate::queue::{acknowledge, describe_queues};
+use crate::routes::replicas;
+use backup::CHUNK_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
-use flumen_access::Resource;
-use flumen_engine::activity::Traffic;
-use flumen_engine::groups::DeleteGroups;
-use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
-use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::node::topic::CLEANUP_POLICY;
-use flumen_model::node::transactions::Isolation;
-use flumen_model::security::Operation;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
-use flumen_rpc::{
-    DeleteRecords, DescribePartitions, NewProducer, OffsetsByTime, PartitionDescription, single_result,
-};
+use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_rpc::NewProducer;
 use flumen_wire::node::{
     ActivityRequest, AnyRequest, ChangeSettingsRequest, CompactRequest, DescribeCompactionRequest, FrameKind,
     Request, encode_reply,
 };
 use flumen_wire::*;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
-
-/// The maximum number of partitions in one Describe request.
-const DESCRIBE_MAX: usize = 20_000;
-/// The upper bound on a fetch's wait time.
-const FETCH_WAIT_MS_MAX: u32 = 60_000;
 
 pub(crate) fn reply<R: Request>(correlation: u32, body: &R::Reply) -> Vec<Bytes> {
     let mut out = BytesMut::new();
@@ -47,12 +45,12 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn handle_any(self: &Rc<Self>, header: FrameHeader, body: Bytes) -> Result<()> {
         let correlation = header.correlation();
         let kind = match FrameKind::of_number(header.kind()) {
-            Some((kind, Role::Request)) if kind.since() <= self.version => kind,
+            Some((kind, Role::Request)) if kind.since() <= self.context.version => kind,
             // The response that the client expects is unknown, so close the connection with an error.
             _ => return Err(unknown_kind(header.kind())),
         };
         let request = AnyRequest::decode(header.kind(), &body);
-        let request = match request.and_then(|request| self.authorize(&request).map(|()| request)) {
+        let request = match request.and_then(|request| self.context.authorize(&request).map(|()| request)) {
             Ok(AnyRequest::Credit(credit)) => {
                 self.credit(credit.handle, credit.credit_bytes);
                 return Ok(());
@@ -71,7 +69,7 @@ impl<B: IoBackend> Connection<B> {
                 let charge = self.memory_charge(&request, body.len());
                 self.running_bytes.set(self.running_bytes.get() + charge);
                 let this = self.clone();
-                drop(self.shard.backend().spawn(async move {
+                drop(self.context.shard.backend().spawn(async move {
                     let response = this.handle_deferred(slot, correlation, request).await;
                     this.running_bytes.set(this.running_bytes.get() - charge);
                     this.transport.drained.notify_all();
@@ -104,7 +102,7 @@ impl<B: IoBackend> Connection<B> {
             | AnyRequest::InitProducer(_)
             | AnyRequest::CreateTopic(_)
             | AnyRequest::DeleteTopic(_) => body_bytes,
-            _ => body_bytes + self.reply_reservation(),
+            _ => body_bytes + self.context.reply_reservation(),
         }
     }
 
@@ -120,7 +118,7 @@ impl<B: IoBackend> Connection<B> {
             // The authorization is all that it does.
             AnyRequest::CheckRight(_) => Ok(reply::<node::CheckRightRequest>(correlation, &Empty)),
             AnyRequest::Metadata(request) => {
-                Ok(reply::<MetadataRequest>(correlation, &self.metadata(request)))
+                Ok(reply::<MetadataRequest>(correlation, &describe::metadata(&self.context, request)))
             }
             AnyRequest::Routes(request) => Ok(reply::<RoutesRequest>(correlation, &self.routes(request))),
             AnyRequest::Subscribe(request) => {
@@ -131,8 +129,11 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<UnsubscribeRequest>(correlation, &Empty))
             }
             AnyRequest::Status(_) => {
-                let json =
-                    crate::status::status_json(&self.shard, &self.router, self.access.node().as_deref());
+                let json = crate::status::status_json(
+                    &self.context.shard,
+                    &self.context.router,
+                    self.context.access.node().as_deref(),
+                );
                 Ok(reply::<StatusRequest>(correlation, &StatusReply { json }))
             }
             _ => return None,
@@ -152,7 +153,7 @@ impl<B: IoBackend> Connection<B> {
                 let fetch = async |waited_ms| {
                     let paused_ms = self.wait_for_fetch_quota().await;
                     request.wait_ms = request.wait_ms.saturating_sub(waited_ms).saturating_sub(paused_ms);
-                    self.fetch(correlation, &request, self.limit_to_fetch_quota(bytes_max)).await
+                    self.fetch(correlation, &request, self.context.limit_to_fetch_quota(bytes_max)).await
                 };
                 self.read_with_capacity(slot, bytes_max, fetch).await
             }
@@ -167,10 +168,10 @@ impl<B: IoBackend> Connection<B> {
             }
             // Boxed to keep the future small: thousands of reads may be waiting for capacity.
             other if (FrameKind::ListUsers..=FrameKind::SecurityStatus).contains(&other.kind()) => {
-                Box::pin(self.handle_security_admin(correlation, other)).await
+                Box::pin(security_admin::handle_security_admin(&self.context, correlation, other)).await
             }
             other if (FrameKind::InitTransactions..=FrameKind::ReleaseMarkers).contains(&other.kind()) => {
-                Box::pin(self.handle_transaction(correlation, other)).await
+                Box::pin(transactions::handle_transaction(&self.context, correlation, other)).await
             }
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }
@@ -183,72 +184,71 @@ impl<B: IoBackend> Connection<B> {
         correlation: u32,
         request: AnyRequest,
     ) -> Result<Vec<Bytes>> {
+        let context = &self.context;
         match request {
             AnyRequest::Settle(request) => {
-                self.acknowledge(request).await?;
+                acknowledge(context, request).await?;
                 Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
             }
             AnyRequest::DescribeQueues(request) => {
-                Ok(reply::<DescribeQueuesRequest>(correlation, &self.describe_queues(&request).await?))
+                Ok(reply::<DescribeQueuesRequest>(correlation, &describe_queues(context, &request).await?))
             }
-            AnyRequest::ListOffsets(request) => {
-                Ok(reply::<ListOffsetsRequest>(correlation, &self.list_offsets(&request).await?))
-            }
+            AnyRequest::ListOffsets(request) => Ok(reply::<ListOffsetsRequest>(
+                correlation,
+                &describe::list_offsets(context, &request).await?,
+            )),
             AnyRequest::Trim(request) => {
-                let trim = DeleteRecords(vec![(request.group, Some(request.before_offset))]);
-                let log_start = single_result(self.call_leader(request.group, trim).await?)?;
-                let partition = self.shard.partition_name(request.group);
-                self.access.audit("delete records", &format!("{partition} before offset {log_start}"));
+                let log_start = topics::delete_records(context, &request).await?;
                 Ok(reply::<TrimRequest>(correlation, &TrimReply { log_start }))
             }
             AnyRequest::CreateTopic(request) => {
-                Ok(reply::<CreateTopicRequest>(correlation, &self.create_topic(request).await?))
+                Ok(reply::<CreateTopicRequest>(correlation, &topics::create_topic(context, request).await?))
             }
             AnyRequest::AlterTopic(request) => {
-                Ok(reply::<AlterTopicRequest>(correlation, &self.alter_topic(request).await?))
+                Ok(reply::<AlterTopicRequest>(correlation, &topics::alter_topic(context, request).await?))
             }
             AnyRequest::DeleteTopic(request) => {
-                Ok(reply::<DeleteTopicRequest>(correlation, &self.delete_topic(request).await?))
+                Ok(reply::<DeleteTopicRequest>(correlation, &topics::delete_topic(context, request).await?))
             }
             AnyRequest::Describe(request) => {
-                Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
+                Ok(reply::<DescribeRequest>(correlation, &describe::describe(context, &request).await?))
             }
-            AnyRequest::DescribeHealth(request) => {
-                Ok(reply::<node::DescribeHealthRequest>(correlation, &self.describe_health(request).await?))
-            }
-            AnyRequest::Activity(request) => {
-                Ok(reply::<ActivityRequest>(correlation, &self.activity_page(request.from).await))
-            }
-            AnyRequest::ChangeSettings(request) => {
-                Ok(reply::<ChangeSettingsRequest>(correlation, &self.change_settings(&request).await?))
-            }
+            AnyRequest::DescribeHealth(request) => Ok(reply::<node::DescribeHealthRequest>(
+                correlation,
+                &partition_health::describe_health(context, request).await?,
+            )),
+            AnyRequest::Activity(request) => Ok(reply::<ActivityRequest>(
+                correlation,
+                &operations::activity_page(context, request.from).await,
+            )),
+            AnyRequest::ChangeSettings(request) => Ok(reply::<ChangeSettingsRequest>(
+                correlation,
+                &operations::change_settings(context, &request).await?,
+            )),
             AnyRequest::Compact(request) => {
-                Ok(reply::<CompactRequest>(correlation, &self.compact(&request).await?))
+                Ok(reply::<CompactRequest>(correlation, &compaction::compact(context, &request).await?))
             }
             AnyRequest::DescribeCompaction(request) => Ok(reply::<DescribeCompactionRequest>(
                 correlation,
-                &self.describe_compaction(&request).await?,
+                &compaction::describe_compaction(context, &request).await?,
             )),
             AnyRequest::FetchPositions(request) => {
-                Ok(reply::<FetchOffsetsRequest>(correlation, &self.fetch_offsets(request).await?))
+                Ok(reply::<FetchOffsetsRequest>(correlation, &groups::fetch_offsets(context, request).await?))
             }
-            AnyRequest::ListSubscriptions(_) => {
-                Ok(reply::<ListSubscriptionsRequest>(correlation, &self.list_subscriptions().await?))
-            }
+            AnyRequest::ListSubscriptions(_) => Ok(reply::<ListSubscriptionsRequest>(
+                correlation,
+                &groups::list_subscriptions(context).await?,
+            )),
             AnyRequest::CommitPositions(CommitOffsetsRequest { subscription, positions }) => {
                 // A commit without a member id is accepted only while the consumer group of that name is
                 // empty.
                 let request =
                     CommitAsMemberRequest { subscription, member: String::new(), epoch: -1, positions };
-                self.commit_offsets(request).await?;
+                groups::commit_offsets(context, request).await?;
                 Ok(reply::<CommitOffsetsRequest>(correlation, &Empty))
             }
             AnyRequest::DeleteSubscription(request) => {
-                // Equivalent to deleting the consumer group of that name, so it fails while the group has
-                // members.
-                let delete = DeleteGroups { groups: vec![request.subscription.clone()] };
-                self.router.call_coordinator(delete).await?.into_iter().collect::<Result<()>>()?;
-                self.access.audit("delete group", &request.subscription);
+                groups::delete_subscription(context, &request).await?;
                 Ok(reply::<DeleteSubscriptionRequest>(correlation, &Empty))
             }
 
@@ -263,221 +263,77 @@ impl<B: IoBackend> Connection<B> {
         correlation: u32,
         request: AnyRequest,
     ) -> Result<Vec<Bytes>> {
-        self.shard.require_controller()?;
+        self.context.shard.require_controller()?;
         match request {
             AnyRequest::InitProducer(_) => {
-                let producer_id = self.router.call_controller(NewProducer).await?;
+                let producer_id = self.context.router.call_controller(NewProducer).await?;
                 let body = InitProducerReply { producer_id, producer_epoch: 0 };
                 Ok(reply::<InitProducerRequest>(correlation, &body))
             }
             AnyRequest::Heartbeat(request) => {
-                Ok(reply::<HeartbeatRequest>(correlation, &self.heartbeat(request).await?))
+                Ok(reply::<HeartbeatRequest>(correlation, &groups::heartbeat(&self.context, request).await?))
             }
             AnyRequest::CommitAsMember(request) => {
-                self.commit_offsets(request).await?;
+                groups::commit_offsets(&self.context, request).await?;
                 Ok(reply::<CommitAsMemberRequest>(correlation, &Empty))
             }
-            AnyRequest::AssignedTopics(request) => {
-                Ok(reply::<node::AssignedTopicsRequest>(correlation, &self.assigned_topics(&request.group)))
-            }
+            AnyRequest::AssignedTopics(request) => Ok(reply::<node::AssignedTopicsRequest>(
+                correlation,
+                &groups::describe_assigned_topics(&self.context, &request.group),
+            )),
             AnyRequest::Readers(request) => {
                 Ok(reply::<ReadersRequest>(correlation, &self.readers(request).await?))
             }
             AnyRequest::Copy(request) => {
                 let piece = self
-                    .read_with_capacity(slot, CHUNK_BYTES_MAX, async |_| self.copy(request).await)
+                    .read_with_capacity(slot, CHUNK_BYTES_MAX, async |_| {
+                        backup::copy(&self.context, &self.backup_copy, request).await
+                    })
                     .await?;
-                self.access.authorize_super_user()?;
+                self.context.access.authorize_super_user()?;
                 Ok(reply::<CopyRequest>(correlation, &piece))
             }
             AnyRequest::CopyCompacted(request) => {
-                let copy = async |_| self.copy_compacted(&request).await;
+                let copy = async |_| backup::copy_compacted(&self.context, &self.backup_copy, &request).await;
                 let piece = self.read_with_capacity(slot, CHUNK_BYTES_MAX, copy).await?;
-                self.access.authorize_super_user()?;
+                self.context.access.authorize_super_user()?;
                 Ok(reply::<flumen_wire::node::CopyCompactedRequest>(correlation, &piece))
             }
             AnyRequest::CopySnapshots(request) => {
                 let copy = async |_| self.copy_snapshots(&request).await;
                 let piece = self.read_with_capacity(slot, CHUNK_BYTES_MAX, copy).await?;
-                self.access.authorize_super_user()?;
+                self.context.access.authorize_super_user()?;
                 Ok(reply::<flumen_wire::node::CopySnapshotsRequest>(correlation, &piece))
             }
             AnyRequest::HoldRecords(request) => Ok(reply::<flumen_wire::node::HoldRecordsRequest>(
                 correlation,
-                &self.hold_records(&request).await,
+                &backup::hold::hold_records(&self.context, &request).await,
             )),
             AnyRequest::Order(request) => {
-                let progress = self.router.call_controller(request.order.clone()).await?;
+                let progress = self.context.router.call_controller(request.order.clone()).await?;
                 if request.order != AdminOperation::Look {
-                    self.access.audit("start admin operation", &format!("{:?}", request.order));
+                    self.context.access.audit("start admin operation", &format!("{:?}", request.order));
                 }
                 Ok(reply::<AdminOperationRequest>(correlation, &AdminOperationReply { progress }))
             }
             AnyRequest::Replicas(request) => {
-                Ok(reply::<ReplicasRequest>(correlation, &self.replicas(&request.topic)))
+                Ok(reply::<ReplicasRequest>(correlation, &replicas(&self.context, &request.topic)))
             }
             AnyRequest::Recover(request) => {
                 let lost: Vec<_> = distinct(request.lost).collect();
-                let losses = flumen_controller::recover(&self.router, &lost, request.is_confirmed).await?;
+                let losses =
+                    flumen_controller::recover(&self.context.router, &lost, request.is_confirmed).await?;
                 if request.is_confirmed {
                     let nodes: Vec<_> = lost.iter().map(ToString::to_string).collect();
-                    self.access.audit("force recovery", &format!("lost nodes: {}", nodes.join(", ")));
+                    self.context.access.audit("force recovery", &format!("lost nodes: {}", nodes.join(", ")));
                 }
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
             AnyRequest::GrowTopic(request) => {
-                Ok(reply::<GrowTopicRequest>(correlation, &self.grow_topic(request).await?))
+                Ok(reply::<GrowTopicRequest>(correlation, &topics::grow_topic(&self.context, request).await?))
             }
             other => Err(unexpected(other.kind())),
         }
-    }
-
-    fn metadata(&self, request: &MetadataRequest) -> MetadataReply {
-        let view = self.shard.view();
-        let topics = match request.topics.is_empty() {
-            true => {
-                let visible = view.topics().filter(|topic| self.may_describe(topic.name.as_str(), false));
-                visible.map(|topic| self.topic_metadata(topic)).collect()
-            }
-            false => {
-                let visible = distinct(&request.topics).filter(|name| self.may_describe(name, true));
-                visible.filter_map(|name| view.topic(name)).map(|topic| self.topic_metadata(topic)).collect()
-            }
-        };
-        MetadataReply { metadata_version: view.version(), topics }
-    }
-
-    fn topic_metadata(&self, topic: &Topic) -> TopicMetadata {
-        // This node forwards requests for partitions that other nodes lead, so it reports every partition as
-        // its own.
-        let here = self.shard.node();
-        let shards = self.shard.view().node(here).map_or(1, |node| u64::from(node.shards));
-        let partition = |partition: &flumen_engine::metadata::Partition| PartitionMetadata {
-            group: partition.raft_group,
-            shard: partition
-                .on(here)
-                .map_or(ShardId((partition.raft_group.0 % shards) as u16), |replica| replica.shard),
-            leader_epoch: self
-                .shard
-                .partition(partition.raft_group)
-                .map_or(partition.leader_epoch_base, |own| own.leader_epoch().0),
-        };
-        let settings = self.shard.settings_of(topic);
-        // Workers and consumers must be able to tell queues and compacted topics from others.
-        let shows_all = self.access.allows(Operation::DescribeConfigs, Resource::Topic(topic.name.as_str()));
-        let settings =
-            settings.pairs().filter(|(key, _)| shows_all || ["queue", CLEANUP_POLICY].contains(key));
-        TopicMetadata {
-            name: topic.name.as_str().to_string(),
-            id: topic.id,
-            internal: false,
-            settings: settings.map(|(key, value)| (key.to_string(), value)).collect(),
-            partitions: topic.partitions.iter().map(partition).collect(),
-        }
-    }
-
-    async fn describe(&self, request: &DescribeRequest) -> Result<DescribeReply> {
-        if request.groups.len() > DESCRIBE_MAX {
-            let message =
-                format!("a Describe request may name at most {DESCRIBE_MAX} partitions; split the request");
-            return Err(Error::new(Code::InvalidRequest, message));
-        }
-        // One request per leader, for all of its partitions.
-        let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
-        let mut described = BTreeMap::new();
-        for &raft_group in distinct(&request.groups) {
-            let leader =
-                || self.remote_leader(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id())));
-            match self.access.authorize_partition(Operation::Describe, raft_group).and_then(|()| leader()) {
-                Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
-                Err(error) => drop(described.insert(raft_group, Err(error))),
-            }
-        }
-        for ((node, shard), raft_groups) in by_leader {
-            match self.router.call_node(node, shard, DescribePartitions(raft_groups.clone())).await {
-                Ok(responses) => described.extend(raft_groups.into_iter().zip(responses)),
-                Err(error) => described
-                    .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
-            }
-        }
-        let one = |&raft_group: &RaftGroupId| match described.get(&raft_group) {
-            Some(Ok(found)) => description(raft_group, found),
-            Some(Err(error)) if error.code != Code::NotLeader || self.follows_leaders() => {
-                undescribed(raft_group, error.code)
-            }
-            _ => undescribed(raft_group, Code::NotReady),
-        };
-        Ok(DescribeReply { groups: request.groups.iter().map(one).collect() })
-    }
-
-    async fn list_offsets(&self, request: &ListOffsetsRequest) -> Result<ListOffsetsReply> {
-        let time = match request.of {
-            OffsetOf::Latest => -1,
-            OffsetOf::Earliest => -2,
-            OffsetOf::MaxTimestamp => -3,
-            OffsetOf::Time(time) => time.0,
-        };
-        let lookup = OffsetsByTime(vec![(request.group, None, time)], Isolation::Filtered);
-        let (offset, timestamp) = single_result(self.call_leader(request.group, lookup).await?)?;
-        Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
-    }
-
-    /// Waits for `bytes_min` or the timeout, then returns the available records.
-    async fn fetch(
-        self: &Rc<Self>,
-        correlation: u32,
-        request: &FetchRequest,
-        bytes_max: usize,
-    ) -> Result<Vec<Bytes>> {
-        let wait = Duration::from_millis(u64::from(request.wait_ms.min(FETCH_WAIT_MS_MAX)));
-        self.authorize_read(request.group)?;
-        if let Some(leader) = self.remote_leader_or_redirect(request.group) {
-            let bytes = (bytes_max, (request.bytes_min as usize).min(bytes_max));
-            let fetched = self.fetch_from(leader?, (request.group, request.offset), bytes, wait).await?;
-            let batches = fit_to_frame(fetched.records)?;
-            let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
-            return self.fetch_reply(correlation, request.group, head, batches);
-        }
-        let partition = self.shard.partition(request.group)?;
-        let backend = self.shard.backend();
-        let until = backend.now().plus(wait);
-        let waker = Rc::new(AppendWaker(Notify::new()));
-        let watch = partition.watch(waker.clone(), 0);
-        let result = loop {
-            let moved = waker.0.notified();
-            let read = async || self.shard.read(&partition, request.offset, bytes_max).await;
-            let read = self.shard.read_stable(&partition, request.offset, Isolation::Filtered, read).await;
-            let batches =
-                match self.authorize_read(request.group).and(read).and_then(|read| fit_to_frame(read.runs)) {
-                    Ok(batches) => batches,
-                    Err(error) => break Err(error),
-                };
-            let bytes: usize = batches.iter().map(Bytes::len).sum();
-            let left = until.since(backend.now());
-            let enough = bytes >= (request.bytes_min as usize).min(bytes_max);
-            let wakeup = select2(moved, self.ended.notified());
-            if enough || left.is_zero() || self.is_closed() || timeout(backend, left, wakeup).await.is_err() {
-                break Ok(batches);
-            }
-        };
-        partition.unwatch(watch);
-        let head = FetchReplyHead::new(partition.high_watermark(), partition.log_start());
-        self.fetch_reply(correlation, request.group, head, result?)
-    }
-
-    fn fetch_reply(
-        &self,
-        correlation: u32,
-        raft_group: RaftGroupId,
-        head: FetchReplyHead,
-        batches: Vec<Bytes>,
-    ) -> Result<Vec<Bytes>> {
-        self.authorize_read(raft_group)?;
-        self.charge_fetch(&batches);
-        self.traffic.sent(&self.shard, raft_group, Traffic::fetched(&batches));
-        let mut out = BytesMut::new();
-        encode_fetch_reply_header(correlation, head, batches.iter().map(Bytes::len).sum(), &mut out);
-        Ok(std::iter::once(out.freeze()).chain(batches).collect())
     }
 }
 
@@ -503,52 +359,5 @@ fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
         AnyRequest::Take(request) => request.groups.first().copied(),
         AnyRequest::Settle(request) => Some(request.group),
         _ => None,
-    }
-}
-
-/// Keeps the leading runs of batches that fit one frame.
-fn fit_to_frame(mut runs: Vec<Bytes>) -> Result<Vec<Bytes>> {
-    runs.truncate(frame::carried(&runs)?);
-    Ok(runs)
-}
-
-struct AppendWaker(Notify);
-
-impl flumen_engine::Watcher for AppendWaker {
-    fn on_progress(&self, _: u64) {
-        self.0.notify_all();
-    }
-}
-
-fn description(raft_group: RaftGroupId, found: &PartitionDescription) -> GroupDescription {
-    GroupDescription {
-        group: raft_group,
-        error: None,
-        log_start: found.log_start,
-        high_watermark: found.high_watermark,
-        log_end: found.log_end,
-        bytes: found.bytes,
-        leader_epoch: found.leader_epoch,
-        state: match (found.corrupt_from, found.is_full) {
-            (Some(_), _) => PartitionState::Damaged,
-            (None, true) => PartitionState::Full,
-            (None, false) => PartitionState::Healthy,
-        },
-        damaged_from: found.corrupt_from,
-    }
-}
-
-fn undescribed(raft_group: RaftGroupId, code: Code) -> GroupDescription {
-    let zero = Offset(0);
-    GroupDescription {
-        group: raft_group,
-        error: Some(code),
-        log_start: zero,
-        high_watermark: zero,
-        log_end: zero,
-        bytes: 0,
-        leader_epoch: 0,
-        state: PartitionState::Healthy,
-        damaged_from: None,
     }
 }

@@ -5,29 +5,23 @@
 
 mod acceptor;
 mod authorization;
-mod backup;
-mod compaction;
 mod connection;
+mod context;
 mod fan_out;
+mod fetch;
 mod forward;
 mod framing;
-mod groups;
 mod handlers;
 mod health;
 mod login;
-mod operations;
-mod partition_health;
 mod produce;
 mod protocol;
 mod push;
 mod queue;
 mod routes;
-mod security_admin;
 mod server;
 mod status;
 mod throttle;
-mod topics;
-mod transactions;
 
 pub use acceptor::{Acceptor, Handoff, Handshake};
 pub use server::{Server, ServerStatus};

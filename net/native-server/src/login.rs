@@ -12,7 +12,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn authenticate(&self, correlation: u32, body: Bytes) -> Result<()> {
         self.wait_for_response_capacity().await;
         // Earlier appends must not wait for the login.
-        self.shard.flush();
+        self.context.shard.flush();
         let slot = self.reserve_response(FrameKind::Authenticate, correlation, None);
         match self.login_step(&body).await {
             Ok(reply) => {
@@ -23,23 +23,23 @@ impl<B: IoBackend> Connection<B> {
             }
             Err(error) => {
                 self.respond_error(slot, &error);
-                if self.access.is_enabled() { Err(error) } else { Ok(()) }
+                if self.context.access.is_enabled() { Err(error) } else { Ok(()) }
             }
         }
     }
 
     /// Unlike other requests, a login does not wait for the journal: an admin must get in when the disk is full.
     async fn wait_for_response_capacity(&self) {
-        while !self.transport.has_capacity(self.shard.limits()) && !self.is_closed() {
-            self.shard.flush();
+        while !self.transport.has_capacity(self.context.shard.limits()) && !self.is_closed() {
+            self.context.shard.flush();
             self.transport.drained.notified().await;
         }
     }
 
     async fn login_step(&self, body: &Bytes) -> Result<AuthenticateReply> {
         let request = AuthenticateRequest::get(body)?;
-        match self.access.login_in_progress() {
-            None => self.access.start_login(&request.mechanism)?,
+        match self.context.access.login_in_progress() {
+            None => self.context.access.start_login(&request.mechanism)?,
             Some(mechanism) if mechanism.name() == request.mechanism => {}
             Some(_) => {
                 let message =
@@ -47,7 +47,7 @@ impl<B: IoBackend> Connection<B> {
                 return Err(Error::new(Code::AuthenticationFailed, message));
             }
         }
-        let step = self.access.login_step(&self.router, &request.token).await?;
+        let step = self.context.access.login_step(&self.context.router, &request.token).await?;
         let (is_complete, session_lifetime_ms) = (step.is_complete, step.session_lifetime_ms());
         Ok(AuthenticateReply { token: step.response.into(), is_complete, session_lifetime_ms })
     }

@@ -3,6 +3,7 @@
 
 use crate::authorization::is_denial;
 use crate::connection::Connection;
+use crate::handlers::join_transaction;
 use bytes::BytesMut;
 use flumen_engine::Acks;
 use flumen_engine::activity::Traffic;
@@ -21,20 +22,21 @@ impl<B: IoBackend> Connection<B> {
     /// An error closes the connection.
     pub(crate) async fn handle_produce(self: &Rc<Self>, correlation: u32, body: &mut BytesMut) -> Result<()> {
         let head = AnyProduceHead::parse(body);
-        let version = self.access.version();
-        let mut validated = head.as_ref().map_or(Ok(()), |head| self.authorize_produce(head.raft_group));
+        let version = self.context.access.version();
+        let mut validated =
+            head.as_ref().map_or(Ok(()), |head| self.context.authorize_produce(head.raft_group));
         if let (Ok(head), Ok(())) = (&head, &validated) {
             let (raft_group, batch) = (head.raft_group, &body[head.bytes()..]);
-            self.traffic.received(&self.shard, raft_group, batch);
-            let throttle_time = self.access.charge(QuotaKind::Produce, batch.len());
+            self.context.traffic.received(&self.context.shard, raft_group, batch);
+            let throttle_time = self.context.access.charge(QuotaKind::Produce, batch.len());
             if !throttle_time.is_zero() {
                 Box::pin(self.throttle(throttle_time, head.acks)).await;
                 if self.is_closed() {
                     return Ok(());
                 }
             }
-            self.shard.jobs().retention.warn_of_future_timestamp(raft_group, batch, || {
-                (self.access.client_id(), self.transport.peer_addr())
+            self.context.shard.jobs().retention.warn_of_future_timestamp(raft_group, batch, || {
+                (self.context.access.client_id(), self.context.peer)
             });
             if needs_validation(batch) {
                 // Boxed to keep its state out of every idle connection's task.
@@ -44,25 +46,25 @@ impl<B: IoBackend> Connection<B> {
         // Wait after the validation, which may yield: the capacity must still be there when the batch is proposed.
         self.wait_for_capacity(FRAME_HEADER_BYTES + body.len()).await;
         if let Ok(AnyProduceHead { raft_group, .. }) = head
-            && self.access.version() != version
+            && self.context.access.version() != version
         {
-            validated = validated.and_then(|()| self.authorize_produce(raft_group));
+            validated = validated.and_then(|()| self.context.authorize_produce(raft_group));
         }
         if let (Ok(AnyProduceHead { raft_group, .. }), Err(_)) = (&head, &validated) {
-            self.traffic.sent(&self.shard, *raft_group, Traffic::ERROR);
+            self.context.traffic.sent(&self.context.shard, *raft_group, Traffic::ERROR);
         }
         match (head, validated) {
             // With acks=0 there is no response, so only closing the connection reports a denial, as in Kafka.
             (Ok(AnyProduceHead { acks: flumen_wire::Acks::None, .. }), Err(error)) if is_denial(&error) => {
-                self.shard.flush();
+                self.context.shard.flush();
                 return Err(error);
             }
             // Other failures are not reported.
             (Ok(AnyProduceHead { acks: flumen_wire::Acks::None, .. }), Err(_)) => {}
             (Ok(head @ AnyProduceHead { raft_group, acks: flumen_wire::Acks::None, .. }), Ok(())) => {
                 let batch = body.split_off(head.bytes());
-                match self.remote_leader(raft_group) {
-                    None => drop(self.shard.produce(raft_group, batch, Acks::None, None)),
+                match self.context.remote_leader(raft_group) {
+                    None => drop(self.context.shard.produce(raft_group, batch, Acks::None, None)),
                     Some(Ok(leader)) => self.forward_produce(leader, raft_group, batch, (Acks::None, None)),
                     Some(Err(_)) => {}
                 }
@@ -79,11 +81,11 @@ impl<B: IoBackend> Connection<B> {
     /// Pauses the reader. A keepalive to an acks=0 producer that has finished would reset its connection, and discard
     /// the batches that are still unread.
     async fn throttle(&self, throttle_time: Duration, acks: flumen_wire::Acks) {
-        let backend = self.shard.backend();
+        let backend = self.context.shard.backend();
         let until = backend.now().plus(throttle_time);
         // The pause counts neither as idle time nor as append latency.
         self.transport.mark_active(until);
-        self.access.note_pause(until);
+        self.context.access.note_pause(until);
         self.pause(QuotaKind::Produce, until, acks != flumen_wire::Acks::None).await;
         self.transport.mark_active(backend.now());
     }
@@ -91,17 +93,17 @@ impl<B: IoBackend> Connection<B> {
     /// Validates a batch. If that has to wait, the earlier appends are flushed to the journal in the meantime.
     async fn validate(&self, raft_group: RaftGroupId, batch: &[u8]) -> Result<()> {
         let flush = async {
-            self.shard.flush();
+            self.context.shard.flush();
             std::future::pending().await
         };
         let validation = async {
-            let keyless = self.router.validate_batch(&self.shard, raft_group, batch).await?;
-            self.join_transaction(raft_group, batch).await.map(|()| keyless)
+            let keyless = self.context.router.validate_batch(&self.context.shard, raft_group, batch).await?;
+            join_transaction(&self.context, raft_group, batch).await.map(|()| keyless)
         };
         let (Either::Left(result) | Either::Right(result)) = select2(validation, flush).await;
         result?
             .check()
-            .map_err(|error| self.shard.partition_name(raft_group).error(error.code, &error.message))
+            .map_err(|error| self.context.shard.partition_name(raft_group).error(error.code, &error.message))
     }
 
     fn produce(self: &Rc<Self>, correlation: u32, head: AnyProduceHead, body: &mut BytesMut) {
@@ -111,10 +113,15 @@ impl<B: IoBackend> Connection<B> {
         };
         let (raft_group, batch) = (head.raft_group, body.split_off(head.bytes()));
         let slot = self.reserve_response(FrameKind::Produce, correlation, Some(raft_group));
-        let submitted = match self.remote_leader_or_redirect(raft_group) {
+        let submitted = match self.context.remote_leader_or_redirect(raft_group) {
             None => {
-                let ack = self.shard.timed_ack(self.clone(), slot, raft_group, self.transport.last_active());
-                self.shard.produce(raft_group, batch, acks, Some(ack))
+                let ack = self.context.shard.timed_ack(
+                    self.clone(),
+                    slot,
+                    raft_group,
+                    self.transport.last_active(),
+                );
+                self.context.shard.produce(raft_group, batch, acks, Some(ack))
             }
             Some(leader) => {
                 leader.map(|leader| self.forward_produce(leader, raft_group, batch, (acks, Some(slot))))

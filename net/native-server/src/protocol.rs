@@ -34,11 +34,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
     type ReadState = ReadState;
 
     fn backend(&self) -> &B {
-        self.shard.backend()
+        self.context.shard.backend()
     }
 
     fn settings(&self) -> Rc<NodeSettings> {
-        self.shard.live()
+        self.context.shard.live()
     }
 
     fn transport(&self) -> &Transport<Self> {
@@ -50,8 +50,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn start_reading(&self) -> ReadState {
-        self.shard.detect_pause();
-        self.access.await_login();
+        self.context.shard.detect_pause();
+        self.context.access.await_login();
         ReadState { last_frame_bytes: 0, slice_started: self.backend().now() }
     }
 
@@ -59,8 +59,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn next_frame(&self, _: &ReadState, received: &[u8]) -> Result<Frame<FrameHeader>> {
         let frame = NativeFraming::next_frame(received)?;
         match frame {
-            Frame::Partial { missing } => self.access.check_frame(received.len() + missing, false)?,
-            Frame::Complete { bytes, .. } => self.access.check_frame(bytes, true)?,
+            Frame::Partial { missing } => self.context.access.check_frame(received.len() + missing, false)?,
+            Frame::Complete { bytes, .. } => self.context.access.check_frame(bytes, true)?,
         }
         Ok(frame)
     }
@@ -77,14 +77,14 @@ impl<B: IoBackend> Protocol for Connection<B> {
             // Boxed to keep its state out of every connection's task.
             return Box::pin(self.authenticate(header.correlation(), frame.freeze())).await;
         }
-        self.access.admit()?;
+        self.context.access.admit()?;
         if header.kind() == FrameKind::Produce.number() {
             return self.handle_produce(header.correlation(), &mut frame).await;
         }
         self.wait_for_capacity(state.last_frame_bytes).await;
         self.handle_any(header, frame.freeze())?;
         if self.backend().now().since(state.slice_started) > TIME_SLICE {
-            self.shard.flush();
+            self.context.shard.flush();
             self.backend().yield_now().await;
             state.slice_started = self.backend().recent();
         }
@@ -92,7 +92,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn on_requests_dispatched(&self) {
-        self.shard.flush();
+        self.context.shard.flush();
     }
 
     async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
@@ -100,13 +100,13 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn on_received(&self, state: &mut ReadState, _: &BytesMut, bytes: usize) {
-        self.shard.metrics().native.received(bytes);
-        self.shard.detect_pause();
+        self.context.shard.metrics().native.received(bytes);
+        self.context.shard.detect_pause();
         state.slice_started = self.backend().recent();
     }
 
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
-        let peer = self.transport.peer_addr();
+        let peer = self.context.peer;
         tracing::debug!(target: "flumen_net::reader", %peer, %error, "closed connection after a protocol error");
         self.end_subscriptions();
         self.send_closing_error(error);
@@ -120,7 +120,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn on_write_finished(&self, written: Option<usize>) {
         if let Some(bytes) = written {
-            self.shard.metrics().native.sent(bytes);
+            self.context.shard.metrics().native.sent(bytes);
         }
     }
 
@@ -135,7 +135,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn sweep(&self, now: Mono, _: bool) -> bool {
         if !self.is_closed()
-            && let Err(error) = self.access.check_session().and_then(|()| self.access.check_expiry())
+            && let Err(error) =
+                self.context.access.check_session().and_then(|()| self.context.access.check_expiry())
         {
             self.send_closing_error(&error);
             flumen_connection::close(self);
@@ -146,17 +147,17 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn on_timeout(&self) {
-        let peer = self.transport.peer_addr();
+        let peer = self.context.peer;
         tracing::info!(target: "flumen_net::server", %peer, "closed idle or stalled connection");
-        self.shard.metrics().native.closed(SOFTWARE, Code::Timeout);
+        self.context.shard.metrics().native.closed(SOFTWARE, Code::Timeout);
     }
 }
 
 impl<B: IoBackend> Connection<B> {
     /// Reports why the node closes the connection. The error belongs to no request, so it is sent as a failed Hello.
     fn send_closing_error(&self, error: &Error) {
-        self.access.audit_closing(error);
-        self.shard.metrics().native.closed(SOFTWARE, error.code);
+        self.context.access.audit_closing(error);
+        self.context.shard.metrics().native.closed(SOFTWARE, error.code);
         self.send(|out| out.pack(|pack| encode_refusal(FrameKind::Hello, u32::MAX, error, None, pack)));
     }
 }

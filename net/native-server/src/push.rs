@@ -6,6 +6,7 @@
 use crate::authorization::is_denial;
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
+use crate::routes::leader_hint;
 use bytes::Bytes;
 use flumen_engine::activity::Traffic;
 use flumen_engine::{Partition, TailRead, Watch};
@@ -105,13 +106,13 @@ struct PushRound<B: IoBackend> {
 impl<B: IoBackend> Connection<B> {
     /// Starts a subscription.
     pub(crate) fn subscribe(self: &Rc<Self>, request: &SubscribeRequest) -> Result<SubscribeReply> {
-        let limits = self.shard.limits();
-        let remote_leader = self.remote_leader_or_redirect(request.group);
+        let limits = self.context.shard.limits();
+        let remote_leader = self.context.remote_leader_or_redirect(request.group);
         let is_remote = remote_leader.is_some();
-        if self.follows_leaders() {
+        if self.context.follows_leaders() {
             remote_leader.transpose()?;
         }
-        let local = match self.shard.partition(request.group) {
+        let local = match self.context.shard.partition(request.group) {
             Ok(partition) => Some(partition),
             Err(_) if is_remote => None,
             Err(error) => return Err(error),
@@ -145,7 +146,7 @@ impl<B: IoBackend> Connection<B> {
         });
         subscriptions.count += 1;
         if subscriptions.count == 1 {
-            drop(self.shard.backend().spawn(self.clone().run_pusher()));
+            drop(self.context.shard.backend().spawn(self.clone().run_pusher()));
         }
         let one = Subscription {
             serial: subscriptions.count,
@@ -165,7 +166,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Adds credit. An unknown handle is ignored: that subscription has ended.
     pub(crate) fn credit(&self, handle: u32, bytes: u32) {
-        let credit_max = i64::from(self.shard.limits().credit_bytes_max);
+        let credit_max = i64::from(self.context.shard.limits().credit_bytes_max);
         let mut subscriptions = self.subscriptions.borrow_mut();
         if let Some(one) = subscriptions.by_handle.get_mut(&handle) {
             one.credit = (one.credit + i64::from(bytes)).min(credit_max);
@@ -191,7 +192,7 @@ impl<B: IoBackend> Connection<B> {
     /// Ends the subscriptions that the client may no longer read, even if they are idle or have no credit.
     pub(crate) fn end_revoked_subscriptions(&self) {
         let refusal = |(handle, one): (&u32, &Subscription<B>)| {
-            Some((*handle, self.authorize_read(one.raft_group).err().filter(is_denial)?))
+            Some((*handle, self.context.authorize_read(one.raft_group).err().filter(is_denial)?))
         };
         let revoked: Vec<_> = self.subscriptions.borrow().by_handle.iter().filter_map(refusal).collect();
         for (handle, error) in revoked {
@@ -204,7 +205,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn run_pusher(self: Rc<Self>) {
         let mut slices = Vec::new();
         // A client does not escape its quota by reconnecting.
-        self.pause_pushes(self.access.throttle_time(QuotaKind::Fetch));
+        self.pause_pushes(self.context.access.throttle_time(QuotaKind::Fetch));
         while !self.is_closed() {
             self.wait_for_push_quota().await;
             if self.is_congested() {
@@ -222,7 +223,7 @@ impl<B: IoBackend> Connection<B> {
     fn pause_pushes(&self, throttle_time: Duration) {
         if !throttle_time.is_zero() {
             self.subscriptions.borrow_mut().paused_until =
-                Some(self.shard.backend().now().plus(throttle_time));
+                Some(self.context.shard.backend().now().plus(throttle_time));
         }
     }
 
@@ -239,7 +240,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     fn push_bytes_max(&self) -> usize {
-        self.shard.limits().reply_bytes_per_connection_max
+        self.context.shard.limits().reply_bytes_per_connection_max
     }
 
     fn next_round(&self) -> Option<PushRound<B>> {
@@ -256,6 +257,7 @@ impl<B: IoBackend> Connection<B> {
                     local: one.local.as_ref().map(|(partition, _)| partition.clone()),
                     from: one.next,
                     bytes_max: self
+                        .context
                         .limit_to_fetch_quota(usize::try_from(one.credit).unwrap_or(0).min(DISK_BYTES_MAX)),
                 });
             }
@@ -267,7 +269,7 @@ impl<B: IoBackend> Connection<B> {
         if !self.may_push(&round) {
             return;
         }
-        match self.remote_leader_or_redirect(round.raft_group) {
+        match self.context.remote_leader_or_redirect(round.raft_group) {
             None => {}
             Some(Err(error)) if error.code == Code::NotLeader => return self.end(&round, &error),
             Some(leader) => return self.push_from_leader(round, leader),
@@ -276,15 +278,17 @@ impl<B: IoBackend> Connection<B> {
             // The topic was deleted, or the partition was reassigned to this shard. The client finds out
             // which when it resubscribes.
             let moved = || {
-                self.shard
+                self.context
+                    .shard
                     .partition_name(round.raft_group)
                     .error(Code::NotReady, "the partition was reassigned; subscribe again")
             };
-            return self.end(&round, &self.shard.partition(round.raft_group).err().unwrap_or_else(moved));
+            return self
+                .end(&round, &self.context.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
         if partition.has_transactions() {
             // The shard's own fetch leaves out open and aborted transactions.
-            return self.push_from_leader(round, Ok((self.shard.node(), self.shard.id())));
+            return self.push_from_leader(round, Ok((self.context.shard.node(), self.context.shard.id())));
         }
         match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices) {
             Ok(TailRead::Hit) => {
@@ -294,7 +298,7 @@ impl<B: IoBackend> Connection<B> {
             Ok(TailRead::AtEnd) => self.skip(&round, partition.high_watermark()),
             Ok(TailRead::OnDisk) => self.push_from_disk(round, partition),
             // This replica has just lost or won leadership.
-            Err(error) if is_retriable(&error) && !self.router.is_alone() => {
+            Err(error) if is_retriable(&error) && !self.context.router.is_alone() => {
                 self.push_from_leader(round, Err(error));
             }
             Err(error) => self.end(&round, &error),
@@ -308,7 +312,7 @@ impl<B: IoBackend> Connection<B> {
             one.reading = true;
         }
         let this = self.clone();
-        drop(self.shard.backend().spawn(async move {
+        drop(self.context.shard.backend().spawn(async move {
             let fetched = match leader {
                 Ok(leader) => {
                     // Divide the limit among the subscriptions, since all their fetches may complete at once.
@@ -339,8 +343,8 @@ impl<B: IoBackend> Connection<B> {
             match failed {
                 Some(error) if !is_retriable(&error) => return this.end(&round, &error),
                 Some(_) => {
-                    let wakeup = select2(this.router.leaders().changed(), this.ended.notified());
-                    let _ = timeout(this.shard.backend(), LEADER_RETRY_DELAY, wakeup).await;
+                    let wakeup = select2(this.context.router.leaders().changed(), this.ended.notified());
+                    let _ = timeout(this.context.shard.backend(), LEADER_RETRY_DELAY, wakeup).await;
                 }
                 None => {}
             }
@@ -361,7 +365,7 @@ impl<B: IoBackend> Connection<B> {
         let ahead = READ_BUFFER_BYTES;
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
-        drop(self.shard.backend().spawn(async move {
+        drop(self.context.shard.backend().spawn(async move {
             let (end, mut has_records) = (partition.high_watermark(), false);
             let mut sink = async |runs: &mut Vec<Bytes>| {
                 has_records |= !runs.is_empty();
@@ -373,7 +377,8 @@ impl<B: IoBackend> Connection<B> {
                 // The first transaction may have begun since the round started.
                 !this.is_closed() && !partition.has_transactions() && this.push(&round, ends, runs)
             };
-            let read = this.shard.read_stored(&partition, round.from, round.bytes_max, &mut sink).await;
+            let read =
+                this.context.shard.read_stored(&partition, round.from, round.bytes_max, &mut sink).await;
             this.pushing_bytes.set(this.pushing_bytes.get() - ahead);
             this.transport.drained.notify_all();
             if let Some(one) = this.subscriptions.borrow_mut().get_mut(&round) {
@@ -423,8 +428,8 @@ impl<B: IoBackend> Connection<B> {
             one.next = next;
             one.credit -= bytes as i64;
         }
-        self.pause_pushes(self.charge_fetch(slices));
-        self.traffic.sent(&self.shard, round.raft_group, Traffic::fetched(slices));
+        self.pause_pushes(self.context.charge_fetch(slices));
+        self.context.traffic.sent(&self.context.shard, round.raft_group, Traffic::fetched(slices));
         self.notify_if_compacted(round, log_start);
         let head = PushHead::new(round.raft_group, high_watermark, log_start);
         self.send(|out| {
@@ -440,12 +445,13 @@ impl<B: IoBackend> Connection<B> {
         let is_compacted = || match &round.local {
             Some(partition) => partition.is_compacted(),
             None => self
+                .context
                 .shard
                 .view()
                 .partition(round.raft_group)
                 .is_some_and(|(topic, _)| topic.settings.is_compacted()),
         };
-        if self.features & FEATURE_COMPACTED == 0 || !is_compacted() {
+        if self.context.features & FEATURE_COMPACTED == 0 || !is_compacted() {
             return;
         }
         match self.subscriptions.borrow_mut().get_mut(round) {
@@ -458,13 +464,13 @@ impl<B: IoBackend> Connection<B> {
     /// Whether the client may still read a subscription. If not, ends it.
     #[inline]
     fn may_push(self: &Rc<Self>, round: &PushRound<B>) -> bool {
-        self.authorize_read(round.raft_group).inspect_err(|error| self.end(round, error)).is_ok()
+        self.context.authorize_read(round.raft_group).inspect_err(|error| self.end(round, error)).is_ok()
     }
 
     /// Notifies the client that no records remain between its position and `offset`. Older clients see the
     /// gap in the next push.
     fn skip(self: &Rc<Self>, round: &PushRound<B>, offset: Offset) {
-        if self.features & FEATURE_SKIP == 0 || offset <= round.from {
+        if self.context.features & FEATURE_SKIP == 0 || offset <= round.from {
             return;
         }
         match self.subscriptions.borrow_mut().get_mut(round) {
@@ -484,7 +490,7 @@ impl<B: IoBackend> Connection<B> {
     fn end(self: &Rc<Self>, round: &PushRound<B>, error: &Error) {
         if self.subscriptions.borrow_mut().get_mut(round).is_some() {
             self.unsubscribe(round.handle);
-            let leader = self.leader_hint(error, Some(round.raft_group));
+            let leader = leader_hint(&self.context, error, Some(round.raft_group));
             self.send(|out| out.pack(|pack| encode_push_end_led(round.handle, error, leader.as_ref(), pack)));
         }
     }

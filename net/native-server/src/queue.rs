@@ -3,6 +3,7 @@
 
 use crate::authorization::is_denial;
 use crate::connection::{Connection, disconnected};
+use crate::context::RequestContext;
 use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::activity::Traffic;
@@ -37,28 +38,31 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
         // Checked again after each wait. Without security, no list is kept for that.
-        let queues = if self.access.is_enabled() { request.groups.clone() } else { Vec::new() };
-        let authorize = || self.authorize_worker(&queues);
+        let queues = if self.context.access.is_enabled() { request.groups.clone() } else { Vec::new() };
+        let authorize = || self.context.authorize_worker(&queues);
         authorize()?;
         let mut raft_groups = request.groups;
         let first = *raft_groups.first().ok_or_else(|| {
             Error::new(Code::InvalidRequest, "an acquire request must name at least one partition")
         })?;
-        let here = (self.shard.node(), self.shard.id());
-        let leader = self.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
+        let here = (self.context.shard.node(), self.context.shard.id());
+        let leader = self.context.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
         let mut named = BTreeSet::new();
         raft_groups.retain(|raft_group| named.insert(*raft_group));
         let requested = raft_groups.len();
-        raft_groups.retain(|raft_group| self.remote_leader(*raft_group).unwrap_or(Ok(here)) == Ok(leader));
+        raft_groups
+            .retain(|raft_group| self.context.remote_leader(*raft_group).unwrap_or(Ok(here)) == Ok(leader));
         let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(ACQUIRE_WAIT_MS_MAX)));
         if raft_groups.len() < requested {
             wait = wait.min(SHARED_WAIT_MAX);
         }
-        let holder = Holder { member: Member(request.worker), connection: self.id };
-        let bytes_max = self.limit_to_fetch_quota((request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
+        let holder = Holder { member: Member(request.worker), connection: self.context.id };
+        let bytes_max =
+            self.context.limit_to_fetch_quota((request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
         let (bounds, mut cause) = ((request.records_max, bytes_max), None);
         let interruption = async { cause = Some(self.interruption(authorize).await) };
-        let result = self.router.acquire_at(leader, raft_groups, holder, bounds, wait, interruption).await;
+        let result =
+            self.context.router.acquire_at(leader, raft_groups, holder, bounds, wait, interruption).await;
         let AcquiredRecords { raft_group, acquired, records } =
             result.unwrap_or_else(|| Err(cause.unwrap_or_else(disconnected)))?;
         if !acquired.is_empty() {
@@ -69,7 +73,8 @@ impl<B: IoBackend> Connection<B> {
             return Err(disconnected());
         }
         // A worker that lost its right while it waited must not use up a delivery attempt.
-        let revoked = (!acquired.is_empty()).then(|| self.authorize_worker(&[raft_group]).err()).flatten();
+        let revoked =
+            (!acquired.is_empty()).then(|| self.context.authorize_worker(&[raft_group]).err()).flatten();
         let refusal = revoked.map(|error| (error, EngineVerdict::Return)).or_else(|| {
             // Several batches are returned only if they all fit a frame, so this is a single batch that no native
             // worker can receive. Release it, so that it does not block the head of the queue.
@@ -78,7 +83,7 @@ impl<B: IoBackend> Connection<B> {
         if let Some((error, verdict)) = refusal {
             let unseen = acquired.iter().map(|acquired| (acquired.first, acquired.end, verdict)).collect();
             let acknowledge = Acknowledge { raft_group, member: holder.member, acknowledgements: unseen };
-            let _ = self.call_leader(raft_group, acknowledge).await;
+            let _ = self.context.call_leader(raft_group, acknowledge).await;
             return Err(error);
         }
         let acquired: Vec<_> = acquired
@@ -89,81 +94,84 @@ impl<B: IoBackend> Connection<B> {
                 deliveries: acquired.deliveries,
             })
             .collect();
-        self.charge_fetch(&records);
+        self.context.charge_fetch(&records);
         let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
-        self.traffic.sent(&self.shard, raft_group, Traffic::acquired(&records, count));
+        self.context.traffic.sent(&self.context.shard, raft_group, Traffic::acquired(&records, count));
         let mut out = BytesMut::new();
         let bytes = records.iter().map(Bytes::len).sum();
         encode_acquire_reply_header(correlation, raft_group, &acquired, bytes, &mut out);
         Ok(std::iter::once(out.freeze()).chain(records).collect())
     }
 
-    /// Applies a worker's acknowledgements.
-    pub(crate) async fn acknowledge(&self, request: AcknowledgeRequest) -> Result<()> {
-        let acknowledgements = request.settlements.into_iter();
-        let acknowledgements = acknowledgements
-            .map(|acknowledgement| {
-                (acknowledgement.first, acknowledgement.end, engine_verdict(acknowledgement.verdict))
-            })
-            .collect();
-        let acknowledge =
-            Acknowledge { raft_group: request.group, member: Member(request.worker), acknowledgements };
-        self.call_leader(request.group, acknowledge).await
-    }
-
     /// Releases all records held by this connection's workers, after it has closed.
     pub(crate) fn release_workers(&self) {
-        self.acquired_from.take().into_iter().for_each(|raft_group| self.release(raft_group));
+        self.acquired_from.take().into_iter().for_each(|raft_group| release(&self.context, raft_group));
     }
 
     /// Releases the records of the queues that the client may no longer consume, and so cannot acknowledge.
     pub(crate) fn release_revoked_workers(&self) {
         let is_revoked = |raft_group: &RaftGroupId| {
-            self.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
+            self.context.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
         };
         let revoked: Vec<_> = self.acquired_from.borrow_mut().extract_if(.., is_revoked).collect();
-        revoked.into_iter().for_each(|raft_group| self.release(raft_group));
+        revoked.into_iter().for_each(|raft_group| release(&self.context, raft_group));
     }
+}
 
-    /// If this fails, the acquisition locks expire soon anyway.
-    fn release(&self, raft_group: RaftGroupId) {
-        let here = (self.shard.node(), self.shard.id());
-        if let Ok((node, shard)) = self.remote_leader(raft_group).unwrap_or(Ok(here)) {
-            let leave = LeaveQueue { raft_group, connection: self.id };
-            drop(self.shard.backend().spawn(self.router.call_node(node, shard, leave)));
+/// Applies a worker's acknowledgements.
+pub(crate) async fn acknowledge<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: AcknowledgeRequest,
+) -> Result<()> {
+    let acknowledgements = request.settlements.into_iter();
+    let acknowledgements = acknowledgements
+        .map(|acknowledgement| {
+            (acknowledgement.first, acknowledgement.end, engine_verdict(acknowledgement.verdict))
+        })
+        .collect();
+    let acknowledge =
+        Acknowledge { raft_group: request.group, member: Member(request.worker), acknowledgements };
+    context.call_leader(request.group, acknowledge).await
+}
+
+/// If this fails, the acquisition locks expire soon anyway.
+fn release<B: IoBackend>(context: &RequestContext<B>, raft_group: RaftGroupId) {
+    let here = (context.shard.node(), context.shard.id());
+    if let Ok((node, shard)) = context.remote_leader(raft_group).unwrap_or(Ok(here)) {
+        let leave = LeaveQueue { raft_group, connection: context.id };
+        drop(context.shard.backend().spawn(context.router.call_node(node, shard, leave)));
+    }
+}
+
+/// Returns the status of queue partitions.
+pub(crate) async fn describe_queues<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: &DescribeQueuesRequest,
+) -> Result<DescribeQueuesReply> {
+    check_count(request.groups.len())?;
+    let here = (context.shard.node(), context.shard.id());
+    let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
+    let mut found: BTreeMap<RaftGroupId, Result<QueueStatus>> = BTreeMap::new();
+    let view = context.shard.view();
+    for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
+        // On a single node the partition may be on another shard.
+        let local = || Ok(context.router.leader_of(&view, raft_group).unwrap_or(here));
+        let leader = || context.remote_leader(raft_group).unwrap_or_else(local);
+        match context.access.authorize_partition(Operation::Describe, raft_group).and_then(|()| leader()) {
+            Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
+            Err(error) => drop(found.insert(raft_group, Err(error))),
         }
     }
-
-    /// Returns the status of queue partitions.
-    pub(crate) async fn describe_queues(
-        &self,
-        request: &DescribeQueuesRequest,
-    ) -> Result<DescribeQueuesReply> {
-        check_count(request.groups.len())?;
-        let here = (self.shard.node(), self.shard.id());
-        let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
-        let mut found: BTreeMap<RaftGroupId, Result<QueueStatus>> = BTreeMap::new();
-        let view = self.shard.view();
-        for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
-            // On a single node the partition may be on another shard.
-            let local = || Ok(self.router.leader_of(&view, raft_group).unwrap_or(here));
-            let leader = || self.remote_leader(raft_group).unwrap_or_else(local);
-            match self.access.authorize_partition(Operation::Describe, raft_group).and_then(|()| leader()) {
-                Ok(leader) => by_leader.entry(leader).or_default().push(raft_group),
-                Err(error) => drop(found.insert(raft_group, Err(error))),
+    for ((node, shard), raft_groups) in by_leader {
+        match context.router.call_node(node, shard, CountQueues(raft_groups.clone())).await {
+            Ok(statuses) => found.extend(raft_groups.into_iter().zip(statuses)),
+            Err(error) => {
+                found.extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone()))))
             }
         }
-        for ((node, shard), raft_groups) in by_leader {
-            match self.router.call_node(node, shard, CountQueues(raft_groups.clone())).await {
-                Ok(statuses) => found.extend(raft_groups.into_iter().zip(statuses)),
-                Err(error) => {
-                    found.extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone()))))
-                }
-            }
-        }
-        let one = |raft_group: &RaftGroupId| description(*raft_group, found.get(raft_group));
-        Ok(DescribeQueuesReply { queues: request.groups.iter().map(one).collect() })
     }
+    let one = |raft_group: &RaftGroupId| description(*raft_group, found.get(raft_group));
+    Ok(DescribeQueuesReply { queues: request.groups.iter().map(one).collect() })
 }
 
 fn check_count(raft_groups: usize) -> Result<()> {

@@ -3,6 +3,7 @@
 //! everything to one node.
 
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use flumen_engine::metadata::{MetadataView, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::select2;
@@ -33,97 +34,106 @@ impl FollowedTopic {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Whether the client sends produce and fetch requests directly to partition leaders.
-    pub(crate) fn follows_leaders(&self) -> bool {
-        self.version >= VERSION_FOLLOWING
-    }
-
     /// Returns the partition leaders of topics, and subscribes the client to leader changes.
     pub(crate) fn routes(self: &Rc<Self>, request: &RoutesRequest) -> RoutesReply {
-        let view = self.shard.view();
+        let view = self.context.shard.view();
         let names: BTreeSet<&String> = request.topics.iter().collect();
         let topics: Vec<TopicRoutes> = match names.is_empty() {
             true => {
-                let visible = view.topics().filter(|topic| self.may_describe(topic.name.as_str(), false));
-                visible.map(|topic| self.topic_routes(topic)).collect()
+                let visible =
+                    view.topics().filter(|topic| self.context.may_describe(topic.name.as_str(), false));
+                visible.map(|topic| topic_routes(&self.context, topic)).collect()
             }
             false => {
-                let visible = names.into_iter().filter(|name| self.may_describe(name, true));
-                visible.filter_map(|name| view.topic(name)).map(|topic| self.topic_routes(topic)).collect()
+                let visible = names.into_iter().filter(|name| self.context.may_describe(name, true));
+                visible
+                    .filter_map(|name| view.topic(name))
+                    .map(|topic| topic_routes(&self.context, topic))
+                    .collect()
             }
         };
-        let before = self.followed.replace(Some(topics.iter().map(FollowedTopic::of).collect()));
-        if before.is_none() && !self.router.is_alone() {
-            drop(self.shard.backend().spawn(self.clone().push_leader_updates()));
+        let before = self.context.followed.replace(Some(topics.iter().map(FollowedTopic::of).collect()));
+        if before.is_none() && !self.context.router.is_alone() {
+            drop(self.context.shard.backend().spawn(self.clone().push_leader_updates()));
         }
-        RoutesReply { node: self.shard.node(), nodes: nodes(&view), topics }
-    }
-
-    pub(crate) fn replicas(&self, topic: &str) -> ReplicasReply {
-        let view = self.shard.view();
-        let partitions =
-            view.topic(topic).filter(|_| view.is_cluster()).into_iter().flat_map(|topic| &topic.partitions);
-        let partitions = partitions.map(|partition| PartitionReplicas {
-            leader: self.leader(partition.raft_group).node,
-            wanted: partition.places().to_vec(),
-            before: partition.reassignment.iter().flat_map(|moving| moving.original.clone()).collect(),
-        });
-        ReplicasReply { partitions: partitions.collect() }
-    }
-
-    fn topic_routes(&self, topic: &Topic) -> TopicRoutes {
-        let partitions = topic.partitions.iter().map(|partition| self.leader(partition.raft_group)).collect();
-        TopicRoutes { name: topic.name.as_str().to_string(), id: topic.id, partitions }
-    }
-
-    /// The partition's leader, as far as this node knows.
-    fn leader(&self, raft_group: RaftGroupId) -> Leader {
-        let known = self.router.leaders().of(raft_group);
-        let leader = match known.filter(|_| !self.router.is_alone()) {
-            Some(known) => known.leader,
-            None => self.shard.view().first_place(raft_group).flatten(),
-        };
-        let (node, shard) = leader.map_or((None, ShardId(0)), |(node, shard)| (Some(node), shard));
-        Leader { group: raft_group, node, shard, epoch: known.map_or(0, |known| known.epoch) }
-    }
-
-    /// The leader to include in a `NotLeader` error, if the client follows leaders and one is known.
-    pub(crate) fn leader_hint(&self, error: &Error, raft_group: Option<RaftGroupId>) -> Option<Leader> {
-        let raft_group = raft_group.filter(|_| self.follows_leaders() && error.kind() == Kind::NotLeader)?;
-        Some(self.leader(raft_group)).filter(|leader| leader.node.is_some())
+        RoutesReply { node: self.context.shard.node(), nodes: nodes(&view), topics }
     }
 
     /// Pushes leader changes until the connection closes.
     async fn push_leader_updates(self: Rc<Self>) {
         while !self.is_closed() {
-            let updates = self.new_leaders();
+            let updates = new_leaders(&self.context);
             if updates.is_empty() {
-                select2(self.router.leaders().changed(), self.ended.notified()).await;
+                select2(self.context.router.leaders().changed(), self.ended.notified()).await;
                 continue;
             }
             self.send(|out| out.pack(|pack| encode_leader_updates(&updates, pack)));
-            self.shard.backend().sleep(COALESCE_DELAY).await;
+            self.context.shard.backend().sleep(COALESCE_DELAY).await;
         }
     }
+}
 
-    /// Returns the leaders that the client does not know yet, and marks them as sent.
-    fn new_leaders(&self) -> Vec<Leader> {
-        let view = self.shard.view();
-        let mut updates = Vec::new();
-        for FollowedTopic { topic, epochs } in self.followed.borrow_mut().iter_mut().flatten() {
-            let topic =
-                view.topic_by_id(*topic).filter(|topic| self.may_describe(topic.name.as_str(), false));
-            let Some(topic) = topic else { continue };
-            for (partition, sent_epoch) in topic.partitions.iter().zip(epochs) {
-                let leader = self.leader(partition.raft_group);
-                if leader.node.is_some() && leader.epoch > *sent_epoch {
-                    *sent_epoch = leader.epoch;
-                    updates.push(leader);
-                }
+impl<B: IoBackend> RequestContext<B> {
+    /// Whether the client sends produce and fetch requests directly to partition leaders.
+    pub(crate) fn follows_leaders(&self) -> bool {
+        self.version >= VERSION_FOLLOWING
+    }
+}
+
+pub(crate) fn replicas<B: IoBackend>(context: &RequestContext<B>, topic: &str) -> ReplicasReply {
+    let view = context.shard.view();
+    let partitions =
+        view.topic(topic).filter(|_| view.is_cluster()).into_iter().flat_map(|topic| &topic.partitions);
+    let partitions = partitions.map(|partition| PartitionReplicas {
+        leader: leader(context, partition.raft_group).node,
+        wanted: partition.places().to_vec(),
+        before: partition.reassignment.iter().flat_map(|moving| moving.original.clone()).collect(),
+    });
+    ReplicasReply { partitions: partitions.collect() }
+}
+
+fn topic_routes<B: IoBackend>(context: &RequestContext<B>, topic: &Topic) -> TopicRoutes {
+    let partitions = topic.partitions.iter().map(|partition| leader(context, partition.raft_group)).collect();
+    TopicRoutes { name: topic.name.as_str().to_string(), id: topic.id, partitions }
+}
+
+/// The partition's leader, as far as this node knows.
+fn leader<B: IoBackend>(context: &RequestContext<B>, raft_group: RaftGroupId) -> Leader {
+    let known = context.router.leaders().of(raft_group);
+    let leader = match known.filter(|_| !context.router.is_alone()) {
+        Some(known) => known.leader,
+        None => context.shard.view().first_place(raft_group).flatten(),
+    };
+    let (node, shard) = leader.map_or((None, ShardId(0)), |(node, shard)| (Some(node), shard));
+    Leader { group: raft_group, node, shard, epoch: known.map_or(0, |known| known.epoch) }
+}
+
+/// The leader to include in a `NotLeader` error, if the client follows leaders and one is known.
+pub(crate) fn leader_hint<B: IoBackend>(
+    context: &RequestContext<B>,
+    error: &Error,
+    raft_group: Option<RaftGroupId>,
+) -> Option<Leader> {
+    let raft_group = raft_group.filter(|_| context.follows_leaders() && error.kind() == Kind::NotLeader)?;
+    Some(leader(context, raft_group)).filter(|leader| leader.node.is_some())
+}
+
+/// Returns the leaders that the client does not know yet, and marks them as sent.
+fn new_leaders<B: IoBackend>(context: &RequestContext<B>) -> Vec<Leader> {
+    let view = context.shard.view();
+    let mut updates = Vec::new();
+    for FollowedTopic { topic, epochs } in context.followed.borrow_mut().iter_mut().flatten() {
+        let topic = view.topic_by_id(*topic).filter(|topic| context.may_describe(topic.name.as_str(), false));
+        let Some(topic) = topic else { continue };
+        for (partition, sent_epoch) in topic.partitions.iter().zip(epochs) {
+            let leader = leader(context, partition.raft_group);
+            if leader.node.is_some() && leader.epoch > *sent_epoch {
+                *sent_epoch = leader.epoch;
+                updates.push(leader);
             }
         }
-        updates
     }
+    updates
 }
 
 /// The advertised native addresses of the cluster's nodes.

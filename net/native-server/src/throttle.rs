@@ -3,6 +3,7 @@
 //! unless they follow a paused one on the same connection.
 
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -19,9 +20,10 @@ impl<B: IoBackend> Connection<B> {
     /// Waits until `until`, unless the quota changes or the connection closes. Sharers of the quota cannot extend the
     /// wait, so they take turns. With `is_awaited`, the client is kept from timing out.
     pub(crate) async fn pause(&self, kind: QuotaKind, until: Mono, is_awaited: bool) {
-        let (backend, slice) = (self.shard.backend(), SLICE.as_nanos() as u64);
-        self.shard.flush();
-        while backend.now() < until && !self.is_closed() && !self.access.throttle_time(kind).is_zero() {
+        let (backend, slice) = (self.context.shard.backend(), SLICE.as_nanos() as u64);
+        self.context.shard.flush();
+        while backend.now() < until && !self.is_closed() && !self.context.access.throttle_time(kind).is_zero()
+        {
             // Slices are aligned to the clock, so that a series of short pauses sends keepalives too.
             let now = backend.now();
             let slice_end = Mono((now.0 / slice + 1) * slice);
@@ -33,7 +35,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     fn send_keepalive(&self) {
-        let is_understood = self.follows_leaders() || self.features & FEATURE_SECURITY != 0;
+        let is_understood = self.context.follows_leaders() || self.context.features & FEATURE_SECURITY != 0;
         if is_understood && !self.is_closed() {
             self.send(|out| out.pack(encode_keepalive));
         }
@@ -41,16 +43,18 @@ impl<B: IoBackend> Connection<B> {
 
     /// Waits for the fetch quota, and returns the milliseconds that this took.
     pub(crate) async fn wait_for_fetch_quota(&self) -> u32 {
-        let throttle_time = self.access.throttle_time(QuotaKind::Fetch);
+        let throttle_time = self.context.access.throttle_time(QuotaKind::Fetch);
         if throttle_time.is_zero() {
             return 0;
         }
-        let started = self.shard.backend().now();
-        self.access.note_pause(started.plus(throttle_time));
+        let started = self.context.shard.backend().now();
+        self.context.access.note_pause(started.plus(throttle_time));
         Box::pin(self.pause(QuotaKind::Fetch, started.plus(throttle_time), true)).await;
-        u32::try_from(self.shard.backend().now().since(started).as_millis()).unwrap_or(u32::MAX)
+        u32::try_from(self.context.shard.backend().now().since(started).as_millis()).unwrap_or(u32::MAX)
     }
+}
 
+impl<B: IoBackend> RequestContext<B> {
     /// Limits the size of one read by the fetch quota. A read still returns at least one batch.
     #[inline]
     pub(crate) fn limit_to_fetch_quota(&self, bytes_max: usize) -> usize {

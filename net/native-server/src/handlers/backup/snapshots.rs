@@ -1,6 +1,7 @@
 //! The CopySnapshots request. The node takes the snapshots itself, so the time for which markers are held back does
 //! not depend on the link to the backup.
 
+use super::{chunk_at, new_copy, take_copy};
 use crate::connection::Connection;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
@@ -19,27 +20,30 @@ const TIMEOUT: Duration = Duration::from_millis(MARKER_HOLD_MS_MAX);
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) async fn copy_snapshots(self: &Rc<Self>, request: &CopySnapshotsRequest) -> Result<CopyReply> {
-        self.take_copy()?;
+        take_copy(&self.context, &self.backup_copy)?;
         let taken = self.take_snapshots(request).await;
         self.backup_copy.set(Some(Default::default()));
         let (mut snapshots, mut whole) = (taken?, BytesMut::new());
         snapshots.resize(request.raft_groups.len(), Bytes::new());
         Snapshots { snapshots }.put(&mut whole);
-        self.chunk_at((whole.freeze(), Offset(0)), 0)
+        chunk_at(&self.context, &self.backup_copy, (whole.freeze(), Offset(0)), 0)
     }
 
     /// The list is short after a timeout.
     async fn take_snapshots(self: &Rc<Self>, request: &CopySnapshotsRequest) -> Result<Vec<Bytes>> {
         let hold = match request.hold_ms {
             0 => None,
-            ms => Some(self.router.call_transaction_coordinator(HoldMarkers(ms)).await?),
+            ms => Some(self.context.router.call_transaction_coordinator(HoldMarkers(ms)).await?),
         };
         let mut snapshots = Vec::new();
-        let read =
-            timeout(self.shard.backend(), TIMEOUT, self.read_snapshots(&request.raft_groups, &mut snapshots))
-                .await;
+        let read = timeout(
+            self.context.shard.backend(),
+            TIMEOUT,
+            self.read_snapshots(&request.raft_groups, &mut snapshots),
+        )
+        .await;
         if let Some(token) = hold
-            && self.router.call_transaction_coordinator(ReleaseMarkers(token)).await != Ok(true)
+            && self.context.router.call_transaction_coordinator(ReleaseMarkers(token)).await != Ok(true)
         {
             snapshots.clear();
         }
@@ -54,7 +58,10 @@ impl<B: IoBackend> Connection<B> {
         let read = |&group: &RaftGroupId| {
             let (this, request) =
                 (self.clone(), CopyRequest { group, from: None, to: Offset(0), position: 0 });
-            self.shard.backend().spawn(async move { this.new_copy(&request).await.unwrap_or_default().0 })
+            self.context
+                .shard
+                .backend()
+                .spawn(async move { new_copy(&this.context, &request).await.unwrap_or_default().0 })
         };
         let (mut bytes, runs) = (0, raft_groups.chunk_by(|one, next| !one.is_state() && !next.is_state()));
         for concurrent in runs.flat_map(|run| run.chunks(CONCURRENCY)) {

@@ -1,0 +1,48 @@
+//! The handler of DescribeHealth, which collects the reports of the partitions' leaders.
+
+use crate::context::RequestContext;
+use crate::fan_out::Calls;
+use flumen_engine::health::{HealthReport, PartitionStatus};
+use flumen_engine::metadata::{MetadataView, Partition};
+use flumen_io::IoBackend;
+use flumen_model::{Code, Error, Result};
+use flumen_rpc::DescribeHealth;
+use flumen_wire::node::{DescribeHealthReply, DescribeHealthRequest, HEALTH_PARTITIONS_MAX, PartitionHealth};
+use std::collections::BTreeSet;
+
+pub(crate) async fn describe_health<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeHealthRequest,
+) -> Result<DescribeHealthReply> {
+    if request.raft_groups.len() > HEALTH_PARTITIONS_MAX {
+        let message = format!("the request may name at most {HEALTH_PARTITIONS_MAX} partitions; split it");
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    let view = context.shard.view();
+    let (mut calls, mut partitions) = (Calls::new(), Vec::new());
+    let known = BTreeSet::from_iter(request.raft_groups).into_iter().filter_map(|id| view.partition(id));
+    for (_, partition) in known.filter(|(topic, _)| context.may_describe(topic.name.as_str(), false)) {
+        match context.leader_of(partition) {
+            Ok(leader) => calls.entry(leader).or_default().push((partition, partition.raft_group)),
+            Err(error) => partitions.push(health(&view, partition, Err(error))),
+        }
+    }
+    let reports = context.call_shards(calls, DescribeHealth).await;
+    partitions.extend(reports.into_iter().map(|(partition, _, report)| health(&view, partition, report)));
+    Ok(DescribeHealthReply { partitions })
+}
+
+fn health(view: &MetadataView, partition: &Partition, report: Result<HealthReport>) -> PartitionHealth {
+    let (status, isr) = match report {
+        Ok(report) if report.status != PartitionStatus::Unavailable.name() => (report.status, report.isr),
+        Err(error) if error.code == Code::Unsupported => (PartitionStatus::Unknown.into(), Vec::new()),
+        _ => (PartitionStatus::Unavailable.into(), Vec::new()),
+    };
+    let offline = view.nodes().iter().filter(|node| node.offline && partition.on(node.id).is_some());
+    PartitionHealth {
+        raft_group: partition.raft_group,
+        status,
+        isr,
+        offline: offline.map(|node| node.id).collect(),
+    }
+}
