@@ -6,6 +6,7 @@ mod cleaner;
 mod layout;
 mod planner;
 mod progress;
+mod records;
 mod slots;
 mod status;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod tests;
 pub use cleaner::Cleaner;
 pub(crate) use cleaner::CleanerPause;
 pub use flumen_state::compaction::{CompactionOrder, CompactionOrders};
+pub use records::fuzz::fuzz_records;
 pub use slots::CleanerSlots;
 pub use status::{
     CompactionHold, CompactionHoldReason, CompactionMetrics, CompactionStatus, PassProgress, PassSummary,

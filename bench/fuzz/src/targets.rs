@@ -60,7 +60,7 @@ pub static TARGETS: &[Target] = &[
     Target {
         fix_checksums: checksums::batch,
         memory_base: CODEC_MEMORY,
-        ..target("records", flumen_model::fuzz_targets::records)
+        ..target("records", flumen_engine::compaction::fuzz_records)
     },
     #[cfg(feature = "node")]
     Target { memory_base: MACHINE_MEMORY, ..target("kafka_node", node::kafka_node) },

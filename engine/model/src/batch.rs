@@ -20,7 +20,7 @@ mod builder;
 mod compressed;
 mod control;
 #[cfg(feature = "compression")]
-mod rewrite;
+pub(crate) mod rewrite;
 mod run;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -31,8 +31,6 @@ pub use builder::{BatchBuilder, Sequence};
 #[doc(hidden)]
 pub use compressed::CompressedValidator;
 pub(crate) use control::{control_batch, has_control_attribute, transactional_producer};
-#[cfg(feature = "compression")]
-pub(crate) use rewrite::{SlicedCrc, describe_remaining, set_crc};
 pub use run::{Batches, Stop};
 pub use validate::{Times, check_produced, validate_produced};
 

@@ -33,10 +33,7 @@ pub fn records(data: &[u8]) {
         }
     }
     #[cfg(feature = "compression")]
-    {
-        validation_agrees_with_decompression(&batch, BYTES_MAX);
-        cleaner_keeps_the_newest_records(&batch, BYTES_MAX);
-    }
+    validation_agrees_with_decompression(&batch, BYTES_MAX);
     if let Ok(mut walk) = TimeWalk::new(batch, BYTES_MAX) {
         while let Ok(Timed::Record(..) | Timed::Piece) = walk.step() {}
     }
@@ -58,42 +55,6 @@ fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize)
         Ok(payload) => assert!(Records::new(batch, &payload).all(|record| record.is_ok())),
         Err(error) => assert_eq!(error.code, crate::Code::BatchTooLarge, "{error}"),
     }
-}
-
-/// Checks that the cleaner accepts only batches that a consumer can read, and leaves each key's newest record.
-#[cfg(feature = "compression")]
-fn cleaner_keeps_the_newest_records(batch: &BatchView<'_>, bytes_max: usize) {
-    use crate::Offset;
-    use crate::batch::{SlicedCrc, set_crc};
-    use crate::node::cleaner::{BatchFilter, Filtered, Job, KeyMap, Mapped};
-    let payload = records::decompress(batch, bytes_max);
-    if batch.is_control() || payload.as_ref().is_err_and(|error| error.code == crate::Code::BatchTooLarge) {
-        return;
-    }
-    let mut bytes = batch.bytes().to_vec();
-    let mut crc = SlicedCrc::default();
-    while crc.step(&bytes).is_some() {}
-    set_crc(&mut bytes, crc.value());
-    let batch = BatchView::parse(&bytes).expect("only the checksum has changed");
-    let mut map = KeyMap::new([0; 16], Offset(0)..Offset(u64::MAX), 1 << 16);
-    if map.add(batch).finish() != Ok(Mapped::Added) {
-        return;
-    }
-    let payload = payload.expect("a mapped batch can be decompressed");
-    let all = || Records::new(&batch, &payload).map(|record| record.expect("a mapped batch can be read"));
-    let newest: std::collections::BTreeMap<_, _> = all().map(|record| (record.key, record.offset)).collect();
-    let expected = all().filter(|record| record.key.is_none() || newest[&record.key] == record.offset);
-    let filtered = BatchFilter::new().filter(batch, &map, Offset(0)).finish();
-    let cleaned = match &filtered {
-        Ok(Filtered::Unchanged) => batch,
-        Ok(Filtered::Rewritten(bytes)) => BatchView::parse(bytes).expect("a rewritten batch is well formed"),
-        other => panic!("the last record must stay, but the result is {other:?}"),
-    };
-    let mut scratch = Vec::new();
-    let remaining = records::open(&cleaned, &mut scratch, bytes_max).expect("the result can be decompressed");
-    let content =
-        |record: records::Record<'_>| (record.offset, record.timestamp, record.value.map(Vec::from));
-    assert!(remaining.map(|record| record.map(content)).eq(expected.map(|record| Ok(content(record)))));
 }
 
 /// Fuzzes the decoding of stored topic settings.

@@ -1,9 +1,9 @@
-//! The parts that belong to the node and change with each release: limits, topic settings and the log cleaner. The client
+//! The parts that belong to the node and change with each release: limits, topic settings and features. The client
 //! crate does not re-export this module, and its compatibility promise does not cover it.
 
 pub mod checksum;
 #[cfg(feature = "compression")]
-pub mod cleaner;
+pub mod codec;
 pub mod compaction_report;
 pub mod keyless;
 pub mod latency;

@@ -4,33 +4,37 @@ use crate::error::{Code, Error, Result};
 
 /// A cursor over the remaining bytes of a record or payload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Reader<'a> {
+    /// Starts at the first byte.
+    pub fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader { rest: bytes }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether all bytes are read.
+    pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
     /// The number of remaining bytes.
-    pub(crate) fn left(&self) -> usize {
+    pub fn left(&self) -> usize {
         self.rest.len()
     }
 
+    /// The next byte.
     #[inline]
-    pub(crate) fn byte(&mut self) -> Result<u8> {
+    pub fn byte(&mut self) -> Result<u8> {
         let (&first, rest) = self.rest.split_first().ok_or_else(short)?;
         self.rest = rest;
         Ok(first)
     }
 
+    /// The next `len` bytes.
     #[inline]
-    pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8]> {
+    pub fn take(&mut self, len: usize) -> Result<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(len).ok_or_else(short)?;
         self.rest = rest;
         Ok(taken)
@@ -38,26 +42,26 @@ impl<'a> Reader<'a> {
 
     /// A 32-bit varint.
     #[inline]
-    pub(crate) fn int(&mut self) -> Result<i32> {
+    pub fn int(&mut self) -> Result<i32> {
         let value = unzigzag(self.unsigned(5)?);
         i32::try_from(value).map_err(|_| wide())
     }
 
     /// A 64-bit varint.
     #[inline]
-    pub(crate) fn long(&mut self) -> Result<i64> {
+    pub fn long(&mut self) -> Result<i64> {
         Ok(unzigzag(self.unsigned(10)?))
     }
 
     /// A length that must not be negative.
     #[inline]
-    pub(crate) fn len(&mut self) -> Result<usize> {
+    pub fn len(&mut self) -> Result<usize> {
         usize::try_from(self.int()?).map_err(|_| negative())
     }
 
     /// Length-prefixed bytes. A length of -1 is null, which differs from empty.
     #[inline(always)]
-    pub(crate) fn nullable(&mut self) -> Result<Option<&'a [u8]>> {
+    pub fn nullable(&mut self) -> Result<Option<&'a [u8]>> {
         match self.int()? {
             -1 => Ok(None),
             len => self.take(usize::try_from(len).map_err(|_| negative())?).map(Some),
@@ -108,7 +112,7 @@ pub(crate) fn bytes_of(value: i64) -> usize {
 }
 
 /// Appends a varint to `out`. The 32-bit and 64-bit encodings of a value are identical.
-pub(crate) fn put(out: &mut impl bytes::BufMut, value: i64) {
+pub fn put(out: &mut impl bytes::BufMut, value: i64) {
     let mut rest = zigzag(value);
     while rest >= 0x80 {
         out.put_u8(rest as u8 | 0x80);

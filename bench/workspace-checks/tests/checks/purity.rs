@@ -5,7 +5,8 @@ use crate::{assert_no_findings, rust};
 use flumen_workspace_checks::rust_text::{without_tests, words};
 
 /// Folders with pure code: time and randomness are passed in as arguments.
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
+    "engine/src/compaction/records/",
     "replication/src/",
     "engine/model/src/",
     "engine/state/src/",

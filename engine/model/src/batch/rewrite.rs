@@ -8,27 +8,28 @@ const CRC_STEP_BYTES: usize = 256 * 1024;
 
 /// The checksum of a batch, computed in steps.
 #[derive(Default)]
-pub(crate) struct SlicedCrc {
+pub struct SlicedCrc {
     covered_bytes: usize,
     value: u32,
 }
 
 impl SlicedCrc {
     /// Returns the estimated nanoseconds that the step took, or `None` when the value is complete.
-    pub(crate) fn step(&mut self, batch: &[u8]) -> Option<usize> {
+    pub fn step(&mut self, batch: &[u8]) -> Option<usize> {
         let chunk = batch[CRC_STARTS + self.covered_bytes..].chunks(CRC_STEP_BYTES).next()?;
         self.value = crc32c::crc32c_append(self.value, chunk);
         self.covered_bytes += chunk.len();
         Some(chunk.len() / 8)
     }
 
-    pub(crate) fn value(&self) -> u32 {
+    /// The checksum of the bytes so far.
+    pub fn value(&self) -> u32 {
         self.value
     }
 }
 
 /// Updates a batch's original header for the records that now follow it, except for the checksum.
-pub(crate) fn describe_remaining(batch: &mut [u8], record_count: u32, newest: UnixMillis) {
+pub fn describe_remaining(batch: &mut [u8], record_count: u32, newest: UnixMillis) {
     let length = batch.len() - LENGTH_STARTS;
     let header = header_mut(batch);
     header.length.set(length as i32);
@@ -38,6 +39,7 @@ pub(crate) fn describe_remaining(batch: &mut [u8], record_count: u32, newest: Un
     }
 }
 
-pub(crate) fn set_crc(batch: &mut [u8], crc: u32) {
+/// Stores a batch's checksum.
+pub fn set_crc(batch: &mut [u8], crc: u32) {
     header_mut(batch).crc.set(crc);
 }

@@ -21,7 +21,7 @@ const START_NANOS: usize = 10_000;
 
 /// An encoder of one payload after the other.
 #[derive(Default)]
-pub(crate) struct Encoder {
+pub struct Encoder {
     codec: Compression,
     is_started: bool,
     /// The bytes that are not compressed yet.
@@ -35,14 +35,14 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// Starts a payload, and discards an unfinished one.
-    pub(crate) fn begin(&mut self, codec: Compression) {
+    pub fn begin(&mut self, codec: Compression) {
         (self.codec, self.is_started, self.gzip, self.lz4) = (codec, false, None, None);
         self.block.clear();
     }
 
     /// Consumes some of `input`. Fails with `Busy` if the codec cannot allocate its memory.
     #[inline]
-    pub(crate) fn write(&mut self, input: &mut &[u8], out: &mut BytesMut) -> Result<usize> {
+    pub fn write(&mut self, input: &mut &[u8], out: &mut BytesMut) -> Result<usize> {
         let block_bytes = if self.codec == Compression::Gzip { GZIP_BLOCK_BYTES } else { BLOCK_BYTES };
         if self.block.len() == block_bytes {
             return self.compress_block(false, out);
@@ -57,7 +57,7 @@ impl Encoder {
     }
 
     /// Ends a payload of at least one byte. Fails like [`Encoder::write`].
-    pub(crate) fn finish(&mut self, out: &mut BytesMut) -> Result<usize> {
+    pub fn finish(&mut self, out: &mut BytesMut) -> Result<usize> {
         self.compress_block(true, out)
     }
 

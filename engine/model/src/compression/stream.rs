@@ -13,7 +13,7 @@ use crate::error::Result;
 const STEP_BYTES: usize = 32 * 1024;
 
 /// A decoder of one batch's payload.
-pub(crate) trait Decoder {
+pub trait Decoder {
     /// Decodes some more and replaces [`Decoder::output`], possibly with nothing. Returns false at the end of the payload.
     fn advance(&mut self) -> Result<bool>;
 
@@ -22,7 +22,7 @@ pub(crate) trait Decoder {
 }
 
 /// The decoder of a compressed payload. The codec must not be none.
-pub(crate) fn decoder(codec: Compression, payload: &[u8]) -> Result<Box<dyn Decoder + '_>> {
+pub fn decoder(codec: Compression, payload: &[u8]) -> Result<Box<dyn Decoder + '_>> {
     Ok(match codec {
         Compression::None => unreachable!("nothing to decompress"),
         Compression::Gzip => Box::new(gzip::Gzip::new(payload)),

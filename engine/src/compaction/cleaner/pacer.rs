@@ -2,10 +2,10 @@
 //! time slices: a core that only yields keeps the CPU from the kernel threads that complete a durable write.
 
 use super::Cleaner;
+use crate::compaction::records::{Job, WorkBudget};
 use crate::shard::ShardHandle;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::Result;
-use flumen_model::node::cleaner::{Job, WorkBudget};
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::time::Duration;
 

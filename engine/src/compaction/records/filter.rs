@@ -4,16 +4,16 @@
 use super::filter_rule::{Rule, Search};
 use super::reader::Step;
 use super::{Job, JobStep, KeyMap};
-use crate::batch::{self, BATCH_HEADER_BYTES, BatchView, SlicedCrc};
-use crate::compression::encoder::Encoder;
-use crate::error::{Code, Error, Result};
-use crate::ids::{Offset, UnixMillis};
-use crate::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
+use flumen_model::batch::{BATCH_HEADER_BYTES, BatchView};
+use flumen_model::error::{Code, Error, Result};
+use flumen_model::ids::{Offset, UnixMillis};
+use flumen_model::node::codec::{Encoder, SlicedCrc, describe_remaining, set_crc};
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 
 /// The result of [`BatchFilter::filter`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Filtered {
+pub(crate) enum Filtered {
     /// All records stay.
     Unchanged,
     /// No record stays.
@@ -24,14 +24,14 @@ pub enum Filtered {
 
 /// The buffers and codec state that a pass reuses for all batches.
 #[derive(Default)]
-pub struct BatchFilter {
+pub(crate) struct BatchFilter {
     encoder: Encoder,
     output: BytesMut,
 }
 
 impl BatchFilter {
     /// Creates a filter. It allocates nothing before the first rewrite.
-    pub fn new() -> BatchFilter {
+    pub(crate) fn new() -> BatchFilter {
         BatchFilter::default()
     }
 
@@ -40,7 +40,7 @@ impl BatchFilter {
     /// # Errors
     /// The batch is corrupt or unreadable, or would outgrow both its old size and the largest ordinary batch
     /// when compressed again. The caller must keep it whole, and must not count it as cleaned.
-    pub fn filter<'a>(
+    pub(crate) fn filter<'a>(
         &'a mut self,
         batch: BatchView<'a>,
         map: &'a KeyMap,
@@ -92,7 +92,7 @@ impl Job for Filtering<'_> {
                 if let Some(nanos) = crc.step(output) {
                     return Ok(JobStep::Worked(nanos));
                 }
-                batch::set_crc(output, crc.value());
+                set_crc(output, crc.value());
                 Ok(JobStep::Done(Filtered::Rewritten(output.split().freeze())))
             }
         }
@@ -137,7 +137,7 @@ impl Filtering<'_> {
             Step::End => {
                 let nanos = self.filter.encoder.finish(&mut self.filter.output)?;
                 self.check_size()?;
-                batch::describe_remaining(&mut self.filter.output, self.count, UnixMillis(self.newest));
+                describe_remaining(&mut self.filter.output, self.count, UnixMillis(self.newest));
                 self.phase = Phase::Checksumming(SlicedCrc::default());
                 Ok(JobStep::Worked(nanos))
             }

@@ -1,8 +1,9 @@
 //! Tests of the batch filter: what a rewritten batch keeps, and batches that must stay whole.
 
 use super::*;
-use crate::batch::BATCH_HEADER_BYTES;
-use crate::error::Code;
+use flumen_model::batch::BATCH_HEADER_BYTES;
+use flumen_model::error::Code;
+use flumen_model::node::codec::set_crc;
 use std::io::Write;
 
 const NONE: Compression = Compression::None;
@@ -13,7 +14,7 @@ const RECORD_COUNT: usize = 60;
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let (length, crc) = (bytes.len() as u32 - 12, crc32c::crc32c(&bytes[21..]));
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
-    batch::set_crc(&mut bytes, crc);
+    set_crc(&mut bytes, crc);
     bytes
 }
 
@@ -192,7 +193,7 @@ fn a_batch_that_would_outgrow_the_ordinary_limit_stays_whole() {
 #[test]
 fn a_record_that_declares_a_gigabyte_is_refused_before_it_is_buffered() {
     let mut records = Vec::new();
-    crate::varint::put(&mut records, 1 << 30);
+    flumen_model::node::codec::put_varint(&mut records, 1 << 30);
     records.resize(100_000, 0);
     let compress = |_: &[u8]| zstd::bulk::compress(&records, 1).unwrap();
     let bytes = compressed_with(&stored(NONE, 0, [put(1)]), Compression::Zstd, compress);

@@ -45,6 +45,7 @@ impl OffsetSet {
         pages.map(in_page).sum()
     }
 
+    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.pages.iter().flatten().count() * size_of::<Page>()
     }

@@ -1,12 +1,11 @@
 //! The cleaner's reader of one batch. It validates the records and returns each with its stored bytes. It decompresses in
-//! steps, and copies only records that span two of them. The record layout is in [`crate::records`].
+//! steps, and copies only records that span two of them. The record layout is in [`flumen_model::records`].
 
-use crate::batch::{BatchView, Compression, SlicedCrc};
-use crate::compression::stream::{self, Decoder};
-use crate::error::{Code, Error, Result};
-use crate::ids::Offset;
-use crate::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use crate::varint::Reader;
+use flumen_model::batch::{BatchView, Compression};
+use flumen_model::error::{Code, Error, Result};
+use flumen_model::ids::Offset;
+use flumen_model::node::codec::{Decoder, Reader, SlicedCrc, decoder};
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 
 /// The largest decompressed record: the largest batch that the native client opens.
 const RECORD_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
@@ -168,7 +167,7 @@ impl<'a> Payload<'a> {
     fn new(batch: BatchView<'a>) -> Result<Payload<'a>> {
         let decoder = match batch.compression() {
             Compression::None => None,
-            codec => Some(stream::decoder(codec, batch.payload())?),
+            codec => Some(decoder(codec, batch.payload())?),
         };
         let nanos_per_byte = if batch.compression() == Compression::Gzip { 3 } else { 1 };
         Ok(Payload { stored: batch.payload(), decoder, nanos_per_byte, advances: 0 })

@@ -4,11 +4,14 @@ mod batches;
 mod rounds;
 
 use super::*;
-use crate::batch::{self, BatchBuilder, BatchView, Compression, Sequence};
-use crate::error::Result;
-use crate::ids::{Offset, ProducerId, UnixMillis};
-use crate::records;
+use flumen_model::batch::{self, BatchBuilder, BatchView, Compression, Sequence};
+use flumen_model::error::Result;
+use flumen_model::ids::{Offset, ProducerId, UnixMillis};
+use flumen_model::records;
 use proptest::prelude::*;
+
+/// The default size of a key map. It holds 2.36 million keys, within 67 million offsets.
+const KEY_MAP_BYTES: usize = 64 << 20;
 
 const SECRET: [u8; 16] = *b"sixteen byte key";
 
@@ -183,6 +186,6 @@ proptest! {
     ) {
         let mut bytes = stored(codec, 0, [put(1), put(2), put(1), delete(3), put(2)]);
         *at.get_mut(&mut bytes) = byte;
-        crate::fuzz_targets::records(&bytes);
+        crate::compaction::fuzz_records(&bytes);
     }
 }

@@ -2,9 +2,9 @@
 
 use super::reader::{RecordReader, Step, StoredRecord};
 use super::{Filtered, Job, JobStep, KeyMap};
-use crate::batch::BatchView;
-use crate::error::Result;
-use crate::ids::Offset;
+use flumen_model::batch::BatchView;
+use flumen_model::error::Result;
+use flumen_model::ids::Offset;
 
 /// The decision which records a round removes.
 pub(super) struct Rule<'a> {
@@ -52,7 +52,7 @@ impl<'a> Rule<'a> {
 
 /// Whether [`super::BatchFilter::filter`] would remove a record. The job stops at the first such record, and fails if the batch
 /// is corrupt or unreadable.
-pub fn loses_records<'a>(
+pub(crate) fn loses_records<'a>(
     batch: BatchView<'a>,
     map: &'a KeyMap,
     horizon: Offset,

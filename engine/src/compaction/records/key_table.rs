@@ -107,6 +107,7 @@ impl KeyTable {
         self.keys_max - self.keys
     }
 
+    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.parts.iter().map(|part| size_of_val(&*part.slots)).sum()
     }

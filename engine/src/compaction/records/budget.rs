@@ -1,6 +1,6 @@
 //! The cleaner's time slices. Work is counted in estimated nanoseconds and not by a clock, so a simulation is deterministic.
 
-use crate::error::Result;
+use flumen_model::error::Result;
 
 /// The work between two pauses.
 const SLICE_NANOS: usize = 40_000;
@@ -8,7 +8,7 @@ const SLICE_NANOS: usize = 40_000;
 const JOB_NANOS: usize = 50;
 
 /// The result of one step of a [`Job`].
-pub enum JobStep<T> {
+pub(crate) enum JobStep<T> {
     /// The job continues. The step took an estimated number of nanoseconds.
     Worked(usize),
     /// The job is finished.
@@ -16,7 +16,7 @@ pub enum JobStep<T> {
 }
 
 /// An operation of the cleaner, done in short steps. It may be dropped at any point.
-pub trait Job: Sized {
+pub(crate) trait Job: Sized {
     /// The result of the operation.
     type Output;
 
@@ -35,13 +35,13 @@ pub trait Job: Sized {
 
 /// The work done since the last pause. It spans jobs, so that many small ones pause too.
 #[derive(Default)]
-pub struct WorkBudget {
+pub(crate) struct WorkBudget {
     spent_nanos: usize,
 }
 
 impl WorkBudget {
     /// Continues a job. Returns `None` at the end of a time slice: the caller must yield, and then call again.
-    pub fn run<J: Job>(&mut self, job: &mut J) -> Result<Option<J::Output>> {
+    pub(crate) fn run<J: Job>(&mut self, job: &mut J) -> Result<Option<J::Output>> {
         while self.spent_nanos < SLICE_NANOS {
             match job.step()? {
                 JobStep::Worked(nanos) => self.spent_nanos += nanos,

@@ -9,6 +9,7 @@
 mod budget;
 mod filter;
 mod filter_rule;
+pub(super) mod fuzz;
 mod key_map;
 mod key_table;
 mod offset_set;
@@ -16,7 +17,7 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
-pub use budget::{Job, JobStep, WorkBudget};
-pub use filter::{BatchFilter, Filtered};
-pub use filter_rule::loses_records;
-pub use key_map::{KEY_MAP_BYTES, KeyMap, Mapped};
+pub(crate) use budget::{Job, JobStep, WorkBudget};
+pub(crate) use filter::{BatchFilter, Filtered};
+pub(crate) use filter_rule::loses_records;
+pub(crate) use key_map::{KeyMap, Mapped};

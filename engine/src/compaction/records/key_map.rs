@@ -6,13 +6,11 @@ use super::key_table::{Insertion, KeyHash, KeyTable, LOOKUP_NANOS};
 use super::offset_set::OffsetSet;
 use super::reader::{RecordReader, Step, StoredRecord};
 use super::{Job, JobStep};
-use crate::batch::BatchView;
-use crate::error::Result;
-use crate::ids::Offset;
+use flumen_model::batch::BatchView;
+use flumen_model::error::Result;
+use flumen_model::ids::Offset;
 use std::ops::Range;
 
-/// The default size of a key map. It holds 2.36 million keys, within 67 million offsets.
-pub const KEY_MAP_BYTES: usize = 64 << 20;
 /// The most records that wait for the rest of their batch to prove readable. A batch with more is read twice.
 const STAGED_RECORDS_MAX: usize = 32 * 1024;
 const INSERTS_PER_STEP: usize = 32;
@@ -21,7 +19,7 @@ const RELEASE_PAGE_NANOS: usize = 200;
 
 /// The result of [`KeyMap::add`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mapped {
+pub(crate) enum Mapped {
     /// The batch is mapped.
     Added,
     /// The map is full, and the round ends at [`KeyMap::end`].
@@ -36,7 +34,7 @@ struct StagedRecord {
 }
 
 /// The keys of one round of a pass.
-pub struct KeyMap {
+pub(crate) struct KeyMap {
     dirty: Range<Offset>,
     /// The offset that the table and the bitmap are relative to: the start of the first batch.
     base: Option<Offset>,
@@ -53,7 +51,7 @@ pub struct KeyMap {
 impl KeyMap {
     /// Creates an empty map for the records in `dirty`, which starts at the lowest cleaned offset. It grows to about
     /// `bytes_max`, and always has space for one key. `secret` must be random and unknown to producers.
-    pub fn new(secret: [u8; 16], dirty: Range<Offset>, bytes_max: usize) -> KeyMap {
+    pub(crate) fn new(secret: [u8; 16], dirty: Range<Offset>, bytes_max: usize) -> KeyMap {
         let bitmap_bytes = bytes_max / 8;
         KeyMap {
             base: None,
@@ -73,13 +71,13 @@ impl KeyMap {
     /// # Errors
     /// The batch is corrupt or unreadable. None of its keys are mapped, so its records neither go nor make
     /// others go. The caller may continue with the next batch, but must not count this one as cleaned.
-    pub fn add<'a>(&'a mut self, batch: BatchView<'a>) -> impl Job<Output = Mapped> + 'a {
+    pub(crate) fn add<'a>(&'a mut self, batch: BatchView<'a>) -> impl Job<Output = Mapped> + 'a {
         let range = batch.base_offset().max(self.end)..batch.next_offset().min(self.dirty.end);
         Addition { map: self, batch, range, reader: None, phase: Phase::Reading }
     }
 
     /// Maps the next batch as aborted: the round removes its records, and they supersede no others.
-    pub fn add_aborted(&mut self, batch: &BatchView<'_>) -> Mapped {
+    pub(crate) fn add_aborted(&mut self, batch: &BatchView<'_>) -> Mapped {
         let range = batch.base_offset().max(self.end)..batch.next_offset().min(self.dirty.end);
         if !self.is_full && !range.is_empty() && self.admit(batch, &range) {
             let base = self.base.unwrap_or(range.start);
@@ -92,28 +90,29 @@ impl KeyMap {
 
     /// The offset up to which the dirty range is mapped. In a full map it is above the start of the range, and is the end
     /// of a batch unless the first batch alone did not fit.
-    pub fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.end
     }
 
     /// The number of distinct keys.
-    pub fn keys(&self) -> usize {
+    pub(crate) fn keys(&self) -> usize {
         self.table.keys()
     }
 
     /// The memory of the table and the bitmap.
-    pub fn bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn bytes(&self) -> usize {
         self.table.bytes() + self.superseded.bytes()
     }
 
     /// The newest mapped record that is a tombstone or a marker, or has no key.
-    pub fn last_tombstone(&self) -> Option<Offset> {
+    pub(crate) fn last_tombstone(&self) -> Option<Offset> {
         self.last_tombstone
     }
 
     /// The number of records in `range` that this round removes. `None` if the range starts below the dirty range, where
     /// only the records themselves can tell.
-    pub fn superseded(&self, range: Range<Offset>) -> Option<u64> {
+    pub(crate) fn superseded(&self, range: Range<Offset>) -> Option<u64> {
         let count = |base: Offset| {
             let relative = |offset: Offset| offset.0.saturating_sub(base.0).min(self.span_max) as usize;
             self.superseded.count(relative(range.start)..relative(range.end)) as u64
@@ -122,7 +121,7 @@ impl KeyMap {
     }
 
     /// Frees the memory in slices. Dropping a large map takes milliseconds.
-    pub fn release(self) -> impl Job<Output = ()> {
+    pub(crate) fn release(self) -> impl Job<Output = ()> {
         Release(self)
     }
 
