@@ -6,7 +6,9 @@ mod features;
 mod member;
 mod shard_layout;
 
-pub use features::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+pub use flumen_model::node::features::{
+    FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature,
+};
 pub use member::{FIRST_MEMBERS_MAX, Member};
 pub use shard_layout::ShardLayout;
 
@@ -149,7 +151,7 @@ impl Superblock {
             cluster_id: Uuid::from_bytes(layout.cluster_id),
             node_name,
             shards: layout.shards.into(),
-            layout: match u64::from(layout.features) & Feature::ShardLayout as u64 {
+            layout: match u64::from(layout.features) & Feature::ShardLayout.bit() {
                 0 => ShardLayout::default(),
                 _ => ShardLayout::decode(block),
             },
@@ -166,7 +168,7 @@ impl Superblock {
 
     /// Whether a feature is enabled.
     pub fn has(&self, feature: Feature) -> bool {
-        self.features & feature as u64 != 0
+        feature.is_in(self.features)
     }
 
     /// Rejects a format that this build cannot read.

@@ -68,7 +68,7 @@ impl<B: IoBackend> Controller<B> {
     /// [`Controller::commit`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
         match self.view().is_cluster() {
-            true => self.finalize(feature as u64).await,
+            true => self.finalize(feature.bit()).await,
             false => self.shard().log.enable_feature(feature).await,
         }
     }
@@ -119,7 +119,7 @@ impl<B: IoBackend> Controller<B> {
 
     /// Finalizes a feature by the rules of [`Controller::enable_reassignments`].
     pub(super) async fn finalize_despite_outage(&self, feature: Feature, replaces: bool) -> Result<()> {
-        let (features, view) = (feature as u64, self.metadata.read(Metadata::view)?);
+        let (features, view) = (feature.bit(), self.metadata.read(Metadata::view)?);
         if view.features() & features == 0 {
             let is_exempt = |node: &Node| {
                 replaces || self.features_of(node.id).is_some_and(|known| known & features != 0)

@@ -14,7 +14,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let view = self.shard().view();
         if !view.is_cluster() {
             Box::pin(self.shard().require_controller()?.enable_feature(Feature::GroupSettings)).await?;
-        } else if view.features() & Feature::GroupSettings as u64 == 0 {
+        } else if !Feature::GroupSettings.is_in(view.features()) {
             let message = "the coordinator's metadata does not show group settings as enabled yet; retry";
             return Err(Error::new(Code::NotReady, message));
         }

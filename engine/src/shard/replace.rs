@@ -23,7 +23,7 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         self.backend.sleep(STEP_DOWN_TIMEOUT).await;
-        let features = Feature::ReplicaReplacement as u64;
+        let features = Feature::ReplicaReplacement.bit();
         propose(Command::FinalizeFeatures { features });
         while !corrupt.is_empty() && !self.closing.get() {
             self.led_elsewhere.take();

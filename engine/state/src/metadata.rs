@@ -40,26 +40,12 @@ pub use topic::{
 pub use topology::{Assignment, JoinNode, TopologyChange};
 pub use view::{ClusterIdentity, MetadataView};
 
+use flumen_model::node::features::Feature;
 use flumen_model::security::Acl;
 use flumen_model::{NodeId, ProducerId, RaftGroupId, Result, ShardId};
 use placement::Loads;
 use std::sync::Arc;
 use view::Tables;
-
-/// The finalized feature for multi-node clusters and their formats. It has the same bit as the superblock's
-/// feature.
-pub const FEATURE_CLUSTER: u64 = 4;
-/// The finalized feature for adding and removing nodes and reassigning replicas.
-pub const FEATURE_REASSIGNMENTS: u64 = 128;
-/// The finalized feature for the security tables. Initializing them finalizes it, also on a standalone node, so
-/// that a cluster which grows from that node admits no release without them.
-pub const FEATURE_SECURITY: u64 = 2048;
-/// The feature bit of a quota that precedes the initialization of security. The first one sets it.
-pub const FEATURE_QUOTAS_WITHOUT_SECURITY: u64 = 131072;
-/// The feature bit of live settings. The first override sets it, also on a standalone node.
-pub const FEATURE_LIVE_SETTINGS: u64 = 16384;
-/// The feature bit of [`ShardsChange`]. The first one sets it, also on a standalone node.
-pub const FEATURE_SHARD_LAYOUT: u64 = 32768;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +133,7 @@ impl Metadata {
     /// The same as [`Metadata::validate`].
     pub fn validate_with_reassignments(&self, command: &Command) -> Result<Outcome> {
         let mut copy = self.clone();
-        copy.change(&Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS })?;
+        copy.change(&Command::FinalizeFeatures { features: Feature::Reassignments.bit() })?;
         copy.change(command)
     }
 

@@ -15,8 +15,8 @@ pub use change::SecurityChange;
 pub(crate) use codec::COMMAND_KINDS;
 
 use crate::metadata::paged::Paged;
-use crate::metadata::{FEATURE_QUOTAS_WITHOUT_SECURITY, FEATURE_SECURITY};
 use acls::{AclIndex, Client};
+use flumen_model::node::features::Feature;
 use flumen_model::security::{
     ANY_PRINCIPAL, Acl, AclFilter, Operation, QuotaEntity, QuotaKind, ResourceType, ScramCredential,
     ScramMechanism, SecurityMode,
@@ -72,9 +72,9 @@ impl SecurityTables {
     /// The feature bit that a release needs to read these tables; 0 if they were never changed.
     pub fn feature(&self) -> u64 {
         match (self.mode, self.version) {
-            (Some(_), _) => FEATURE_SECURITY,
+            (Some(_), _) => Feature::Security.bit(),
             (None, 0) => 0,
-            (None, _) => FEATURE_QUOTAS_WITHOUT_SECURITY,
+            (None, _) => Feature::QuotasWithoutSecurity.bit(),
         }
     }
 

@@ -296,7 +296,7 @@ pub(crate) async fn format<B: IoBackend>(
         format_version: FORMAT_VERSION,
         reader_version_min: FORMAT_VERSION,
         finalized_version: FORMAT_VERSION,
-        features: if config.limits.journal_bypass_bytes_min > 0 { Feature::JournalBypass as u64 } else { 0 },
+        features: if config.limits.journal_bypass_bytes_min > 0 { Feature::JournalBypass.bit() } else { 0 },
         directory_id: uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid(),
         cluster_id: Uuid::nil(),
         node_name,

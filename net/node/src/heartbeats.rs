@@ -3,7 +3,6 @@
 
 use crate::core_message::{Channels, CoreMessage};
 use flumen_engine::Shard;
-use flumen_engine::metadata::FEATURE_SHARD_LAYOUT;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::NodeId;
 use flumen_peers::{Heartbeat, Links, Roster};
@@ -17,8 +16,6 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// An older echo proves nothing, and may be of an earlier process.
 const ECHO_AGE_MAX: Duration = Duration::from_secs(1);
-
-const _: () = assert!(Heartbeat::FEATURE == FEATURE_SHARD_LAYOUT, "one release introduced both");
 
 /// What the first core has learned about other nodes.
 #[derive(Clone)]

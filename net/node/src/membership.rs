@@ -9,10 +9,7 @@ use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerLinks, open_peer_listener, publish_members};
 use crate::replace::run_disk_replacement;
 use flumen_engine::Shard;
-use flumen_engine::metadata::{
-    Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Init, Member, MetadataView,
-    Outcome,
-};
+use flumen_engine::metadata::{Addresses, Announcement, Command, Init, Member, MetadataView, Outcome};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::{
@@ -254,14 +251,14 @@ async fn propose_bootstrap<B: IoBackend>(
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
         let was_empty = matches!(shard.require_controller()?.commit(&init).await?, Outcome::Initialized);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
-        let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
+        let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { Feature::Reassignments.bit() };
         // Nodes that join will store its topics and transactions.
         let in_use =
-            Feature::Compaction as u64 | Feature::Transactions as u64 | Feature::ReplicatedMemory as u64;
+            Feature::Compaction.bit() | Feature::Transactions.bit() | Feature::ReplicatedMemory.bit();
         let features = features | (superblock.features & in_use);
         shard
             .require_controller()?
-            .commit(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features })
+            .commit(&Command::FinalizeFeatures { features: Feature::Cluster.bit() | features })
             .await?;
         if was_empty {
             drop(backend.spawn(finalize_when_grown(

@@ -42,7 +42,7 @@ pub struct Heartbeat {
 
 impl Heartbeat {
     /// Nodes that support this feature accept heartbeats.
-    pub const FEATURE: u64 = 32768;
+    pub const FEATURE: u64 = flumen_model::node::features::Feature::ShardLayout.bit();
 
     pub(crate) fn frame(self) -> Vec<Bytes> {
         let body = Bytes::copy_from_slice([self.token, self.echo].map(U64::new).as_bytes());

@@ -99,7 +99,7 @@ impl<B: IoBackend> ShardService<B> {
             AnyGroupRequest::AlterShareGroup(request) => &request.group,
             _ => return Ok(()),
         };
-        let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);
+        let (view, features) = (self.shard.view(), Feature::ShareGroups.bit());
         if view.features() & features != 0 || self.shard.require_group_coordinator()?.is_share_group(group) {
             return Ok(());
         }

@@ -172,7 +172,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
             return Ok(());
         }
         if self.shard.view().is_cluster() {
-            let finalize = Command::FinalizeFeatures { features: Feature::Transactions as u64 };
+            let finalize = Command::FinalizeFeatures { features: Feature::Transactions.bit() };
             self.router()?.call_controller(ChangeMetadata(Box::new(finalize))).await?;
         }
         Box::pin(self.shard.log().enable_feature(Feature::Transactions)).await

@@ -7,9 +7,8 @@ use crate::targets::{
 use bytes::{Bytes, BytesMut};
 use flumen_engine::compaction::{CompactionOrder, CompactionOrders};
 use flumen_engine::metadata::{
-    Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
-    FEATURE_REASSIGNMENTS, Init, JoinNode, Member, NodeState, ReplicationFactor, SettingsChange,
-    ShardsChange, TopologyChange,
+    Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, Init, JoinNode, Member,
+    NodeState, ReplicationFactor, SettingsChange, ShardsChange, TopologyChange,
 };
 use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
@@ -19,6 +18,7 @@ use flumen_engine::producers::{BatchSequence, Producers};
 use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{self, Acknowledge, DeadLetterReason, RecordState, Shares};
 use flumen_log::{CorruptRange, RaftGroupState};
+use flumen_model::node::features::Feature;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::security::{
     Acl, AclFilter, Operation, QuotaEntity, QuotaKind, QuotaName, ResourceType, SecurityMode,
@@ -77,7 +77,7 @@ fn metadata() -> Vec<Seed> {
             Command::CreateTopic(CreateTopic { replication: ReplicationFactor::Fixed(2), ..create }),
         ),
         ("cluster-purged", Command::PurgeDone { topic: topic(), node: NodeId(3), shard: ShardId(1) }),
-        ("cluster-features", Command::FinalizeFeatures { features: FEATURE_CLUSTER }),
+        ("cluster-features", Command::FinalizeFeatures { features: Feature::Cluster.bit() }),
         ("cluster-announce", Command::Announce(announcement())),
         ("cluster-drain", Command::SetNodeState { node: NodeId(2), state: NodeState::Draining }),
         ("cluster-away", Command::SetOffline { node: NodeId(2), offline: true }),
@@ -111,7 +111,7 @@ fn metadata() -> Vec<Seed> {
 fn reassignments() -> Vec<Seed> {
     let mut state = bootstrapped(cluster());
     state
-        .apply(3, &Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS }.encode())
+        .apply(3, &Command::FinalizeFeatures { features: Feature::Reassignments.bit() }.encode())
         .expect("the command is valid in this state");
     let raft_group = state.view().partitions().next().expect("it has a topic").raft_group;
     let to = |nodes: [u32; 3]| {

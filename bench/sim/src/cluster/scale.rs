@@ -5,9 +5,10 @@
 use super::REPLICAS;
 use super::sim_node::{self, NodeObserver};
 use crate::transport::{NativeClient, Response};
-use flumen_engine::metadata::{Command, CreateTopic, FEATURE_REASSIGNMENTS, Init, Member, Metadata};
+use flumen_engine::metadata::{Command, CreateTopic, Init, Member, Metadata};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemProcess};
+use flumen_model::node::features::Feature;
 use flumen_model::node::limits::{Limits, PEER_IDLE_MS_MAX};
 use flumen_model::node::topic::TopicName;
 use flumen_model::{Code, NodeId, ShardId, TopicId, UnixMillis};
@@ -150,7 +151,7 @@ fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
     });
     let bootstrap = [
         Command::Init(Init::cluster(id(0), members.collect(), UnixMillis(0))),
-        Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS },
+        Command::FinalizeFeatures { features: Feature::Reassignments.bit() },
     ];
     let creations = topics(partitions).zip(0..).map(|((name, partitions), id_bits)| {
         let (name, settings, replication) =

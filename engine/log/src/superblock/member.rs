@@ -67,7 +67,7 @@ impl Superblock {
     pub async fn join<B: IoBackend>(backend: &B, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
         let joined = Superblock::update(backend, dir, |block| {
             block.check_identity(dir, cluster, member)?;
-            block.features |= Feature::Cluster as u64;
+            block.features |= Feature::Cluster.bit();
             (block.cluster_id, block.member) = (cluster, Some(member.clone()));
             Ok(())
         });

@@ -64,7 +64,7 @@ impl Superblock {
         Superblock {
             shards,
             layout: ShardLayout::of(&table),
-            features: self.features | Feature::ShardLayout as u64,
+            features: self.features | Feature::ShardLayout.bit(),
             ..self.clone()
         }
     }

@@ -252,7 +252,7 @@ fn a_feature_is_written_to_both_copies_exactly_once() {
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");
     world.crash(1);
-    assert_eq!(features(&world), [Feature::LargeBatches as u64; 2]);
+    assert_eq!(features(&world), [Feature::LargeBatches.bit(); 2]);
     let block = loaded(&world).expect("readable").expect("formatted");
     assert_eq!((block.sequence, block.directory_id), (5, sample().directory_id), "one write of each copy");
 }

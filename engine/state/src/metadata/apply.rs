@@ -11,8 +11,9 @@ use super::factor::ReplicationFactor;
 use super::placement::PlacementRequest;
 use super::topic::{InitialReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
-use super::{FEATURE_LIVE_SETTINGS, Metadata, Outcome, SettingsChange};
+use super::{Metadata, Outcome, SettingsChange};
 use crate::security::SecurityChange;
+use flumen_model::node::features::Feature;
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Error, NodeId, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
@@ -78,7 +79,7 @@ impl Metadata {
         }
         let tables = self.tables_mut();
         tables.settings = Arc::new(settings);
-        tables.features |= FEATURE_LIVE_SETTINGS;
+        tables.features |= Feature::LiveSettings.bit();
         Ok(Outcome::SettingsChanged)
     }
 

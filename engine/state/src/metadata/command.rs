@@ -2,7 +2,6 @@
 //! and the proposing leader's limits, so that all replicas apply it identically. The crate's `FORMAT.md` has
 //! the layouts.
 
-use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_member};
@@ -11,6 +10,7 @@ use super::shards::ShardsChange;
 use super::topology::TopologyChange;
 use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
+use flumen_model::node::features::Feature;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, NodeId, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
@@ -209,12 +209,12 @@ impl Init {
 
     /// The initialization of a cluster whose members are numbered from 1.
     pub fn cluster(cluster: Uuid, members: Vec<Member>, time: UnixMillis) -> Init {
-        Init { members, ..Init::fresh(cluster, Uuid::nil(), 0, FEATURE_CLUSTER, time) }
+        Init { members, ..Init::fresh(cluster, Uuid::nil(), 0, Feature::Cluster.bit(), time) }
     }
 
     /// Whether the cluster feature is enabled.
     pub(super) fn is_cluster(&self) -> bool {
-        self.features & FEATURE_CLUSTER != 0
+        Feature::Cluster.is_in(self.features)
     }
 
     /// The only member, if this initializes a standalone node in the format that every release can read.

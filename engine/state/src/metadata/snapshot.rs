@@ -6,9 +6,10 @@ mod rows;
 
 use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
-use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, FEATURE_SHARD_LAYOUT, Metadata, SettingOverrides};
+use super::{Metadata, SettingOverrides};
 use crate::security::SecurityTables;
 use bytes::{BufMut, Bytes, BytesMut};
+use flumen_model::node::features::Feature;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use restore::Restorer;
 use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_tombstone, read_topic};
@@ -47,7 +48,7 @@ struct Head {
 /// The version whose layout everything but the settings and the security tables has: 1 on a standalone node, 2 in a cluster, and
 /// 3 in a cluster with reassignments.
 fn layout(features: u64) -> u16 {
-    match (features & FEATURE_CLUSTER, features & FEATURE_REASSIGNMENTS) {
+    match (features & Feature::Cluster.bit(), features & Feature::Reassignments.bit()) {
         (0, _) => 1,
         (_, 0) => 2,
         _ => 3,
@@ -76,7 +77,7 @@ impl Metadata {
         tables.tombstones.iter().for_each(|(_, tombstone)| put_tombstone(&mut out, tombstone, version));
         if self.format() == VERSION {
             tables.settings.put(&mut out);
-            if tables.features & FEATURE_SHARD_LAYOUT != 0 {
+            if Feature::ShardLayout.is_in(tables.features) {
                 put_count(&mut out, tables.low_on_space.len());
                 for (node, shard) in tables.low_on_space.iter() {
                     out.put_u32_le(node.0);
@@ -126,7 +127,7 @@ impl Metadata {
         if format == VERSION {
             let settings = SettingOverrides::read(&mut reader)?;
             restoring.settings(settings).map_err(|why| reader.malformed(why))?;
-            if head.features.get() & FEATURE_SHARD_LAYOUT != 0 {
+            if Feature::ShardLayout.is_in(head.features.get()) {
                 restoring.low_on_space(
                     reader.sorted(
                         |reader| Ok((NodeId(reader.u32()?), ShardId(reader.u16()?))),

@@ -3,7 +3,8 @@
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
-use super::{FEATURE_LIVE_SETTINGS, Metadata, ReplicationFactor};
+use super::{Metadata, ReplicationFactor};
+use flumen_model::node::features::Feature;
 use flumen_model::{NodeId, ShardId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ impl Metadata {
                 batch_bytes_max: 0,
             })]),
             features: self.tables.security.feature()
-                | if settings.is_empty() { 0 } else { FEATURE_LIVE_SETTINGS },
+                | if settings.is_empty() { 0 } else { Feature::LiveSettings.bit() },
             settings: Arc::new(settings),
             security: self.tables.security.clone(),
             ..Tables::default()

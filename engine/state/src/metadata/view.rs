@@ -6,8 +6,8 @@ use super::node::Node;
 use super::paged::Paged;
 use super::settings::SettingOverrides;
 use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
-use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS};
 use crate::security::SecurityTables;
+use flumen_model::node::features::Feature;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ pub(super) struct Tables {
 impl Tables {
     /// Whether the cluster feature is finalized, which also selects the newer formats.
     pub(super) fn is_cluster(&self) -> bool {
-        self.features & FEATURE_CLUSTER != 0
+        Feature::Cluster.is_in(self.features)
     }
 
     /// Looks up a node by number.
@@ -58,7 +58,7 @@ impl Tables {
     }
 
     pub(super) fn has_reassignments(&self) -> bool {
-        self.is_cluster() && self.features & FEATURE_REASSIGNMENTS != 0
+        self.is_cluster() && Feature::Reassignments.is_in(self.features)
     }
 
     pub(super) fn size(&self) -> usize {

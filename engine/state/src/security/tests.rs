@@ -7,6 +7,7 @@ mod users;
 
 use super::*;
 use crate::metadata::{Command, Init, Metadata, Outcome};
+use flumen_model::node::features::Feature;
 use flumen_model::security::{PatternType, Permission, QuotaName};
 use flumen_model::{Code, Result, UnixMillis};
 use uuid::Uuid;
@@ -134,7 +135,7 @@ fn only_the_first_initialization_takes_effect() {
     let tables = fixture.tables();
     assert_eq!((tables.mode(), tables.secret()), (Some(SecurityMode::Off), &[1; 32]));
     assert_eq!(Vec::from_iter(tables.super_users()), ["User:admin"]);
-    assert_eq!(fixture.0.view().features(), crate::metadata::FEATURE_SECURITY);
+    assert_eq!(fixture.0.view().features(), Feature::Security.bit());
 }
 
 #[test]

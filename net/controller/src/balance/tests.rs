@@ -6,6 +6,7 @@ mod drives;
 use super::*;
 use flumen_engine::metadata::*;
 use flumen_model::UnixMillis;
+use flumen_model::node::features::Feature;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -45,7 +46,7 @@ impl Cluster {
         let mut group = Cluster { machine: Metadata::new(), index: 0 };
         let members = (1..=nodes).map(|node| member(node, shards)).collect();
         group.run(Command::Init(Init::cluster(Uuid::max(), members, UnixMillis(5))));
-        group.run(Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS });
+        group.run(Command::FinalizeFeatures { features: Feature::Reassignments.bit() });
         group
     }
 

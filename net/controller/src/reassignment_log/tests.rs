@@ -2,6 +2,7 @@
 
 use super::*;
 use flumen_engine::metadata::*;
+use flumen_model::node::features::Feature;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{ShardId, UnixMillis};
 use std::fmt::{Debug, Write};
@@ -67,7 +68,7 @@ impl Cluster {
         };
         let members = (1..=4).map(member).collect();
         cluster.commit(Command::Init(Init::cluster(Uuid::max(), members, UnixMillis(5))));
-        cluster.commit(Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS });
+        cluster.commit(Command::FinalizeFeatures { features: Feature::Reassignments.bit() });
         cluster.commit(Command::CreateTopic(CreateTopic {
             name: TopicName::new("orders").unwrap(),
             id_bits: 1,

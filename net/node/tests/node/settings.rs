@@ -50,7 +50,7 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
 /// The feature bits of the running node's directory, except those that every new directory has.
 async fn enabled_features(backend: &MemHost) -> u64 {
     let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
-    superblock.features & !(flumen_log::superblock::Feature::JournalBypass as u64)
+    superblock.features & !(flumen_log::superblock::Feature::JournalBypass.bit())
 }
 
 /// The Kafka requests that these tests need.
@@ -157,7 +157,7 @@ fn every_api_sets_the_cleanup_policy_and_returns_it_as_set() {
         assert_eq!((policy("plain").await, enabled_features(&backend).await), (("delete".into(), 5), 0));
 
         assert_eq!(admin.create(topic("connect-configs", &[(POLICY, "compact")])).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, Feature::Compaction as u64);
+        assert_eq!(enabled_features(&backend).await, Feature::Compaction.bit());
         assert_eq!(admin.change("connect-configs", &[("segment.ms", SET, Some("9"))]).await.0, 0);
         assert_eq!(policy("connect-configs").await, ("compact".into(), 1));
 
@@ -363,7 +363,7 @@ fn a_change_that_older_versions_cannot_read_sets_a_feature_bit() {
         assert_eq!(admin.change("grows", &[(key, SET, Some("4194304"))]).await.0, 0);
         assert_eq!(enabled_features(&backend).await, 0, "they know this one");
         assert_eq!(admin.change("grows", &[(key, SET, Some("4194305"))]).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, Feature::LargeBatches as u64);
+        assert_eq!(enabled_features(&backend).await, Feature::LargeBatches.bit());
     });
 }
 
@@ -384,7 +384,7 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
             assert_eq!(admin.change("lists", &[(throttled, operation, Some(items))]).await.0, 0);
             assert_eq!(admin.setting("lists", throttled).await, (after.into(), 1), "{operation} {items}");
         }
-        assert_eq!(enabled_features(&backend).await, Feature::SettingsAsText as u64);
+        assert_eq!(enabled_features(&backend).await, Feature::SettingsAsText.bit());
         assert_eq!(admin.change("lists", &[("cleanup.policy", APPEND, Some("delete"))]).await.0, 0);
         for (changes, code) in [
             (&[("retention.ms", APPEND, Some("5"))][..], INVALID_CONFIG),
@@ -450,6 +450,6 @@ fn only_an_effective_change_of_a_live_setting_changes_the_format() {
         assert_eq!(admin.replace(BROKER, "", &[("max.connections", "0")]).await.0, INVALID_CONFIG);
         assert_eq!(enabled_features(&backend).await, 0);
         assert_eq!(admin.replace(BROKER, "", &[("max.connections", "50")]).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, Feature::LiveSettings as u64);
+        assert_eq!(enabled_features(&backend).await, Feature::LiveSettings.bit());
     });
 }

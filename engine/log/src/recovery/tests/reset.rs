@@ -200,7 +200,7 @@ fn the_cluster_feature_is_enabled_before_the_first_snapshot_install() {
         recovered.log.install(&log, 1, &ready, image, &NoopEngine).await.expect("space");
         let (superblock, _) =
             Superblock::read(&backend, DATA.as_ref()).await.expect("the disk is healthy").expect("there");
-        assert_eq!(superblock.features, Feature::Cluster as u64);
+        assert_eq!(superblock.features, Feature::Cluster.bit());
         recovered.log.close();
         writer.await.expect("the disk is healthy");
     });

@@ -16,8 +16,8 @@ fn member() -> Member {
 #[test]
 fn membership_has_exactly_these_bytes_and_requires_the_cluster_feature() {
     let (mut alone, mut joined) = ([0; BLOCK_BYTES], [0xff; BLOCK_BYTES]);
-    Superblock { features: Feature::Cluster as u64, ..sample() }.encode(&mut alone);
-    let block = Superblock { features: Feature::Cluster as u64, member: Some(member()), ..sample() };
+    Superblock { features: Feature::Cluster.bit(), ..sample() }.encode(&mut alone);
+    let block = Superblock { features: Feature::Cluster.bit(), member: Some(member()), ..sample() };
     block.encode(&mut joined);
     let mut golden = alone.to_vec();
     let mut bytes = vec![2, 0, 0, 0, 3, 0, 0, 0];
@@ -46,7 +46,7 @@ fn membership_has_exactly_these_bytes_and_requires_the_cluster_feature() {
 fn seven_initial_members_are_the_maximum() {
     let known = (1..=7).map(|node| (NodeId(node), Uuid::from_u128(u128::from(node)))).collect();
     let member = Some(Member { node: NodeId(9), known });
-    let block = Superblock { features: Feature::Cluster as u64, member, ..sample() };
+    let block = Superblock { features: Feature::Cluster.bit(), member, ..sample() };
     let mut bytes = [0; BLOCK_BYTES];
     block.encode(&mut bytes);
     assert_eq!(Superblock::decode(&bytes), Some(block));
@@ -73,7 +73,7 @@ fn a_directory_joins_once_and_is_never_another_node_or_in_another_cluster() {
         joined(&world, CLUSTER, member()).expect("joining is idempotent");
         let block = loaded(&world).expect("readable").expect("formatted");
         assert_eq!((block.cluster_id, block.member, block.sequence), (CLUSTER, Some(member()), 5));
-        assert_eq!(features(&world), [Feature::Cluster as u64; 2]);
+        assert_eq!(features(&world), [Feature::Cluster.bit(); 2]);
     }
     let with = |change: fn(&mut Member)| {
         let mut other = member();
@@ -134,7 +134,7 @@ fn joining_is_atomic_and_can_be_repeated_after_a_crash() {
         (out, within) =
             (out + usize::from(block.features == 0), within + usize::from(!finished && block.features != 0));
         joined(&world, CLUSTER, member()).expect("again");
-        assert_eq!(features(&world), [Feature::Cluster as u64; 2], "seed {seed}");
+        assert_eq!(features(&world), [Feature::Cluster.bit(); 2], "seed {seed}");
     }
     assert!(out > 5 && within > 5, "{out} had not joined, and {within} had joined before the call returned");
 }

@@ -1,10 +1,11 @@
 //! Cluster-level commands: initialization, node announcements and states, and feature finalization.
 
 use super::{Metadata, Outcome, invalid};
+use crate::metadata::ShardsChange;
 use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
 use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_valid_announcement};
 use crate::metadata::view::ClusterIdentity;
-use crate::metadata::{FEATURE_SHARD_LAYOUT, ShardsChange};
+use flumen_model::node::features::Feature;
 use flumen_model::node::limits::NODES_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result};
 use std::collections::BTreeSet;
@@ -91,7 +92,7 @@ impl Metadata {
         }
         let tables = self.tables_mut();
         tables.low_on_space = Arc::new(low_on_space);
-        tables.features |= FEATURE_SHARD_LAYOUT;
+        tables.features |= Feature::ShardLayout.bit();
         Ok(if has_grown && change.rebalances && tables.has_reassignments() {
             self.request_balance()
         } else {

@@ -5,8 +5,9 @@ use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
-use crate::metadata::{FEATURE_LIVE_SETTINGS, FEATURE_REASSIGNMENTS, Metadata, SettingOverrides};
+use crate::metadata::{Metadata, SettingOverrides};
 use crate::security::SecurityTables;
+use flumen_model::node::features::Feature;
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -38,7 +39,7 @@ impl Restorer {
                 .as_ref()
                 .is_none_or(|addresses| is_valid_announcement(node.batch_bytes_max, &node.rack, addresses))
         };
-        let has_reassignments = head.features.get() & FEATURE_REASSIGNMENTS != 0;
+        let has_reassignments = Feature::Reassignments.is_in(head.features.get());
         let are_all_leaving = !nodes.is_empty() && !nodes.iter().any(Node::stays);
         if nodes.len() > NODES_MAX
             || are_all_leaving
@@ -160,7 +161,7 @@ impl Restorer {
     }
 
     pub(super) fn settings(&mut self, settings: SettingOverrides) -> Checked<()> {
-        if self.tables.features & FEATURE_LIVE_SETTINGS == 0 && !settings.is_empty() {
+        if !Feature::LiveSettings.is_in(self.tables.features) && !settings.is_empty() {
             return Err("its live settings lack their feature");
         }
         self.tables.settings = Arc::new(settings);

@@ -1,6 +1,7 @@
 //! Tests of cluster initialization, node announcements, and the restrictions of a standalone node.
 
 use super::*;
+use flumen_model::node::features::Feature;
 
 /// Node `id` of a cluster whose directories are numbered alike.
 pub(super) fn member(id: u32, shards: u16) -> Member {
@@ -187,7 +188,7 @@ fn a_standalone_node_becomes_a_cluster_and_keeps_its_state() {
     let topic = fixture.create("orders", 3);
     let gone = fixture.create("gone", 1);
     fixture.run(Command::DeleteTopic { topic: gone.id });
-    fixture.run(Command::FinalizeFeatures { features: FEATURE_CLUSTER });
+    fixture.run(Command::FinalizeFeatures { features: Feature::Cluster.bit() });
     let again = Metadata::restore(&fixture.machine.snapshot()).expect("its own bytes");
     assert_eq!(again.snapshot()[..2], [2, 0]);
     assert_eq!(again.view().topic("orders"), Some(&topic));

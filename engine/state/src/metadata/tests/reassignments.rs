@@ -3,6 +3,7 @@
 
 use super::cluster::{address, announcement, member};
 use super::*;
+use flumen_model::node::features::Feature;
 use proptest::prelude::*;
 
 fn join(machine: u32, number: u32, shards: u16) -> TopologyChange {
@@ -26,7 +27,7 @@ fn set(node: u32, state: NodeState) -> Command {
 impl Fixture {
     fn with_moves(nodes: u32, shards: u16) -> Fixture {
         let mut fixture = Fixture::cluster(nodes, shards);
-        fixture.run(Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS });
+        fixture.run(Command::FinalizeFeatures { features: Feature::Reassignments.bit() });
         fixture
     }
 

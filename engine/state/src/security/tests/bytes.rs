@@ -1,7 +1,7 @@
 //! Tests of the encodings: golden bytes, snapshots in all layouts, backups, and corrupt input.
 
 use super::*;
-use crate::metadata::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, FEATURE_SECURITY};
+use flumen_model::node::features::Feature;
 use flumen_model::security::PatternFilter;
 
 fn hex(bytes: &[u8]) -> String {
@@ -66,7 +66,7 @@ fn commands_have_these_bytes_and_no_other_encoding() {
 #[test]
 fn a_snapshot_of_version_4_appends_these_bytes() {
     let mut fixture = Fixture::unsecured();
-    fixture.command(&Command::FinalizeFeatures { features: FEATURE_SECURITY }).unwrap();
+    fixture.command(&Command::FinalizeFeatures { features: Feature::Security.bit() }).unwrap();
     let before = fixture.0.snapshot();
     assert_eq!(before[..2], [1, 0], "the feature alone does not change the format");
     [0, 5, 7].into_iter().for_each(|at| drop(fixture.run(golden().swap_remove(at).0)));
@@ -109,10 +109,10 @@ fn encoded(tables: &SecurityTables) -> Vec<u8> {
 
 #[test]
 fn snapshots_and_backups_of_every_layout_keep_the_tables() {
-    for features in [0, FEATURE_CLUSTER, FEATURE_CLUSTER | FEATURE_REASSIGNMENTS] {
+    for features in [0, Feature::Cluster.bit(), Feature::Cluster.bit() | Feature::Reassignments.bit()] {
         let fixture = populated(features);
         let backup = fixture.0.to_standalone(Uuid::from_u128(9), 2);
-        assert_eq!(backup.view().features(), FEATURE_SECURITY);
+        assert_eq!(backup.view().features(), Feature::Security.bit());
         for metadata in [&fixture.0, &backup] {
             let restored = Fixture(Metadata::restore(&metadata.snapshot()).unwrap());
             assert_eq!(restored.0.snapshot(), metadata.snapshot());
@@ -125,7 +125,9 @@ fn snapshots_and_backups_of_every_layout_keep_the_tables() {
 #[test]
 fn a_backup_without_security_stays_readable_for_older_releases() {
     let mut fixture = Fixture::unsecured();
-    fixture.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | FEATURE_SECURITY }).unwrap();
+    fixture
+        .command(&Command::FinalizeFeatures { features: Feature::Cluster.bit() | Feature::Security.bit() })
+        .unwrap();
     let backup = fixture.0.to_standalone(Uuid::from_u128(9), 2);
     assert_eq!((backup.view().features(), backup.snapshot()[0]), (0, 1));
 }
@@ -166,7 +168,9 @@ fn live_settings_survive_snapshots_with_and_without_security_and_a_backup_keeps_
         hex(&change(node, Some("v")).encode()),
         "22000100 01 01000000 01000000 01000000 6b 01 01000000 76".replace(' ', "")
     );
-    for mut fixture in [Fixture::unsecured(), populated(FEATURE_CLUSTER | FEATURE_REASSIGNMENTS)] {
+    for mut fixture in
+        [Fixture::unsecured(), populated(Feature::Cluster.bit() | Feature::Reassignments.bit())]
+    {
         let version = fixture.0.snapshot()[0];
         [None, node].into_iter().for_each(|scope| drop(fixture.command(&change(scope, Some("v"))).unwrap()));
         for (metadata, own) in

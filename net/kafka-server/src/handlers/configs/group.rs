@@ -99,7 +99,7 @@ pub(super) async fn alter_group<B: IoBackend>(
     if updates.is_empty() || validate_only {
         return Ok(());
     }
-    let (view, features) = (context.view(), Feature::GroupSettings as u64);
+    let (view, features) = (context.view(), Feature::GroupSettings.bit());
     if view.is_cluster() && view.features() & features == 0 {
         context
             .router()

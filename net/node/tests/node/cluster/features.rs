@@ -22,8 +22,8 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-const QUEUES: u64 = Feature::Queues as u64;
-const MOVES: u64 = Feature::Reassignments as u64;
+const QUEUES: u64 = Feature::Queues.bit();
+const MOVES: u64 = Feature::Reassignments.bit();
 const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 
 struct FakeInbound(Weak<Router<MemBackend>>);
@@ -181,7 +181,7 @@ fn nodes_that_join_a_node_with_a_compacted_topic_enable_the_feature() {
         nodes.call_with_retry(&compacted_topic()).await.unwrap();
         nodes.kill(0);
         nodes.grow_to(3).await;
-        assert!((0..3).all(|node| has_enabled(&nodes, node, Feature::Compaction as u64)));
+        assert!((0..3).all(|node| has_enabled(&nodes, node, Feature::Compaction.bit())));
     });
 }
 
@@ -247,7 +247,7 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
 
 #[test]
 fn security_is_initialized_only_when_all_nodes_support_it() {
-    const SECURITY: u64 = Feature::Security as u64;
+    const SECURITY: u64 = Feature::Security.bit();
     each_unstarted(1, |nodes| async move {
         nodes.grow_from_used_directory().await;
         let controller = nodes.leaders().await.0.unwrap();
