@@ -10,33 +10,38 @@ const LAYERS_MAX: usize = 16;
 
 /// The mount that contains a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mount {
+pub struct Mount {
     /// The mount point.
-    pub(crate) point: PathBuf,
+    pub point: PathBuf,
+    /// The directory of the filesystem that is mounted there.
+    pub subtree: PathBuf,
     /// `ext4`, `xfs`, …
-    pub(crate) filesystem: String,
+    pub filesystem: String,
     /// The mount source: `/dev/vda1`, `tmpfs`, …
-    pub(crate) source: String,
+    pub source: String,
     /// The mount and filesystem options, in order and without duplicates.
-    pub(crate) options: Vec<String>,
+    pub options: Vec<String>,
     /// `major:minor` of the device.
-    pub(crate) device: String,
+    pub device: String,
 }
 
 impl Mount {
+    /// The mounts of this process.
+    pub fn all(root: &Root) -> Vec<Mount> {
+        root.text("/proc/self/mountinfo").unwrap_or_default().lines().filter_map(parse_mount).collect()
+    }
+
     /// The mount that contains `directory`, which must be absolute and canonical: the longest matching mount
     /// point, and the last of several at the same path.
-    pub(crate) fn of(root: &Root, directory: &Path) -> Option<Mount> {
-        let table = root.text("/proc/self/mountinfo")?;
-        table
-            .lines()
-            .filter_map(parse_mount)
+    pub fn of(root: &Root, directory: &Path) -> Option<Mount> {
+        Mount::all(root)
+            .into_iter()
             .filter(|mount| directory.starts_with(&mount.point))
             .max_by_key(|mount| mount.point.components().count())
     }
 
     /// Whether a mount option is set.
-    pub(crate) fn has(&self, option: &str) -> bool {
+    pub fn has(&self, option: &str) -> bool {
         self.options.iter().any(|have| have == option)
     }
 }
@@ -55,6 +60,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
     }
     Some(Mount {
         point: PathBuf::from(unescape(left.get(4)?)),
+        subtree: PathBuf::from(unescape(left.get(3)?)),
         filesystem: (*right.first()?).to_owned(),
         source: unescape(right.get(1)?),
         options,

@@ -16,6 +16,7 @@ mod tuner;
 
 pub use args::{CheckArgs, PlanArgs, ProbeArgs, RootArgs, TuneArea, TuneArgs, TuneCommand, TuneProfile};
 pub use check::{LiveFacts, Space, check};
+pub use device::Mount;
 pub use item::{Item, Report, SCHEMA, Verdict};
 pub use probe::stats::{Bandwidth, Percentiles, Samples, Series};
 pub use probe::{Effort, probe};

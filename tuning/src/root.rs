@@ -78,6 +78,13 @@ impl Root {
         self.text(absolute)?.parse().ok()
     }
 
+    /// The machine's memory.
+    pub fn memory_bytes(&self) -> Option<u64> {
+        let table = self.text("/proc/meminfo")?;
+        let kib = table.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.split_whitespace().next()?;
+        kib.parse::<u64>().ok()?.checked_mul(1024)
+    }
+
     /// The sorted names in a directory; empty if it does not exist.
     pub fn list(&self, absolute: impl AsRef<Path>) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.path(absolute)) else { return Vec::new() };

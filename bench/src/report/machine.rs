@@ -1,6 +1,7 @@
 //! A description of the machine: kernel, CPUs, memory, disk and filesystem, read from `/proc` and `/sys`. A
 //! value that the kernel does not report is `unknown`, never a guess.
 
+use flumen_tuning::{Mount, Root};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
@@ -27,17 +28,18 @@ pub struct MachineInfo {
 impl MachineInfo {
     /// Reads the description. `dir` selects the disk and the filesystem.
     pub fn read(dir: &Path, cpus: usize) -> MachineInfo {
-        let mounts = text("/proc/self/mountinfo");
+        let root = Root::system();
         let dir = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
-        let mount = Mount::under(&mounts, &dir);
+        let mount = Mount::of(&root, &dir);
         let device = mount.as_ref().map_or(String::new(), |mount| mount.device.to_owned());
         MachineInfo {
             kernel: format!("Linux {}", or_unknown(text("/proc/sys/kernel/osrelease").trim())),
             cpu: or_unknown(field(&text("/proc/cpuinfo"), "model name")),
             cpus,
-            memory_bytes: kilobytes(field(&text("/proc/meminfo"), "MemTotal")),
-            disk: mount.as_ref().map_or_else(|| "unknown".into(), |mount| disk(mount)),
-            filesystem: mount.map_or_else(|| "unknown".into(), |m| format!("{} ({})", m.kind, m.options)),
+            memory_bytes: root.memory_bytes().unwrap_or(0),
+            disk: mount.as_ref().map_or_else(|| "unknown".into(), disk),
+            filesystem: mount
+                .map_or_else(|| "unknown".into(), |m| format!("{} ({})", m.filesystem, m.options.join(","))),
             device,
         }
     }
@@ -55,40 +57,15 @@ impl MachineInfo {
     }
 }
 
-/// One line of `/proc/self/mountinfo` (kernel: `Documentation/filesystems/proc.rst`).
-struct Mount<'a> {
-    device: &'a str,
-    options: &'a str,
-    kind: &'a str,
-    source: &'a str,
-}
-
-impl<'a> Mount<'a> {
-    /// The mount that contains `path`: the longest matching mount point, and the last one if several are
-    /// equal.
-    fn under(mounts: &'a str, path: &Path) -> Option<Mount<'a>> {
-        let above = mounts.lines().filter_map(Mount::parse).filter(|(point, _)| path.starts_with(point));
-        above.max_by_key(|(point, _)| point.len()).map(|(_, mount)| mount)
-    }
-
-    fn parse(line: &'a str) -> Option<(&'a str, Mount<'a>)> {
-        let (front, back) = line.split_once(" - ")?;
-        let mut front = front.split(' ').skip(2);
-        let (device, _root, point, options) = (front.next()?, front.next()?, front.next()?, front.next()?);
-        let mut back = back.split(' ');
-        Some((point, Mount { device, options, kind: back.next()?, source: back.next()? }))
-    }
-}
-
 /// Describes a block device. A partition uses its parent's queue settings.
-fn disk(mount: &Mount<'_>) -> String {
+fn disk(mount: &Mount) -> String {
     let node = format!("/sys/dev/block/{}", mount.device);
     let queue = |name: &str| {
         let own = text(&format!("{node}/queue/{name}"));
         let found = if own.is_empty() { text(&format!("{node}/../queue/{name}")) } else { own };
         found.trim().to_owned()
     };
-    let name = mount.source.rsplit('/').next().unwrap_or(mount.source);
+    let name = mount.source.rsplit('/').next().unwrap_or(&mount.source);
     let schedulers = queue("scheduler");
     let scheduler = schedulers.split(['[', ']']).nth(1).unwrap_or("unknown");
     let fua = if queue("fua") == "1" { "FUA" } else { "no FUA" };
@@ -109,33 +86,13 @@ fn field<'a>(text: &'a str, name: &str) -> &'a str {
     lines.filter(|(key, _)| key.trim() == name).map(|(_, value)| value.trim()).next().unwrap_or("")
 }
 
-fn kilobytes(value: &str) -> u64 {
-    value.trim_end_matches("kB").trim().parse::<u64>().unwrap_or(0) * 1024
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MOUNTS: &str = "\
-22 27 0:21 / /proc rw - proc proc rw
-27 1 254:0 / / rw,relatime - ext4 /dev/vda rw,discard
-40 27 259:1 / /data rw,noatime shared:1 - xfs /dev/nvme0n1 rw
-";
-
-    #[test]
-    fn a_path_lies_in_the_longest_mount_above_it() {
-        let kind = |path: &str| Mount::under(MOUNTS, Path::new(path)).map(|m| (m.kind, m.device));
-        assert_eq!(kind("/data/flumen"), Some(("xfs", "259:1")));
-        assert_eq!(kind("/database"), Some(("ext4", "254:0")), "a mount point is not a prefix of letters");
-        assert_eq!(Mount::under("broken line", Path::new("/")).map(|m| m.kind), None);
-    }
 
     #[test]
     fn fields_are_found_by_their_whole_name() {
         let text = "model\t\t: 17\nmodel name\t: A CPU: fast\nMemTotal:  1024 kB\n";
         assert_eq!(field(text, "model name"), "A CPU: fast");
-        assert_eq!(kilobytes(field(text, "MemTotal")), 1 << 20);
-        assert_eq!(kilobytes(field(text, "Swap")), 0);
     }
 }

@@ -26,11 +26,11 @@ const fn entry(name: &'static str, layer: u8, tier: u8, purpose: &'static str) -
 /// All workspace crates, from the top layer down. Add a line for each new crate.
 pub const CRATES: &[CrateEntry] = &[
     entry("flumen", 5, 0, "the binary"),
-    entry("flumen-workspace-checks", 4, 2, "these checks"),
-    entry("flumen-fuzz", 4, 2, "fuzzer"),
-    entry("flumen-sim", 4, 1, "simulator"),
+    entry("flumen-workspace-checks", 4, 3, "these checks"),
+    entry("flumen-fuzz", 4, 3, "fuzzer"),
+    entry("flumen-sim", 4, 2, "simulator"),
+    entry("flumen-bench", 4, 1, "benchmarks"),
     entry("flumen-tuning", 4, 0, "machine tuning"),
-    entry("flumen-bench", 4, 0, "benchmarks"),
     entry("flumen-node", 3, 5, "a node on any I/O backend"),
     entry("flumen-client-c", 3, 5, "the C library"),
     entry("flumen-native-server", 3, 4, "native server"),
@@ -95,7 +95,7 @@ pub const UPWARD_DEV_DEPENDENCIES: &[(&str, &str, &str)] = &[];
 pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen", &[]),
     ("flumen-bench", &["flumen"]),
-    ("flumen-tuning", &["flumen"]),
+    ("flumen-tuning", &["flumen", "flumen-bench"]),
     ("flumen-client", &["flumen", "flumen-client-c", "flumen-bench", "flumen-sim"]),
 ];
 

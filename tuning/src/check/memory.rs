@@ -18,12 +18,8 @@ fn size(root: &Root, cpus: usize) -> Item {
         ">= 2 GiB",
         "Each core has its own caches and buffers; with too little memory, even tail reads go to disk.",
     );
-    let kib = root.text("/proc/meminfo").and_then(|text| {
-        let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:").map(str::to_owned))?;
-        line.split_whitespace().next()?.parse::<u64>().ok()
-    });
-    let Some(kib) = kib else { return item.unknown("cannot be read") };
-    let each = kib / cpus as u64;
+    let Some(bytes) = root.memory_bytes() else { return item.unknown("cannot be read") };
+    let each = bytes / 1024 / cpus as u64;
     item.now(format!("{:.1} GiB", each as f64 / f64::from(1 << 20))).unless(
         each >= KIB_PER_CORE_WANTED,
         Verdict::Warn,

@@ -2,7 +2,7 @@
 //! where the lowest limit among the ancestors applies. A value that is missing, unreadable or not a number
 //! means no limit.
 
-use flumen_tuning::Root;
+use flumen_tuning::{Mount, Root};
 use std::path::{Path, PathBuf};
 
 /// The memory limit files. cgroup v2 has a hard limit and a throttling limit.
@@ -32,16 +32,13 @@ impl CgroupLimits {
 /// The directories of this process's cgroups and their visible ancestors. In a container, the mount point is
 /// often the container's own cgroup.
 fn directories(root: &Root) -> Vec<PathBuf> {
-    let mounts = root.text("/proc/self/mountinfo").unwrap_or_default();
     let groups = root.text("/proc/self/cgroup").unwrap_or_default();
     let mut all = Vec::new();
-    for (mount, about) in mounts.lines().filter_map(|line| line.split_once(" - ")) {
-        let mut about = about.split(' ');
-        let (kind, options) = (about.next().unwrap_or_default(), about.nth(1).unwrap_or_default());
-        let (Some(top), Some(point)) = (mount.split(' ').nth(3), mount.split(' ').nth(4)) else { continue };
+    for mount in Mount::all(root) {
+        let (kind, point) = (mount.filesystem.as_str(), &mount.point);
         let is_of_mount = |controllers: &str| match kind {
             "cgroup2" => controllers.is_empty(),
-            _ => controllers.split(',').any(|one| options.split(',').any(|option| option == one)),
+            _ => controllers.split(',').any(|one| mount.has(one)),
         };
         if !matches!(kind, "cgroup" | "cgroup2") {
             continue;
@@ -50,7 +47,7 @@ fn directories(root: &Root) -> Vec<PathBuf> {
         let mut paths = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let path = paths.find(|(controllers, _)| is_of_mount(controllers)).map_or("/", |(_, path)| path);
         // A path outside the mounted subtree does not locate this process within it.
-        let leaf = Path::new(point).join(Path::new(path).strip_prefix(top).unwrap_or(Path::new("")));
+        let leaf = point.join(Path::new(path).strip_prefix(&mount.subtree).unwrap_or(Path::new("")));
         all.extend(leaf.ancestors().take_while(|group| group.starts_with(point)).map(Path::to_path_buf));
     }
     all

@@ -61,7 +61,7 @@ impl Resources {
     pub(super) fn read(config: &Config) -> Result<Resources> {
         let root = Root::system();
         let groups = CgroupLimits::of(&root);
-        let memory = memory_bytes(&root);
+        let memory = root.memory_bytes();
         let stored_on = Fingerprint::of_directory(&config.data);
         Ok(Resources {
             cpus: machine::cpus(config)?,
@@ -92,12 +92,6 @@ impl Resources {
             directory: directory(&config.data),
         })
     }
-}
-
-fn memory_bytes(root: &Root) -> Option<u64> {
-    let table = root.text("/proc/meminfo")?;
-    let kib = table.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.split_whitespace().next()?;
-    kib.parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// Reads field 39 of proc_pid_stat(5). Field 2 is the process name in parentheses, which can contain any
