@@ -16,7 +16,6 @@ use crate::report::{Document, MachineInfo, PartReport, document::utc};
 use flumen_model::error::{Code, Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Above this CPU share of other processes, results are unreliable.
 const BUSY_SHARE: f64 = 0.3;
@@ -90,7 +89,7 @@ impl Environment {
         let device = (!facts.device.is_empty()).then(|| facts.device.clone());
         ScratchDir::go_with_signals(&common.dir)?;
         let testbed = Arc::new(Testbed::build(&common.dir, pins, device, FileSizes::FULL)?);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+        let now = flumen_io::system_time().0;
         Ok(Environment { testbed, backend, other_backends, facts, started: utc(now) })
     }
 }

@@ -12,7 +12,6 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Actions within this time of an anomaly are shown as its possible causes.
 const AROUND_MS: u32 = 5000;
@@ -92,7 +91,7 @@ pub struct Evidence {
 
 impl Report {
     pub(super) fn new(common: &Common, seed: u64) -> Report {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+        let now = flumen_io::system_time().0;
         Report {
             bench: "cluster",
             started: utc(now),

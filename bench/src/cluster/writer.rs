@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The same limit as Kafka's idempotent producers.
@@ -202,7 +202,7 @@ impl Writer {
     fn add_batch(&mut self, rng: &mut Rng) {
         let first = self.next_number;
         let mut builder = BatchBuilder::new(BATCH_BYTES_MAX, Compression::None).expect("no codec is needed");
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+        let now = flumen_io::system_time().0;
         for _ in 0..1 + rng.index(20) {
             let filling_bytes = if rng.index(200) == 0 { 10_000 } else { rng.index(200) };
             let value = RecordId { writer: self.id, number: self.next_number }.value(filling_bytes);

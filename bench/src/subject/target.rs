@@ -16,7 +16,7 @@ use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{RaftGroupId, ShardId, UnixMillis};
 use flumen_wire::{Acks, CreditRequest, SubscribeRequest};
 use std::collections::VecDeque;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Flow-control credit per partition, in bytes.
 const CREDIT_BYTES: u32 = 16 << 20;
@@ -250,7 +250,7 @@ fn unexpected_frame() -> Error {
 /// not the producer.
 fn batch_of(load: &Load) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, Compression::None)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    let now = flumen_io::system_time().0;
     let mut state = 0x2545_f491_4f6c_dd1du64;
     let mut value = vec![0; load.record_bytes as usize];
     for _ in 0..load.records {

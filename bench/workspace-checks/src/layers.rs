@@ -25,7 +25,11 @@ const fn entry(name: &'static str, layer: u8, tier: u8, purpose: &'static str) -
 
 /// All workspace crates, from the top layer down. Add a line for each new crate.
 pub const CRATES: &[CrateEntry] = &[
-    entry("flumen", 5, 0, "the binary"),
+    entry("flumen", 5, 3, "the binary"),
+    entry("flumen-http", 5, 2, "metrics, console"),
+    entry("flumen-admin", 5, 1, "admin client, health"),
+    entry("flumen-secrets", 5, 1, "security files"),
+    entry("flumen-config", 5, 0, "configuration"),
     entry("flumen-workspace-checks", 4, 3, "these checks"),
     entry("flumen-fuzz", 4, 3, "fuzzer"),
     entry("flumen-sim", 4, 2, "simulator"),
@@ -95,8 +99,11 @@ pub const UPWARD_DEV_DEPENDENCIES: &[(&str, &str, &str)] = &[];
 pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen", &[]),
     ("flumen-bench", &["flumen"]),
-    ("flumen-tuning", &["flumen", "flumen-bench"]),
-    ("flumen-client", &["flumen", "flumen-client-c", "flumen-bench", "flumen-sim"]),
+    ("flumen-tuning", &["flumen", "flumen-config", "flumen-bench"]),
+    (
+        "flumen-client",
+        &["flumen", "flumen-admin", "flumen-http", "flumen-client-c", "flumen-bench", "flumen-sim"],
+    ),
 ];
 
 /// External packages that only the listed crates may use, even in tests.
@@ -107,8 +114,8 @@ pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
     ("socket2", &["flumen-io"]),
     ("affinity", &["flumen-io"]),
     ("libc", &["flumen-io", "flumen-bench"]),
-    ("rustix", &["flumen-client", "flumen-tuning", "flumen"]),
-    ("tokio", &["flumen-client", "flumen-bench", "flumen"]),
+    ("rustix", &["flumen-client", "flumen-tuning", "flumen-config", "flumen"]),
+    ("tokio", &["flumen-client", "flumen-bench", "flumen-http", "flumen"]),
     ("raft", &["flumen-replication"]),
     ("protobuf", &["flumen-replication"]),
     ("rand", &["flumen-sim"]),

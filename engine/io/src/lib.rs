@@ -36,3 +36,9 @@ pub fn io_uring_unavailable_reason() -> Option<String> {
 pub fn monotonic_now() -> Mono {
     real::clock::mono()
 }
+
+/// The current time on this machine, for code that runs outside the cores.
+pub fn system_time() -> flumen_model::UnixMillis {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    flumen_model::UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}

@@ -20,13 +20,13 @@ pub(crate) mod values;
 #[cfg(test)]
 mod tests;
 
-use crate::config::NATIVE_PORT;
 use crate::exit;
 use acl::AclCommand;
 use clap::{Args, Parser, Subcommand};
 use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
 use flumen_client::Servers;
+use flumen_config::NATIVE_PORT;
 use flumen_tuning::TuneArgs;
 use node::{
     BackupArgs, CheckArgs, ExpandArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs,
@@ -163,7 +163,7 @@ pub(crate) enum Command {
     /// Write the man pages of all subcommands to a directory.
     Man {
         /// The output directory, such as /usr/local/share/man/man1.
-        #[arg(value_name = "DIR", value_parser = crate::config::units::path)]
+        #[arg(value_name = "DIR", value_parser = flumen_config::units::path)]
         directory: std::path::PathBuf,
     },
 }

@@ -15,7 +15,6 @@ pub(crate) mod format;
 pub(crate) mod group;
 pub(crate) mod lines;
 mod live_settings;
-pub(crate) mod node_client;
 mod oldest_unread;
 mod produce;
 mod queue;

@@ -6,14 +6,12 @@
 mod filter;
 mod json;
 mod stalls;
-mod targets;
 
 pub(crate) use stalls::StallNotes;
-pub(crate) use targets::is_crate_prefix;
 
-use crate::config::LogFormat;
 use crate::print::escape;
 use filter::LogFilter;
+use flumen_config::LogFormat;
 use flumen_model::{Code, Error, Result};
 use json::JsonFormat;
 use std::fmt;

@@ -1,13 +1,14 @@
 //! Construction of the executor that a node or tool runs on. No other module picks an I/O backend.
 
-use crate::config::{BackendChoice, Config, Cores, CpuProfile};
 use flumen_bench::{BackendEntry, Placement};
+use flumen_config::{BackendChoice, Config, CpuProfile, allowed_cpus};
 use flumen_io::any_backend::AnyMachine;
-use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_ALWAYS, cpus_allowed};
+use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_ALWAYS};
 #[cfg(feature = "glommio")]
 use flumen_io::glommio_backend::{self, GlommioConfig, GlommioMachine};
 use flumen_io::plain_backend::PlainMachine;
 use flumen_io::ring_backend::{self, RingMachine};
+use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result};
 use flumen_tuning::DurableWrite;
 use std::path::Path;
@@ -103,27 +104,6 @@ fn best() -> Backend {
     backend
 }
 
-/// Resolves the `cores` setting to a list of CPUs.
-pub(crate) fn cpus(config: &Config) -> Result<Vec<usize>> {
-    let allowed = allowed()?;
-    match &config.cores {
-        Cores::Auto => Ok(allowed),
-        Cores::List(list) => match list.iter().find(|cpu| !allowed.contains(cpu)) {
-            None => Ok(list.clone()),
-            Some(cpu) => Err(Error::new(
-                Code::InvalidSetting,
-                format!("`cores` contains CPU {cpu}, but this process may only use {allowed:?}"),
-            )),
-        },
-    }
-}
-
-fn allowed() -> Result<Vec<usize>> {
-    cpus_allowed().map_err(|error| {
-        Error::new(Code::Unsupported, format!("failed to read the CPU affinity of this process: {error}"))
-    })
-}
-
 /// Creates a node's executor on these CPUs.
 pub(crate) fn for_node(
     backend: Backend,
@@ -145,7 +125,7 @@ pub(crate) fn for_node(
 /// Creates a single-core executor for a tool that reads or changes a data directory. It always uses the plain
 /// backend, which runs everywhere; a tool gains nothing from another.
 pub(crate) fn for_tool(read_only: bool) -> Result<AnyMachine> {
-    let cpu = *allowed()?
+    let cpu = *allowed_cpus()?
         .first()
         .ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
@@ -165,4 +145,11 @@ pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
 fn baseline_config(placement: &Placement) -> CoreConfig {
     let spin = Duration::from_micros(if placement.spins { Config::default().spin_us } else { 0 });
     CoreConfig { cpus: placement.cpus.clone(), spin, dsync: DsyncMethod::ODsync, read_only: false }
+}
+
+/// Errors are ignored here; the node reports them when it opens the directory.
+pub(crate) fn read_superblock(data: &Path) -> Option<Superblock> {
+    let directory = data.to_path_buf();
+    let read = |backend| async move { Superblock::read(&backend, &directory).await };
+    flumen_node::on_one_core(for_tool(true).ok()?, read).ok()?.map(|(superblock, _)| superblock)
 }

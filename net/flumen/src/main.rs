@@ -3,26 +3,18 @@
 
 mod cli;
 mod commands;
-mod config;
 mod exit;
-#[cfg(test)]
-mod golden;
-mod health;
-mod http;
 mod logging;
 mod machine;
-mod monitor;
-mod oauth;
 mod print;
 mod quickstart;
-mod sizing;
 mod start;
 mod tune;
 
 use cli::Command;
 use cli::node::{ConfigArgs, ShowConfigArgs};
-use config::{KeyNames, LoadedConfig};
 use exit::Exit;
+use flumen_config::{KeyNames, LoadedConfig};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -46,12 +38,12 @@ fn main() -> ExitCode {
 /// `flumen config`
 fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
     if args.sample {
-        print::out(&config::sample());
+        print::out(&flumen_config::sample());
         return Exit::Ok;
     }
     match LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()) {
-        Ok(loaded) if json => print::out(&config::effective_json(&loaded)),
-        Ok(loaded) => print::out(&config::effective_text(
+        Ok(loaded) if json => print::out(&flumen_config::effective_json(&loaded)),
+        Ok(loaded) => print::out(&flumen_config::effective_text(
             &loaded,
             print::label(KeyNames::Documented, KeyNames::Released),
         )),

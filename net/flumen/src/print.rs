@@ -1,11 +1,11 @@
 //! Terminal output. Results go to standard output, as either text or JSON (`docs/json.md`). Progress, notes
 //! and errors go to standard error.
 
-pub(crate) mod escape;
-pub(crate) mod json_keys;
 pub(crate) mod progress;
 pub(crate) mod table;
-pub(crate) mod units;
+
+pub(crate) use flumen_admin::{escape, json_keys, note};
+pub(crate) use flumen_config::display as units;
 
 use crate::exit::Exit;
 use flumen_model::Error;
@@ -51,11 +51,6 @@ pub(crate) fn out(text: &str) {
 /// which scripts match on.
 pub(crate) fn label<T>(terminal: T, piped: T) -> T {
     if io::stdout().is_terminal() { terminal } else { piped }
-}
-
-/// Prints a line to standard error.
-pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", escape::lines(line));
 }
 
 /// Prints an error message.

@@ -10,12 +10,12 @@ mod source;
 mod verifier;
 
 use crate::cli::node::QuickstartArgs;
-use crate::commands::node_client::NodeClient;
-use crate::commands::status;
 use crate::exit::Exit;
 use crate::logging;
 use crate::print::{self, OutputFormat, progress, units};
 use crate::start::stop_on_signals;
+use flumen_admin::node_client::NodeClient;
+use flumen_admin::status;
 use flumen_model::{Result, ShardId};
 use indicatif::ProgressBar;
 use node::{Node, Topic};

@@ -5,28 +5,27 @@ mod dns;
 mod preflight;
 mod progress;
 mod reload;
-mod security;
 mod signals;
 mod watchdog;
 
 pub(crate) use preflight::{create_directory, prepare_other_drives};
-pub(crate) use security::Security;
 pub(crate) use signals::stop_on_signals;
 
 use crate::cli::node::ConfigArgs;
-use crate::config::{Config, LoadedConfig};
 use crate::exit::Exit;
-use crate::http::HttpServer;
 use crate::logging;
 use crate::machine;
 use crate::print;
-use crate::sizing;
+use flumen_config::sizing;
+use flumen_config::{Config, LoadedConfig};
+use flumen_http::HttpServer;
 use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_node::{
     Address, ClusterConfig, Handle, KafkaConfig, Listening, NodeConfig, Observer, Secret, SecurityConfig,
     code_of,
 };
+use flumen_secrets::{Security, Watcher};
 use progress::{Progress, StartupWork};
 use sd_notify::NotifyState;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -100,11 +99,11 @@ impl Observer for EventSender {
 
 /// Starts a node on its own threads.
 pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
-    let config = &sizing::for_this_machine(config)?;
+    let config = &sizing::for_this_machine(config, machine::read_superblock)?;
     // An unavailable backend is a matter of permissions; a newer version of the program would not help.
     let host =
         machine::pick(config.io_backend).map_err(|error| Error::new(Code::LimitReached, error.message))?;
-    let mut cpus = machine::cpus(config)?;
+    let mut cpus = flumen_config::cpus(config)?;
     let shards = config.shards.unwrap_or(u16::try_from(cpus.len()).unwrap_or(u16::MAX));
     // A core without a shard would only spin.
     cpus.truncate(usize::from(shards).max(1));
@@ -308,12 +307,17 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
     let is_reload_requested = signals::reload_flag()?;
     let security = Security::load(config)?;
     if let Some(security) = &security {
-        security::Watcher::start(security, signals::reload_flag()?)?;
+        Watcher::start(security, signals::reload_flag()?)?;
     }
     // Started before the node, so that probes report that it is starting.
-    let http = config.http.map(|address| HttpServer::open(address, config, security.clone())).transpose()?;
+    let http = config
+        .http
+        .map(|address| HttpServer::open(address, config, security.clone(), env!("FLUMEN_COMMIT")))
+        .transpose()?;
     let running = launch(config, security.as_ref().map(|security| security.config.clone()))?;
-    let on_native = |native| security.iter().for_each(|security| security.write_files(&config.data, native));
+    let on_native = |native| {
+        security.iter().for_each(|security| security.write_files(&config.data, reachable_locally(native)))
+    };
     let Some(Listening { native, kafka }) = running.ready_unless(&stop, on_native)? else {
         // No client has been served, and the next start resumes as it would after a crash, so the cores are
         // not waited for.

@@ -1,8 +1,8 @@
 //! `flumen tune`. The tuning crate does the work; this file completes its flags from the node's configuration.
 
-use crate::config::{Config, Cores, LoadedConfig, split_directories};
 use crate::exit::Exit;
 use crate::print;
+use flumen_config::{Config, Cores, LoadedConfig, split_directories};
 use flumen_model::Result;
 use flumen_tuning::{PlanArgs, Root, TuneArgs, TuneCommand};
 use std::path::PathBuf;

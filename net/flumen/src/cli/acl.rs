@@ -73,7 +73,7 @@ pub(crate) struct AddAclArgs {
     #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = user_or_group, required_unless_present = "certificates")]
     pub(crate) principals: Vec<String>,
     /// The user of the certificate in this PEM file.
-    #[arg(long = "certificate", value_name = "FILE", value_parser = crate::config::units::path)]
+    #[arg(long = "certificate", value_name = "FILE", value_parser = flumen_config::units::path)]
     pub(crate) certificates: Vec<std::path::PathBuf>,
     #[command(flatten)]
     pub(crate) grants: GrantArgs,

@@ -2,9 +2,9 @@
 //! repair, finalize, expand.
 
 use super::values::{KeyValue, TopicPartition, existing_path, rate};
-use crate::config::units::{address, path};
-use crate::config::{Override, PATH_SEPARATOR, unquoted};
 use clap::Args;
+use flumen_config::units::{address, path};
+use flumen_config::{Override, PATH_SEPARATOR, unquoted};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

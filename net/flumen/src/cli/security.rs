@@ -1,8 +1,8 @@
 //! Arguments of `flumen security`.
 
 use super::security_mode::ModeCommand;
-use crate::config::units::path;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use flumen_config::units::path;
 use std::path::PathBuf;
 
 /// `flumen security …`

@@ -1,9 +1,10 @@
 //! Tests of the command line: every subcommand parses as intended, and invalid input gets a helpful error.
 
 use super::records::{Acks, Compression};
-use super::values::{KeyValue, OffsetSpec, Time, TopicPartition};
+use super::values::{KeyValue, OffsetSpec, TopicPartition};
 use super::*;
 use clap::CommandFactory;
+use flumen_admin::selectors::Time;
 use flumen_model::{Offset, PartitionNumber, UnixMillis};
 
 fn parsed(line: &str) -> Cli {
@@ -145,7 +146,7 @@ fn every_flag_of_start_is_a_key_of_the_configuration() {
     let Command::Start(start) = parsed(line).command else { panic!("not start") };
     let overrides = start.config.overrides();
     assert_eq!(overrides.len(), 13);
-    crate::config::LoadedConfig::read(None, &overrides).unwrap();
+    flumen_config::LoadedConfig::read(None, &overrides).unwrap();
 }
 
 #[test]
@@ -287,10 +288,10 @@ fn released_flags_of_start_set_the_same_keys_as_their_documented_names() {
         let line =
             format!("flumen start {backend} plain --peer 127.0.0.1:1 {members} 1=127.0.0.1:1,2=b:1,3=c:1");
         let Command::Start(start) = parsed(&line).command else { panic!("not start") };
-        let config = crate::config::LoadedConfig::read(None, &start.config.overrides()).unwrap().config;
+        let config = flumen_config::LoadedConfig::read(None, &start.config.overrides()).unwrap().config;
         (config.io_backend, config.initial_cluster.len())
     };
-    let expected = (crate::config::BackendChoice::Plain, 3);
+    let expected = (flumen_config::BackendChoice::Plain, 3);
     assert_eq!(
         (config("--io-backend", "--initial-cluster"), config("--host", "--form")),
         (expected, expected)

@@ -1,8 +1,8 @@
 //! Arguments of `flumen user`.
 
 use super::acl::{self, GrantArgs};
-use crate::config::units::path;
 use clap::{Args, Subcommand};
+use flumen_config::units::path;
 use flumen_model::security::{ANONYMOUS, ANY_PRINCIPAL, name_of};
 use std::path::PathBuf;
 

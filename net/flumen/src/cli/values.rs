@@ -1,157 +1,19 @@
-//! Parsers for flag values: offsets and times, settings, partitions, servers. A time without a zone is local
-//! time.
+//! Parsers for flag values: offsets, settings, partitions, servers.
 
-use crate::config::{NATIVE_PORT, to_plain_number, unquoted};
+pub(crate) use flumen_admin::selectors::{OffsetSpec, pattern};
+
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use flumen_client::Servers;
-use flumen_model::{Code, Error, Offset, PartitionNumber, UnixMillis, units};
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
-use regex::bytes::{Regex, RegexBuilder};
+use flumen_config::{NATIVE_PORT, to_plain_number, unquoted};
+use flumen_model::{Offset, PartitionNumber, units};
 use std::net::Ipv6Addr;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::str::FromStr;
-
-/// A position in a partition, as given on the command line.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum OffsetSpec {
-    /// The log start offset.
-    #[default]
-    Start,
-    /// The high watermark.
-    End,
-    /// An exact offset.
-    Offset(Offset),
-    /// The first record with this timestamp or a later one.
-    Time(Time),
-}
-
-/// An absolute or relative time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Time {
-    /// An absolute time.
-    At(UnixMillis),
-    /// This many milliseconds before now.
-    Ago(u64),
-}
-
-impl Time {
-    /// The absolute time, given the current time.
-    pub(crate) fn resolve(self, now: UnixMillis) -> UnixMillis {
-        match self {
-            Time::At(time) => time,
-            Time::Ago(millis) => UnixMillis(now.0.saturating_sub(i64::try_from(millis).unwrap_or(i64::MAX))),
-        }
-    }
-}
-
-impl FromStr for OffsetSpec {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<OffsetSpec, String> {
-        match text {
-            "start" | "earliest" | "beginning" | "oldest" => return Ok(OffsetSpec::Start),
-            "end" | "latest" | "newest" => return Ok(OffsetSpec::End),
-            _ => {}
-        }
-        if let Some(time) = text.strip_prefix('@') {
-            return time.parse().map(OffsetSpec::Time);
-        }
-        if text.parse::<f64>().is_err()
-            && let Ok(time) = text.parse()
-        {
-            return Ok(OffsetSpec::Time(time));
-        }
-        text.parse().map(|offset| OffsetSpec::Offset(Offset(offset))).map_err(|_| {
-            "must be start, end, an offset such as 1500, or a time such as @2026-03-01T12:00:00Z or \
-             @-5m; for the last ten records use --last 10"
-                .to_owned()
-        })
-    }
-}
-
-impl FromStr for Time {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Time, String> {
-        if let Some(ago) = text.strip_prefix('-').and_then(units::millis) {
-            return Ok(Time::Ago(ago));
-        }
-        if is_bare_date(text) {
-            return Err("this looks like a date: write it as 2026-12-21, or '2026-12-21 03:00'".to_owned());
-        }
-        /// Smaller numbers are seconds. This value is in 1973 as milliseconds, and after the year 5000 as
-        /// seconds.
-        const SECONDS_BELOW: i64 = 100_000_000_000;
-        let millis = match text.parse() {
-            Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
-            Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
-            Err(_) => with_fraction(text).or_else(|| parse_date_time(text)).map(Timestamp::as_millisecond),
-        };
-        millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
-            "the time after @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), \
-             today, yesterday, seconds or milliseconds since 1970, or a duration before now (-5m, \
-             -1h30m, -7d)"
-                .to_owned()
-        })
-    }
-}
-
-/// Whether the text looks like a date without separators: 2026, 202612, 20261221, optionally with minutes or
-/// seconds. Ten digits are a current Unix time in seconds.
-fn is_bare_date(text: &str) -> bool {
-    let fits = |at: usize, range: RangeInclusive<u32>| {
-        text.get(at..at + 2).is_none_or(|two| two.parse().is_ok_and(|number| range.contains(&number)))
-    };
-    matches!(text.len(), 4 | 6 | 8 | 12 | 14)
-        && text.bytes().all(|byte| byte.is_ascii_digit())
-        && ("1970".."2100").contains(&&text[..4])
-        && fits(4, 1..=12)
-        && fits(6, 1..=31)
-}
-
-/// Seconds as `date +%s.%N` prints them.
-fn with_fraction(text: &str) -> Option<Timestamp> {
-    let (seconds, fraction) = text.split_once('.')?;
-    let nanos = format!("{fraction:0<9}")
-        .parse()
-        .ok()
-        .filter(|_| fraction.len() <= 9 && !text.contains(['+', '-']))?;
-    Timestamp::new(seconds.parse().ok()?, nanos).ok()
-}
-
-/// Parses a date, a time of day or both. The hour may have one digit, and UTC may follow.
-fn parse_date_time(text: &str) -> Option<Timestamp> {
-    let mut text = text.to_owned();
-    if let Some(hour) = text.find(':').and_then(|colon| colon.checked_sub(1))
-        && let Some(before) = text.get(..hour)
-        && !before.ends_with(|one: char| one.is_ascii_digit())
-    {
-        text.insert(hour, '0');
-    }
-    match ["UTC", "GMT", "utc", " Z"].iter().find_map(|zone| text.strip_suffix(zone)) {
-        Some(bare) => in_zone(bare.trim_end(), &Timestamp::now().to_zoned(TimeZone::UTC)),
-        None => text.parse().ok().or_else(|| in_zone(&text, &Zoned::now())),
-    }
-}
-
-fn in_zone(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let time: DateTime = match text {
-        "now" => return Some(now.timestamp()),
-        "today" => now.date().into(),
-        "yesterday" => now.date().yesterday().ok()?.into(),
-        _ if text.contains('-') => text.parse().ok()?,
-        _ => now.date().to_datetime(text.parse().ok().filter(|_| text.contains(':'))?),
-    };
-    now.time_zone().to_timestamp(time).ok()
-}
 
 /// Parser for an input path. Expands a `~` that the shell left, unless a file with that exact name exists.
 pub(crate) fn existing_path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match path.to_str() {
-        Some(text) if !path.exists() => crate::config::units::path(text),
+        Some(text) if !path.exists() => flumen_config::units::path(text),
         _ => Ok(path),
     })
 }
@@ -167,20 +29,6 @@ pub(crate) fn servers(text: &str) -> flumen_model::Result<Servers> {
         one => one.to_owned(),
     };
     text.split(',').map(with_defaults).collect::<Vec<_>>().join(",").parse()
-}
-
-/// Compiles a pattern for whole topic names: a glob with `*` and `?`, or a regular expression. `None` for a
-/// plain name.
-pub(crate) fn pattern(text: &str, is_regex: bool) -> flumen_model::Result<Option<Regex>> {
-    let pattern = match is_regex {
-        true => text.to_owned(),
-        false if text.contains(['*', '?']) => regex::escape(text).replace(r"\*", ".*").replace(r"\?", "."),
-        false => return Ok(None),
-    };
-    let regex = RegexBuilder::new(&format!("^(?:{pattern})$")).unicode(false).build();
-    regex
-        .map(Some)
-        .map_err(|error| Error::new(Code::InvalidPattern, format!("invalid pattern {text:?}: {error}")))
 }
 
 /// Replaces the escapes `\t`, `\n`, `\r`, `\0`, `\x1f` and `\\`. Any other backslash is kept.

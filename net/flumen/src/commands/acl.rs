@@ -3,10 +3,10 @@
 pub(super) mod grants;
 mod subjects;
 
-use super::node_client::NodeClient;
 use crate::cli::acl::{AclCommand, AclFilterArgs, AddAclArgs, NamePattern};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, units};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::security::*;
 use flumen_model::{Code, Error, Result};

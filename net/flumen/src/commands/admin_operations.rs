@@ -2,11 +2,11 @@
 //! watches its progress. The cluster stores the operation, and continues it if this program or the contacted
 //! node stops.
 
-use super::node_client::{NodeClient, call_once, settings};
 use super::{cluster, recover};
 use crate::cli::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat, label, progress, units};
+use flumen_admin::node_client::{NodeClient, call_once, settings};
 use flumen_client::Servers;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{Code, Error, Kind, NodeId, Result};

@@ -1,12 +1,12 @@
 //! `flumen backup`: fetches all data from a running node or cluster, with a rate limit, and writes it as a
 //! data directory.
 
-use super::node_client::{self, NodeClient};
 use crate::cli::node::BackupArgs;
 use crate::exit::Exit;
 use crate::machine;
 use crate::print::{self, OutputFormat, json_keys, progress, units};
 use bytes::{Bytes, BytesMut};
+use flumen_admin::node_client::{self, NodeClient};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::backup::BackupSource;

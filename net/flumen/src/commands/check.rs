@@ -264,7 +264,7 @@ fn directory(path: &Path) -> Result<&Path> {
 }
 
 fn directories(paths: &[PathBuf]) -> Result<DataPaths> {
-    let paths = crate::config::split_directories(paths);
+    let paths = flumen_config::split_directories(paths);
     DataPaths::new(paths.iter().map(|path| directory(path).map(Path::to_path_buf)).collect::<Result<_>>()?)
 }
 

@@ -1,14 +1,14 @@
 //! `flumen cluster status` and `flumen cluster check`: the nodes of a cluster, their leaderships and lag, and
 //! the effect of one more node failure.
 
-use super::node_client::{NodeClient, connect};
-use super::status::{of_shard, of_shards};
 use crate::cli::cluster::ClusterCheckArgs;
 use crate::exit::Exit;
-use crate::health::snapshot::{self, Cluster, Node};
-use crate::health::{self, Check, Verdict};
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, label, units};
+use flumen_admin::health::snapshot::{self, Cluster, Node};
+use flumen_admin::health::{self, Check, Verdict};
+use flumen_admin::node_client::{NodeClient, connect};
+use flumen_admin::status::{of_shard, of_shards};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
 use serde::Serialize;
@@ -77,116 +77,114 @@ impl Status {
             "cluster {}, {}\n\n{}\n{}{}",
             cluster.id,
             units::counted(cluster.partitions, "partition"),
-            cluster.table(),
+            table(cluster,),
             findings(problems, warnings),
-            cluster.fault_tolerance(*healthy)
+            fault_tolerance(cluster, *healthy)
         )
     }
 }
 
-impl Cluster {
-    fn table(&self) -> Table {
-        let mut table = Table::new(&[
-            ("NODE", Align::Right),
-            ("STATE", Align::Left),
-            ("NATIVE", Align::Left),
-            ("KAFKA", Align::Left),
-            ("LEADS", Align::Right),
-            (label("LAGGING", "BEHIND"), Align::Right),
-            (label("MAX LAG", "ENTRIES"), Align::Right),
-            ("REPLICAS", Align::Right),
-            (label("VOTER", "VOTES"), Align::Left),
-            ("RACK", Align::Left),
+fn table(cluster: &Cluster) -> Table {
+    let mut table = Table::new(&[
+        ("NODE", Align::Right),
+        ("STATE", Align::Left),
+        ("NATIVE", Align::Left),
+        ("KAFKA", Align::Left),
+        ("LEADS", Align::Right),
+        (label("LAGGING", "BEHIND"), Align::Right),
+        (label("MAX LAG", "ENTRIES"), Align::Right),
+        ("REPLICAS", Align::Right),
+        (label("VOTER", "VOTES"), Align::Left),
+        ("RACK", Align::Left),
+    ]);
+    let liveness = |node: &Node| match (node.offline, node.leads) {
+        (true, _) => label("offline", "away"),
+        (false, None) => label("unreachable", "silent"),
+        _ if Some(node.node) == cluster.controller => "controller",
+        _ => label("online", "there"),
+    };
+    for node in &cluster.nodes {
+        // Only leaders know the lag, so without them 0 would be a guess.
+        let is_measured = cluster.controller.is_some() && node.is_up();
+        let lag = |count| units::if_known(count > 0 || is_measured, units::count(count));
+        table.row([
+            node.node.to_string(),
+            if node.state == "active" {
+                liveness(node).to_owned()
+            } else {
+                format!("{},{}", liveness(node), node.state)
+            },
+            node.native.clone().unwrap_or("-".to_owned()),
+            node.kafka.join(","),
+            node.leads.map_or(units::UNKNOWN.to_owned(), units::count),
+            lag(node.behind),
+            lag(node.entries_behind_max),
+            units::count(node.replicas),
+            if node.votes { "yes" } else { "no" }.to_owned(),
+            node.rack.clone(),
         ]);
-        let liveness = |node: &Node| match (node.offline, node.leads) {
-            (true, _) => label("offline", "away"),
-            (false, None) => label("unreachable", "silent"),
-            _ if Some(node.node) == self.controller => "controller",
-            _ => label("online", "there"),
-        };
-        for node in &self.nodes {
-            // Only leaders know the lag, so without them 0 would be a guess.
-            let is_measured = self.controller.is_some() && node.is_up();
-            let lag = |count| units::if_known(count > 0 || is_measured, units::count(count));
-            table.row([
-                node.node.to_string(),
-                if node.state == "active" {
-                    liveness(node).to_owned()
-                } else {
-                    format!("{},{}", liveness(node), node.state)
-                },
-                node.native.clone().unwrap_or("-".to_owned()),
-                node.kafka.join(","),
-                node.leads.map_or(units::UNKNOWN.to_owned(), units::count),
-                lag(node.behind),
-                lag(node.entries_behind_max),
-                units::count(node.replicas),
-                if node.votes { "yes" } else { "no" }.to_owned(),
-                node.rack.clone(),
-            ]);
-        }
-        table
     }
+    table
+}
 
-    /// Describes what is unavailable now, and the effect of one more node failure.
-    fn fault_tolerance(&self, is_healthy: bool) -> String {
-        // A node that has just failed is not marked offline yet, but does not respond.
-        let voters = || self.nodes.iter().filter(|node| node.votes);
-        let online: Vec<_> = voters().filter(|node| node.is_up()).map(|node| node.node.to_string()).collect();
-        let majority = voters().count() / 2 + 1;
-        if self.controller.is_none() || online.len() < majority {
-            return "a majority of the voting nodes does not respond, so no writes are possible; start \
+/// Describes what is unavailable now, and the effect of one more node failure.
+fn fault_tolerance(cluster: &Cluster, is_healthy: bool) -> String {
+    // A node that has just failed is not marked offline yet, but does not respond.
+    let voters = || cluster.nodes.iter().filter(|node| node.votes);
+    let online: Vec<_> = voters().filter(|node| node.is_up()).map(|node| node.node.to_string()).collect();
+    let majority = voters().count() / 2 + 1;
+    if cluster.controller.is_none() || online.len() < majority {
+        return "a majority of the voting nodes does not respond, so no writes are possible; start \
                  those nodes, or see `flumen cluster recover`\n"
-                .to_owned();
-        }
-        let mut lines = Vec::new();
-        if online.len() == majority {
-            lines.push(match &online[..] {
-                [only] => format!(
-                    "node {only} is the only voter, so its failure stops the cluster; with three or \
-                     more nodes, any one can fail"
-                ),
-                _ if voters().count() == self.nodes.len() => {
-                    "one more node failure would stop all writes; start the offline node".to_owned()
-                }
-                _ => format!(
-                    "a failure of node {} would stop consumer groups and metadata changes; start the \
-                     offline node",
-                    online.join(" or ")
-                ),
-            });
-        }
-        if self.stopped > 0 {
-            let stopped = units::counted(self.stopped, "partition");
-            lines.push(format!(
-                "{stopped} cannot be written to; start the offline nodes, or wait for replicas to catch up"
-            ));
-        }
-        let mut stop = self.unavailable_if_node_fails.iter().filter(|(_, count)| **count > 0).peekable();
-        if stop.peek().is_none() && online.len() > majority {
-            lines.push(match is_healthy {
-                true => "the cluster can tolerate the failure of any one node".to_owned(),
-                false => "another node failure may stop writes until these problems are resolved".to_owned(),
-            });
-        }
-        lines.extend(stop.map(|(node, count)| {
-            format!("if node {node} failed now, {} would be unavailable", units::counted(*count, "partition"))
-        }));
-        lines.extend(self.at_risk_if_disk_fails.iter().map(|(node, count)| {
-            format!(
-                "if node {node} lost its disk now, acknowledged records of {} could be lost",
-                units::counted(*count, "partition")
-            )
-        }));
-        if !self.unfinalized.is_empty() {
-            lines.push(format!(
-                "features that stay disabled until first use or `flumen cluster finalize`: {}",
-                self.unfinalized.join(", ")
-            ));
-        }
-        lines.extend(self.single_replica_warning());
-        lines.into_iter().map(|line| line + "\n").collect()
+            .to_owned();
     }
+    let mut lines = Vec::new();
+    if online.len() == majority {
+        lines.push(match &online[..] {
+            [only] => format!(
+                "node {only} is the only voter, so its failure stops the cluster; with three or \
+                     more nodes, any one can fail"
+            ),
+            _ if voters().count() == cluster.nodes.len() => {
+                "one more node failure would stop all writes; start the offline node".to_owned()
+            }
+            _ => format!(
+                "a failure of node {} would stop consumer groups and metadata changes; start the \
+                     offline node",
+                online.join(" or ")
+            ),
+        });
+    }
+    if cluster.stopped > 0 {
+        let stopped = units::counted(cluster.stopped, "partition");
+        lines.push(format!(
+            "{stopped} cannot be written to; start the offline nodes, or wait for replicas to catch up"
+        ));
+    }
+    let mut stop = cluster.unavailable_if_node_fails.iter().filter(|(_, count)| **count > 0).peekable();
+    if stop.peek().is_none() && online.len() > majority {
+        lines.push(match is_healthy {
+            true => "the cluster can tolerate the failure of any one node".to_owned(),
+            false => "another node failure may stop writes until these problems are resolved".to_owned(),
+        });
+    }
+    lines.extend(stop.map(|(node, count)| {
+        format!("if node {node} failed now, {} would be unavailable", units::counted(*count, "partition"))
+    }));
+    lines.extend(cluster.at_risk_if_disk_fails.iter().map(|(node, count)| {
+        format!(
+            "if node {node} lost its disk now, acknowledged records of {} could be lost",
+            units::counted(*count, "partition")
+        )
+    }));
+    if !cluster.unfinalized.is_empty() {
+        lines.push(format!(
+            "features that stay disabled until first use or `flumen cluster finalize`: {}",
+            cluster.unfinalized.join(", ")
+        ));
+    }
+    lines.extend(cluster.single_replica_warning());
+    lines.into_iter().map(|line| line + "\n").collect()
 }
 
 #[cfg(test)]

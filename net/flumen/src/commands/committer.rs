@@ -1,7 +1,7 @@
 //! Offset commits for a named subscription. Only changed offsets are sent, with retries across lost
 //! connections and node restarts. The caller must pass only offsets of records that it has written out.
 
-use super::node_client::NodeClient;
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{CommitOffsetsRequest, OffsetCommit, TopicMetadata};

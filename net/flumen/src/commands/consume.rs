@@ -8,8 +8,6 @@ mod output;
 
 use super::committer::{OffsetCommitter, Offsets, retry_timeout};
 use super::format::Format;
-use super::group;
-use super::node_client::{NodeClient, client};
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
@@ -17,6 +15,8 @@ use crate::logging::StallNotes;
 use crate::print::{self, OutputFormat};
 use crate::start::stop_on_signals;
 use bounds::{Bounds, Newest};
+use flumen_admin::groups;
+use flumen_admin::node_client::{NodeClient, client};
 use flumen_client::blocking::Subscriber;
 use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, SubscriberSettings};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
@@ -78,8 +78,8 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
     let mut node_client = NodeClient::connect(servers)?;
     let (topics, mut bounds) = (node_client.matching(&args.topics, args.regex)?, Bounds::default());
     let committed = match (&args.group, &args.subscription) {
-        (Some(name), _) => group::committed_offsets(&mut node_client, name)?.unwrap_or_default(),
-        (None, Some(name)) => group::committed_offsets_or_new(&mut node_client, name)?,
+        (Some(name), _) => groups::committed_offsets(&mut node_client, name)?.unwrap_or_default(),
+        (None, Some(name)) => groups::committed_offsets_or_new(&mut node_client, name)?,
         (None, None) => BTreeMap::new(),
     };
     let committed: Offsets = committed.into_values().map(|one| (one.group, one.offset)).collect();
@@ -142,7 +142,7 @@ fn print_group_notes(
     committed: &Offsets,
     from: OffsetSpec,
 ) -> Result<()> {
-    if group::readers(node_client, name)?.readers > 0 {
+    if groups::readers(node_client, name)?.readers > 0 {
         print::note(&format!(
             "note: another consumer is reading {name} with --subscription; it will stop, because only \
              group members can commit"
@@ -178,7 +178,7 @@ fn subscriber(
         OffsetSpec::Start => Start::Earliest,
         OffsetSpec::End => Start::Latest,
         OffsetSpec::Offset(offset) => Start::Offset(offset),
-        OffsetSpec::Time(time) => Start::Time(time.resolve(super::node_client::now())),
+        OffsetSpec::Time(time) => Start::Time(time.resolve(flumen_admin::node_client::now())),
     };
     let client = client(servers);
     if let Some(group) = &args.group {
@@ -455,7 +455,7 @@ impl Consumer<'_> {
         }
         if !self.ends.is_empty() && !self.is_stopped() {
             let committed =
-                group::committed_offsets(&mut NodeClient::connect(self.servers)?, name)?.unwrap_or_default();
+                groups::committed_offsets(&mut NodeClient::connect(self.servers)?, name)?.unwrap_or_default();
             self.ends.retain(|raft_group, end| {
                 committed.get(raft_group).is_none_or(|committed| committed.offset < *end)
             });

@@ -1,10 +1,11 @@
 //! `flumen expand`. The node crate does the work; this file reads the configuration and prints the result.
 
 use crate::cli::node::ConfigArgs;
-use crate::config::LoadedConfig;
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, note, progress, units};
-use crate::{machine, sizing, start};
+use crate::{machine, start};
+use flumen_config::LoadedConfig;
+use flumen_config::sizing;
 use flumen_model::{Code, Error, Result};
 use flumen_node::Expansion;
 use serde::Serialize;
@@ -28,7 +29,8 @@ pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
     let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
     require_owner(&config.data)?;
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
-    let (data, shards, limits) = (config.data.clone(), config.shards, sizing::limits(&config)?);
+    let (data, shards, limits) =
+        (config.data.clone(), config.shards, sizing::limits(&config, machine::read_superblock)?);
     let Expansion { added, superblock } =
         flumen_node::on_one_core(machine::for_tool(false)?, move |backend| async move {
             let bar = progress::bytes("writing journals", 0);

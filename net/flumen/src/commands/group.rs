@@ -1,7 +1,6 @@
 //! `flumen group …`: lists, describes, resets and deletes the committed offsets of consumer groups and named
 //! subscriptions.
 
-use super::node_client::NodeClient;
 use super::oldest_unread::OldestUnread;
 use super::queue::is_queue;
 use super::rights::Rights;
@@ -10,45 +9,29 @@ use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, escape, json_keys, label, units};
 use flumen_access::Resource;
+use flumen_admin::groups::{
+    GroupSummary, assigned_topics, committed_offsets, committed_offsets_or_new, consumed_partitions,
+    partitions_of, readers, summaries,
+};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_engine::metrics::unread;
-use flumen_model::node::topic::check_name;
 use flumen_model::security::Operation;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId, UnixMillis};
-use flumen_wire::node::{AssignedTopicsRequest, FEATURE_HEALTH};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{
-    CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, FetchOffsetsRequest,
-    ListSubscriptionsRequest, OffsetCommit, PartitionDescription, PartitionMetadata, ReadersReply,
-    ReadersRequest, TopicMetadata,
+    CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, ListSubscriptionsRequest, OffsetCommit,
+    PartitionDescription, PartitionMetadata, ReadersReply, TopicMetadata,
 };
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-const SLOWEST_PARTITIONS_MAX: usize = 100;
-
 #[derive(Serialize)]
 struct List {
     #[serde(flatten, serialize_with = "json_keys::groups")]
     groups: Vec<String>,
     details: Vec<GroupSummary>,
-}
-
-#[derive(Serialize)]
-pub(crate) struct GroupSummary {
-    pub(crate) name: String,
-    members: usize,
-    readers: u32,
-    pub(crate) lag_records: u64,
-    /// False if a partition is unavailable, or if the group has no offset and no assignment.
-    pub(crate) lag_known: bool,
-    /// Partitions that the lag leaves out.
-    pub(crate) partitions_unavailable: usize,
-    pub(crate) topics: BTreeSet<String>,
-    /// The topic, number, committed offset and lag of the partitions that lag most.
-    #[serde(skip)]
-    pub(crate) slowest: Vec<(String, usize, Option<u64>, u64)>,
 }
 
 #[derive(Serialize)]
@@ -156,58 +139,6 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
     Ok(())
 }
 
-/// The members and the lag of some groups.
-pub(crate) fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<GroupSummary>> {
-    let (topics, mut states, mut all) = (node_client.topics()?, BTreeMap::new(), Vec::new());
-    for name in names {
-        let (committed_offsets, ReadersReply { members, readers, is_group }) =
-            (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
-        let assigned = assigned_topics(node_client, name, members.len())?;
-        let read = consumed_partitions(&topics, &committed_offsets, &assigned, is_group);
-        let mut new = node_client
-            .describe(read.iter().map(|(_, _, one)| *one).filter(|one| !states.contains_key(&one.group)))?;
-        states.append(&mut new);
-        let mut lags = Vec::from_iter(read.iter().filter_map(|(topic, number, one)| {
-            let state: &PartitionDescription =
-                states.get(&one.group).filter(|state| state.error.is_none())?;
-            let offset = committed_offsets.get(&one.group).map(|at| at.offset);
-            Some((
-                topic.name.clone(),
-                *number,
-                offset.map(|offset| offset.0),
-                unread(offset.unwrap_or_default(), state.log_start, state.high_watermark).1,
-            ))
-        }));
-        lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
-        all.push(GroupSummary {
-            name: name.clone(),
-            members: members.len(),
-            readers,
-            lag_records: lags.iter().map(|(.., lag)| lag).sum(),
-            lag_known: !read.is_empty() && read.len() == lags.len(),
-            partitions_unavailable: read.len() - lags.len(),
-            topics: read.iter().map(|(topic, _, _)| topic.name.clone()).collect(),
-            slowest: lags.iter().take(SLOWEST_PARTITIONS_MAX).cloned().collect(),
-        });
-    }
-    Ok(all)
-}
-
-/// The active consumers of a group or subscription. Earlier releases report none.
-pub(crate) fn readers(node_client: &mut NodeClient, name: &str) -> Result<ReadersReply> {
-    let reply =
-        node_client.call_if_supported(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
-    Ok(reply.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
-}
-
-/// The topics that are assigned to a group's members. Releases before 0.1.2 report none.
-fn assigned_topics(node_client: &mut NodeClient, name: &str, members: usize) -> Result<Vec<TopicId>> {
-    if members == 0 || node_client.require(FEATURE_HEALTH).is_err() {
-        return Ok(Vec::new());
-    }
-    Ok(node_client.call_node(&AssignedTopicsRequest { group: name.to_owned() })?.topics)
-}
-
 /// Rejects a change that an active consumer would overwrite. Waits briefly for a consumer that has just
 /// exited.
 fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
@@ -227,32 +158,6 @@ fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
                 return Err(Error::new(Code::GroupNotEmpty, message));
             }
         }
-    }
-}
-
-/// The committed offsets by Raft group; `None` if there is no such group or subscription.
-pub(crate) fn committed_offsets(
-    node_client: &mut NodeClient,
-    name: &str,
-) -> Result<Option<BTreeMap<RaftGroupId, CommittedOffset>>> {
-    match node_client.call(&FetchOffsetsRequest { subscription: name.to_owned() }) {
-        Ok(reply) => {
-            Ok(Some(reply.positions.into_iter().map(|position| (position.group, position)).collect()))
-        }
-        Err(error) if error.code == Code::UnknownGroup => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// The committed offsets, or none for a new subscription. Only a new name is validated, because a Kafka
-/// consumer group can have any name.
-pub(crate) fn committed_offsets_or_new(
-    node_client: &mut NodeClient,
-    name: &str,
-) -> Result<BTreeMap<RaftGroupId, CommittedOffset>> {
-    match committed_offsets(node_client, name)? {
-        Some(committed_offsets) => Ok(committed_offsets),
-        None => check_name("subscription", name).map(|()| BTreeMap::new()),
     }
 }
 
@@ -301,37 +206,6 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
     };
     output.print(&details, GroupDetails::text);
     Ok(())
-}
-
-fn partitions_of(
-    topics: &[TopicMetadata],
-) -> impl Iterator<Item = (&TopicMetadata, usize, &PartitionMetadata)> {
-    topics.iter().flat_map(|topic| {
-        topic.partitions.iter().enumerate().map(move |(number, partition)| (topic, number, partition))
-    })
-}
-
-/// Whether any partition of a topic has a committed offset.
-pub(crate) fn reads(
-    committed_offsets: &BTreeMap<RaftGroupId, CommittedOffset>,
-    topic: &TopicMetadata,
-) -> bool {
-    topic.partitions.iter().any(|partition| committed_offsets.contains_key(&partition.group))
-}
-
-/// The partitions that count towards the lag. A consumer group consumes all partitions of its topics,
-/// including those without a commit. A subscription may have selected only some.
-fn consumed_partitions<'a>(
-    topics: &'a [TopicMetadata],
-    committed_offsets: &BTreeMap<RaftGroupId, CommittedOffset>,
-    assigned: &[TopicId],
-    is_group: bool,
-) -> Vec<(&'a TopicMetadata, usize, &'a PartitionMetadata)> {
-    let all = topics
-        .iter()
-        .filter(|topic| reads(committed_offsets, topic) || assigned.contains(&topic.id))
-        .flat_map(|topic| partitions_of(std::slice::from_ref(topic)));
-    all.filter(|(_, _, partition)| is_group || committed_offsets.contains_key(&partition.group)).collect()
 }
 
 fn lag(

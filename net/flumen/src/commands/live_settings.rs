@@ -1,14 +1,14 @@
 //! `flumen config get`, `set` and `unset`.
 
-use super::node_client::NodeClient;
 use super::top::{monitor, warn_of_missing_nodes};
 use crate::cli::operations::ConfigCommand;
 use crate::cli::values::KeyValue;
-use crate::config::{documented_key, with_unit};
-use crate::monitor::{Overview, Sample, SettingRow};
 use crate::print::table::{Align::Left, Table};
 use crate::print::{self, OutputFormat};
+use flumen_admin::monitor::{Overview, Sample, SettingRow};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
+use flumen_config::{documented_key, with_unit};
 use flumen_model::node::live::LiveSetting;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_wire::node::{ChangeSettingsRequest, FEATURE_OPERATIONS};

@@ -1,7 +1,7 @@
 //! The search for the oldest record that a consumer has yet to read. Markers and aborted records do not count.
 
-use super::node_client::{NodeClient, now};
 use crate::cli::values::OffsetSpec;
+use flumen_admin::node_client::{NodeClient, now};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::DECOMPRESSED_BYTES_MAX;
 use flumen_model::{Offset, Result, UnixMillis, records};

@@ -2,14 +2,14 @@
 //! written.
 
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
-use super::node_client::{NodeClient, client};
-use super::status;
 use super::topic::is_compacted;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::{self, OutputFormat, progress, units};
+use flumen_admin::node_client::{NodeClient, client};
+use flumen_admin::status;
 use flumen_client::blocking::Producer;
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
 use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};

@@ -6,7 +6,6 @@ mod worker;
 
 use super::consume;
 use super::credentials::is_denied;
-use super::node_client::{NodeClient, client, now};
 use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
@@ -14,11 +13,11 @@ use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, json_keys, label, note, units};
+use flumen_admin::node_client::{NodeClient, now};
 use flumen_client::Servers;
-use flumen_client::blocking::Admin;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Code, Error, Result, UnixMillis};
-use flumen_wire::{QueueDescription, TopicMetadata, TrimRequest};
+use flumen_wire::{DescribeQueuesRequest, QueueDescription, TopicMetadata, TrimRequest};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -79,9 +78,9 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
         return Err(Error::new(Code::InvalidRequest, format!("{} is not a queue", topic.name)));
     }
     topics.retain(is_queue);
-    let (mut admin, now) = (client(servers).admin()?, now());
+    let now = now();
     let queues: Vec<_> =
-        topics.iter().map(|topic| queue_stats(&mut admin, topic, now)).collect::<Result<_>>()?;
+        topics.iter().map(|topic| queue_stats(&mut node_client, topic, now)).collect::<Result<_>>()?;
     let error = queues.iter().find_map(|queue| queue.error.clone());
     // The counts in JSON are numbers, which cannot express "unknown".
     if error.is_none() || output != OutputFormat::Json {
@@ -90,8 +89,9 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
     error.map_or(Ok(()), Err)
 }
 
-fn queue_stats(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result<QueueStats> {
-    let found = admin.describe_queue(&topic.name)?;
+fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMillis) -> Result<QueueStats> {
+    let groups = topic.partitions.iter().map(|partition| partition.group).collect();
+    let found = node_client.call_latest(&DescribeQueuesRequest { groups })?.queues;
     let error = found.iter().enumerate().find_map(|(number, queue)| {
         let (name, code) = (&topic.name, queue.error?);
         let message = format!(

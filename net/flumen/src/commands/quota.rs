@@ -1,9 +1,9 @@
 //! `flumen quota`: sets, lists and removes byte rate quotas.
 
-use super::node_client::NodeClient;
 use crate::cli::quota::QuotaCommand;
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, units};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::Result;
 use flumen_model::security::{QuotaEntity, QuotaKind, QuotaName};

@@ -1,9 +1,9 @@
 //! `flumen cluster recover`: shows what a forced reconfiguration without some nodes may lose, and performs it
 //! if the loss is accepted.
 
-use super::node_client::{call_once, settings};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
+use flumen_admin::node_client::{call_once, settings};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::QuorumLoss;
 use flumen_model::{Code, Kind, NodeId, RaftGroupId, Result};

@@ -3,7 +3,6 @@
 //! here, since its first request fails.
 
 use super::credentials::{self, is_denied};
-use super::node_client::NodeClient;
 use crate::cli::Command;
 use crate::cli::cluster::ClusterCommand;
 use crate::cli::queue::QueueCommand;
@@ -13,6 +12,7 @@ use crate::cli::user::UserCommand;
 use crate::cli::values::pattern;
 use crate::print;
 use flumen_access::Resource::{self, Cluster, Group, Topic, TransactionalId};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::security::Operation::{self, *};

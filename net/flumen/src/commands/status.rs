@@ -1,13 +1,13 @@
 //! `flumen status`: a node's identity and the status of each of its shards.
 
 use super::cluster::findings;
-use super::node_client::NodeClient;
-use crate::health::{self, limits, snapshot, warnings};
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, json_keys, label, units};
+use flumen_admin::health::{self, limits, snapshot, warnings};
+use flumen_admin::node_client::NodeClient;
+use flumen_admin::status::of_shards;
 use flumen_client::Servers;
-use flumen_model::{Code, Error, Result, ShardId};
-use flumen_wire::StatusRequest;
+use flumen_model::Result;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -78,23 +78,6 @@ fn problems(shards: &[Value]) -> Vec<String> {
         .chain(full)
         .chain(replication)
         .collect()
-}
-
-/// The status of every shard of the node.
-pub(super) fn of_shards(node_client: &mut NodeClient) -> Result<Vec<Value>> {
-    (0..node_client.hello().shards).map(|shard| of_shard(node_client, ShardId(shard))).collect()
-}
-
-/// The status of one shard.
-pub(crate) fn of_shard(node_client: &mut NodeClient, shard: ShardId) -> Result<Value> {
-    parse(shard, &node_client.call_shard(shard, &StatusRequest {})?.json)
-}
-
-/// Parses the status of a shard.
-pub(crate) fn parse(shard: ShardId, json: &str) -> Result<Value> {
-    serde_json::from_str(json).map_err(|error| {
-        Error::new(Code::Unsupported, format!("failed to parse the status of shard {shard}: {error}"))
-    })
 }
 
 /// A number in a shard's status; a node of another version may not report it.

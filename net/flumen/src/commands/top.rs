@@ -2,13 +2,13 @@
 
 mod quit_key;
 
-use super::node_client::connect;
 use crate::cli::operations::{ClientCommand, TopArgs};
-use crate::monitor::{ClientRow, Monitor, Overview, Percentiles};
 use crate::print::table::Align::{Left, Right};
 use crate::print::table::Table;
 use crate::print::units::{self, bytes, count};
 use crate::print::{self, OutputFormat, escape};
+use flumen_admin::monitor::{ClientRow, Monitor, Overview, Percentiles};
+use flumen_admin::node_client::connect;
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use std::collections::BTreeSet;

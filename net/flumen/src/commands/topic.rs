@@ -7,15 +7,15 @@ mod warnings;
 pub(super) use compaction_state::is_compacted;
 
 use super::admin_operations;
-use super::node_client::{self, NodeClient};
 use super::rights::Rights;
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
-use crate::health::partitions::{PartitionView, PartitionViews};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, json_keys, label, units};
 use compaction_state::{Replica, State};
 use flumen_access::Resource;
+use flumen_admin::health::partitions::{PartitionView, PartitionViews};
+use flumen_admin::node_client::{self, NodeClient};
 use flumen_client::Servers;
 use flumen_engine::health::{PartitionStatus, StatusCounts};
 use flumen_model::cluster::AdminOperation;

@@ -1,9 +1,9 @@
 //! `flumen transaction`: lists, describes and aborts transactions.
 
-use super::node_client::NodeClient;
 use crate::cli::transaction::TransactionCommand;
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, escape, units};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::node::transaction_report::TransactionSummary;
 use flumen_model::{Code, Error, PartitionNumber, Result};

@@ -4,12 +4,12 @@ mod client_folder;
 mod password;
 
 use super::acl::{self, AclRow, grants};
-use super::node_client::NodeClient;
 use super::quota::{self, QuotaRow};
 use crate::cli::user::{AddUserArgs, PasswordArgs, UserCommand};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, escape};
 use client_folder::ClientFolder;
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::security::{ANY_PRINCIPAL, Acl, AclFilter, QuotaName, name_of, principal_of};
 use flumen_model::{Code, Error, Kind, Result};

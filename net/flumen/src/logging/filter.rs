@@ -3,7 +3,7 @@
 //! A directive that names a released crate or module selects events by their released target, so it selects the same events
 //! wherever their code has moved. Any other directive selects events by their current module path.
 
-use super::targets::{self, Target};
+use flumen_config::log_targets::{self, Target};
 use tracing::Metadata;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::{self, ParseError};
@@ -67,7 +67,7 @@ impl Directive {
             None => (selector, None),
             Some((prefix, rest)) => (prefix, Some(rest.strip_prefix('{')?.strip_suffix("}]")?.to_owned())),
         };
-        let is_released = targets::is_released(prefix);
+        let is_released = log_targets::is_released(prefix);
         Some(Directive { prefix: prefix.to_owned(), is_released, field, level: level.parse().ok()? })
     }
 }
@@ -75,7 +75,7 @@ impl Directive {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logging::targets::RELEASED;
+    use flumen_config::log_targets::RELEASED;
     use tracing::Level;
     use tracing_subscriber::filter::Targets;
 

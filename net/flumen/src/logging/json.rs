@@ -1,6 +1,6 @@
 //! The JSON log format: `tracing_subscriber`'s, except that `target` is an event's released target and `module` its current module path.
 
-use super::targets::Target;
+use flumen_config::log_targets::Target;
 use std::fmt;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::{Format, Json, Writer};

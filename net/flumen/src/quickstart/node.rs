@@ -1,10 +1,10 @@
 //! The quickstart's node: the same code as `flumen start`, over real TCP, with small limits and its own data
 //! directory.
 
-use crate::commands::node_client::NodeClient;
-use crate::config::{Config, NATIVE_PORT};
-use crate::http::HttpServer;
 use crate::start::{RunningNode, launch};
+use flumen_admin::node_client::NodeClient;
+use flumen_config::{Config, NATIVE_PORT};
+use flumen_http::HttpServer;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::{CreateTopicRequest, TopicMetadata};
@@ -82,7 +82,7 @@ impl Node {
 
     /// Serves the web console at the usual address or on a free port, and returns that address.
     pub(crate) fn open_console(&self) -> Result<SocketAddr> {
-        let open = |address| HttpServer::open(address, &Config::default(), None);
+        let open = |address| HttpServer::open(address, &Config::default(), None, env!("FLUMEN_COMMIT"));
         let server = open(HTTP).or_else(|_| open(SocketAddr::new(HTTP.ip(), 0)))?;
         server.attach(self.running.handle.clone(), self.address);
         Ok(server.address)

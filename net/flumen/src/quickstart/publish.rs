@@ -3,8 +3,8 @@
 
 use super::source::Source;
 use super::verifier::partition_of;
-use crate::commands::node_client::settings;
 use crate::start::RunningNode;
+use flumen_admin::node_client::settings;
 use flumen_bench::baseline::blocking::Blocking;
 use flumen_bench::baseline::{FileSizes, Pins, Testbed};
 use flumen_bench::measure::{Histogram, Part};

@@ -3,7 +3,7 @@
 
 use super::source::Source;
 use super::verifier::Verifier;
-use crate::commands::node_client::settings;
+use flumen_admin::node_client::settings;
 use flumen_client::SubscriberSettings;
 use flumen_client::blocking::Client;
 use flumen_model::{Code, Error, Result};

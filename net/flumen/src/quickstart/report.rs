@@ -214,7 +214,7 @@ impl Report {
     /// Commands to try next. `keeps_running` says whether the node keeps running.
     pub(crate) fn next(&self, console: Option<std::net::SocketAddr>) -> String {
         let (keeps_running, http) = (console.is_some(), console.unwrap_or(super::node::HTTP));
-        let usual = format!("127.0.0.1:{}", crate::config::NATIVE_PORT);
+        let usual = format!("127.0.0.1:{}", flumen_config::NATIVE_PORT);
         let server = if self.server == usual || !keeps_running {
             String::new()
         } else {

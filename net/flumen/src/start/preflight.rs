@@ -1,7 +1,7 @@
 //! Checks of the data directory and the listen addresses before any core starts. Errors say what to allow,
 //! including in a systemd unit.
 
-use crate::config::{Config, comma_warning};
+use flumen_config::{Config, comma_warning};
 use flumen_model::{Code, Error, Result};
 use flumen_node::{DataPaths, code_of};
 use std::fs;

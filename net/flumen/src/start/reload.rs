@@ -2,7 +2,7 @@
 
 use super::RunningNode;
 use crate::cli::node::ConfigArgs;
-use crate::config::{Config, LoadedConfig};
+use flumen_config::{Config, LoadedConfig};
 
 /// Gives the node the live settings of its file and flags. `started` is their result at startup.
 pub(super) fn reload(node: &RunningNode, args: &ConfigArgs, started: &Config) {

@@ -1,10 +1,10 @@
 //! The principals that a typed subject or a certificate file stands for. ACLs match exactly, so a deny with another
 //! spelling would do nothing.
 
-use crate::commands::node_client::NodeClient;
-use crate::commands::status;
 use crate::print;
 use flumen_access::{LoginPolicy, PrincipalSource};
+use flumen_admin::node_client::NodeClient;
+use flumen_admin::status;
 use flumen_model::security::principal_of;
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_tls::{CertificateInfo, Pem, subjects_spelled};

@@ -6,7 +6,7 @@ use super::selected_partitions;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::commands::committer::Offsets;
-use crate::commands::node_client::NodeClient;
+use flumen_admin::node_client::NodeClient;
 
 use bytes::Bytes;
 use flumen_client::Record;

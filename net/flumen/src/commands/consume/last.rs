@@ -1,6 +1,6 @@
 //! The start offset for `--last` in a partition. With compaction or transactions, a difference of offsets is no record count.
 
-use crate::commands::node_client::NodeClient;
+use flumen_admin::node_client::NodeClient;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::DECOMPRESSED_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, Result, records};

@@ -5,11 +5,11 @@
 //! that finds an unfinished transfer repeats its append, which the partition ignores if it already has the
 //! batch.
 
-use crate::commands::node_client::{NodeClient, connect, connect_for, now, settings};
 use crate::commands::rights::Rights;
 use crate::print::{self, OutputFormat, units};
 use bytes::Bytes;
 use flumen_access::Resource;
+use flumen_admin::node_client::{NodeClient, connect, connect_for, now, settings};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;

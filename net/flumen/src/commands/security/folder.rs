@@ -1,19 +1,16 @@
 //! The names of the security files, and how a folder of them is written.
 
+pub(super) use flumen_secrets::file_names::{
+    ACCEPTED_SECRETS, ADMIN_VERIFIERS, CA, CERTIFICATE, KEY, PEER_SECRET,
+};
+
 use flumen_model::{Code, Error, Result};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-pub(crate) const CA: &str = "ca.pem";
 pub(super) const CA_KEY: &str = "ca-key.pem";
-pub(crate) const CERTIFICATE: &str = "cert.pem";
-pub(crate) const KEY: &str = "key.pem";
-pub(crate) const PEER_SECRET: &str = "peer-secret";
-/// The secrets that a node also accepts, one per line.
-pub(crate) const ACCEPTED_SECRETS: &str = "peer-secrets-accepted";
-pub(crate) const ADMIN_VERIFIERS: &str = "admin-verifiers";
 pub(super) const PASSWORD: &str = "password";
 /// The first super user, and its folder.
 pub(super) const ADMIN: &str = "admin";

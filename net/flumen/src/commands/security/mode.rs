@@ -2,8 +2,8 @@
 
 use super::report::Report;
 use crate::cli::security_mode::ModeCommand;
-use crate::commands::node_client::NodeClient;
 use crate::print::{self, OutputFormat, units};
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, Result};

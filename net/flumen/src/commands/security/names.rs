@@ -73,7 +73,7 @@ pub(super) fn distinct<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'a 
 
 /// A host's address with the default native port.
 pub(super) fn native_address(host: &str) -> String {
-    let port = crate::config::NATIVE_PORT;
+    let port = flumen_config::NATIVE_PORT;
     host.parse()
         .map_or_else(|_| format!("{host}:{port}"), |address| SocketAddr::new(address, port).to_string())
 }

@@ -1,11 +1,11 @@
 //! The security status of a cluster, gathered from each of its nodes.
 
 use crate::commands::credentials;
-use crate::commands::node_client::{NodeClient, settings};
-use crate::commands::status;
-use crate::health::security;
 use crate::print::table::{Align, Table};
 use crate::print::{escape, units};
+use flumen_admin::health::security;
+use flumen_admin::node_client::{NodeClient, settings};
+use flumen_admin::status;
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Security, Settings};
 use flumen_model::security::SecurityMode;

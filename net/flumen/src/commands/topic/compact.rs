@@ -6,9 +6,9 @@ mod progress;
 
 use super::compaction_state::{self, is_compacted};
 use crate::cli::topic::CompactTopic;
-use crate::commands::node_client::NodeClient;
 use crate::print::{self, OutputFormat};
 use coverage::Coverage;
+use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Kind, Result};
 use flumen_wire::TopicMetadata;

@@ -1,8 +1,8 @@
 //! The state of compaction on each replica of a topic, as `flumen topic describe` and `flumen topic compact` show it.
 
-use crate::commands::node_client::NodeClient;
 use crate::print::table::{Align, Table};
 use crate::print::units;
+use flumen_admin::node_client::NodeClient;
 use flumen_engine::compaction::CompactionHoldReason;
 use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::topic::{CLEANUP_POLICY, includes_compact};

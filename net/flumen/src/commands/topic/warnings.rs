@@ -2,7 +2,7 @@
 
 use super::compaction_state::{is_compacted, policy};
 use crate::cli::topic::AlterTopic;
-use crate::commands::node_client::NodeClient;
+use flumen_admin::node_client::NodeClient;
 use flumen_model::Result;
 use flumen_model::node::topic::{CLEANUP_POLICY, includes_compact, includes_delete};
 

@@ -2,8 +2,8 @@
 //! stops at an open transaction, and at records younger than `min.compaction.lag.ms`.
 
 use crate::cli::values::OffsetSpec;
-use crate::commands::node_client::NodeClient;
 use crate::print;
+use flumen_admin::node_client::NodeClient;
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, records};

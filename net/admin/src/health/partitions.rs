@@ -1,0 +1,69 @@
+//! The offsets and the health of partitions, as `flumen topic` and the console show them.
+
+use crate::node_client::NodeClient;
+use flumen_engine::health::PartitionStatus;
+use flumen_model::{NodeId, RaftGroupId, Result};
+use flumen_wire::node::{DescribeHealthRequest, FEATURE_HEALTH, HEALTH_PARTITIONS_MAX, PartitionHealth};
+use flumen_wire::{PartitionDescription, PartitionState, ReplicasRequest, TopicMetadata};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// The serialized names are those of `flumen topic describe --json`.
+#[derive(Serialize)]
+pub struct PartitionView {
+    /// `None` if the offsets and the size are unknown.
+    #[serde(skip)]
+    pub description: Option<PartitionDescription>,
+    pub status: PartitionStatus,
+    /// `None` if it is unknown.
+    pub isr: Option<Vec<u32>>,
+    pub offline_replicas: Option<Vec<u32>>,
+}
+
+/// The views of the partitions of some topics.
+pub struct PartitionViews {
+    descriptions: BTreeMap<RaftGroupId, PartitionDescription>,
+    reports: BTreeMap<RaftGroupId, PartitionHealth>,
+    /// The status of a served partition without a report.
+    unreported: PartitionStatus,
+}
+
+impl PartitionViews {
+    pub fn fetch(client: &mut NodeClient, topics: &[TopicMetadata]) -> Result<PartitionViews> {
+        let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+        let descriptions = client.describe(partitions())?;
+        let (mut reports, mut unreported) = (BTreeMap::new(), PartitionStatus::Unknown);
+        if client.require(FEATURE_HEALTH).is_ok() {
+            for some in Vec::from_iter(partitions().map(|one| one.group)).chunks(HEALTH_PARTITIONS_MAX) {
+                let reply = client.call_node(&DescribeHealthRequest { raft_groups: some.to_vec() })?;
+                reports.extend(reply.partitions.into_iter().map(|one| (one.raft_group, one)));
+            }
+        } else if let Some(topic) = topics.first() {
+            // A standalone node lists no replicas, and cannot lack one.
+            let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?;
+            if replicas.is_some_and(|reply| reply.partitions.is_empty()) {
+                unreported = PartitionStatus::Healthy;
+            }
+        }
+        Ok(PartitionViews { descriptions, reports, unreported })
+    }
+
+    pub fn of(&self, raft_group: RaftGroupId) -> PartitionView {
+        let description = self.descriptions.get(&raft_group).filter(|one| one.error.is_none()).cloned();
+        // Leaders of every release describe this much.
+        let described = match description.as_ref().map(|one| one.state) {
+            None => PartitionStatus::Unavailable,
+            Some(PartitionState::Damaged) => PartitionStatus::Corrupt,
+            Some(PartitionState::Full) => PartitionStatus::Full,
+            Some(PartitionState::Healthy) => PartitionStatus::Healthy,
+        };
+        let report = self.reports.get(&raft_group);
+        let numbers = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(|node| node.0));
+        PartitionView {
+            description,
+            status: described.max(report.map_or(self.unreported, |one| one.status.clone().into())),
+            isr: report.map(|one| numbers(&one.isr)).filter(|isr| !isr.is_empty()),
+            offline_replicas: report.map(|one| numbers(&one.offline)),
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The findings about a node's certificates, secrets and keys, from the status of its first shard.
+
+use super::snapshot::strings;
+use serde_json::Value;
+
+/// Why some clients or nodes cannot connect to it now.
+pub fn problems(shard: &Value) -> Vec<String> {
+    findings(shard, "problems")
+}
+
+/// Why it must not restart.
+pub(super) fn restart_blockers(shard: &Value) -> Vec<String> {
+    findings(shard, "restart_blockers")
+}
+
+/// A node that must not restart still serves its clients, so that is a warning until a restart is checked.
+pub fn warnings(shard: &Value) -> Vec<String> {
+    [restart_blockers(shard), findings(shard, "warnings")].concat()
+}
+
+/// The settings for logins in which nodes differ from the first. A client can choose the most lenient node.
+pub(super) fn mismatches<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<String> {
+    let mut nodes =
+        shards.filter_map(|shard| Some((&shard["node_id"], shard["security"]["settings"].as_object()?)));
+    let Some((first, expected)) = nodes.next() else { return Vec::new() };
+    let differences = nodes.flat_map(|(node, settings)| {
+        let differing =
+            settings.iter().filter(|(key, value)| expected.get(*key).is_some_and(|other| other != *value));
+        differing.map(move |(key, _)| {
+            format!("{key} differs between nodes {first} and {node}: give all nodes the same value")
+        })
+    });
+    differences.collect()
+}
+
+fn findings(shard: &Value, kind: &str) -> Vec<String> {
+    strings(&shard["security"][kind]).iter().map(|text| format!("node {} {text}", shard["node_id"])).collect()
+}

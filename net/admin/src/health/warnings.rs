@@ -1,0 +1,113 @@
+//! Warnings: risks that come from configuration, clocks or clients. They do not make a restart unsafe, and some need one.
+
+use super::snapshot::{Cluster, held_bytes, number, strings};
+use flumen_config::display::{bytes, counted, duration, names};
+use flumen_engine::HoldReason;
+use flumen_engine::compaction::CompactionHoldReason;
+use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+impl Cluster {
+    /// The warnings about the whole cluster.
+    pub fn warnings(&self) -> Vec<String> {
+        of_nodes(&self.nodes.iter().map(|node| &node.shards[..]).collect::<Vec<_>>())
+    }
+
+    /// Names the topics that have one replica, if there are any.
+    pub fn single_replica_warning(&self) -> Option<String> {
+        let topics = names(&self.topics_with_one_replica, self.topics_with_one_replica_count);
+        (!topics.is_empty()).then(|| format!("topics with a replication factor of 1: {topics}"))
+    }
+}
+
+/// The warnings about some nodes, from the status of each node's shards.
+pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
+    let shards = || nodes.iter().copied().flatten();
+    let mismatches: BTreeSet<String> =
+        shards().flat_map(|shard| strings(&shard["cluster"]["mismatches"])).collect();
+    let mismatches =
+        mismatches.into_iter().map(|mismatch| format!("{mismatch}: give all nodes the same value"));
+    let held = held_bytes(shards());
+    let held = HoldReason::ALL.into_iter().filter_map(|reason| {
+        let held = held.get(reason.name()).copied().filter(|held| *held > 0)?;
+        Some(format!("the deletion of {} is held back: {}", bytes(held), cause(reason)))
+    });
+    let future: u64 = shards().map(|shard| number(shard, "/partitions_with_future_timestamps")).sum();
+    let future = (future > 0).then(|| {
+        let partitions = counted(future, "partition");
+        format!(
+            "records stamped over an hour ahead delay retention in {partitions}; see `flumen topic describe`"
+        )
+    });
+    let capped = topics(shards(), "min_insync_capped").map(|topics| {
+        format!("min.insync.replicas exceeds the assigned replicas and is capped at their number: {topics}")
+    });
+    let compaction =
+        CompactionHoldReason::ALL.map(CompactionHoldReason::name).into_iter().filter_map(|reason| {
+            let held: u64 = shards().map(|shard| number(&shard["compaction_held"][reason], "")).sum();
+            (held > 0).then(|| {
+                format!(
+                    "the compaction of {} is held ({reason}); see `flumen topic describe`",
+                    counted(held, "replica")
+                )
+            })
+        });
+    let clocks = shards().filter_map(clock_skew);
+    let limits = shards().flat_map(super::limits::warnings);
+    let security = shards().flat_map(super::security::warnings).chain(super::security::mismatches(shards()));
+    security
+        .chain(mismatches)
+        .chain(limits)
+        .chain(clocks)
+        .chain(held)
+        .chain(compaction)
+        .chain(future)
+        .chain(capped)
+        .collect()
+}
+
+fn clock_skew(shard: &Value) -> Option<String> {
+    let ms =
+        shard["cluster"]["clock_skew_ms"].as_i64().filter(|ms| ms.saturating_abs() > CLOCK_SKEW_MS_MAX)?;
+    let (skew, side) =
+        (duration(Duration::from_millis(ms.unsigned_abs())), if ms > 0 { "ahead of" } else { "behind" });
+    Some(format!(
+        "the clock of node {} is {skew} {side} the cluster's median: synchronize it",
+        shard["node_id"]
+    ))
+}
+
+fn cause(reason: HoldReason) -> &'static str {
+    match reason {
+        HoldReason::DefaultsMismatch => "another node's default keeps these records, or is not known yet",
+        HoldReason::DefaultLowered => {
+            "a default was lowered; the hold ends within an hour, and the log has the command that keeps the records"
+        }
+        HoldReason::Clock => "a majority of the nodes' clocks does not confirm their age",
+    }
+}
+
+/// Warnings about the effects of restarting a node, which occur even in a healthy cluster.
+pub(super) fn of_restart(cluster: &Cluster, node: u64) -> Vec<String> {
+    let voters: Vec<u64> = cluster.nodes.iter().filter(|one| one.votes).map(|one| one.node).collect();
+    let stops = cluster.unavailable_if_node_fails.get(&node.to_string()).copied().unwrap_or(0);
+    let warnings = [
+        (voters.contains(&node) && voters.len() < 3)
+            .then(|| format!("consumer groups and topic changes stop while node {node} is down")),
+        (stops > 0).then(|| {
+            format!("{} will be unavailable while node {node} is down", counted(stops, "partition"))
+        }),
+        topics(cluster.nodes.iter().flat_map(|node| &node.shards), "min_insync_all").map(|topics| {
+            format!("min.insync.replicas needs every replica, so acks=all fails while one is down: {topics}")
+        }),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+/// A list of topics, from the first node that reports one: each node applies its own defaults.
+fn topics<'a>(shards: impl Iterator<Item = &'a Value>, key: &str) -> Option<String> {
+    let list = shards.map(|shard| &shard[key]).find(|list| number(list, "/count") > 0)?;
+    Some(names(&strings(&list["topics"]), number(list, "/count")))
+}

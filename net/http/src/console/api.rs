@@ -1,0 +1,168 @@
+//! The data of each console page, with the right that it needs. Only the console's own scripts use these responses.
+
+use super::viewer::Viewer;
+use super::{Console, records};
+use crate::probe::Probe;
+use flumen_access::Resource::{Cluster, Group, Topic};
+use flumen_admin::health::partitions::PartitionViews;
+use flumen_admin::node_client::NodeClient;
+use flumen_engine::health::PartitionStatus;
+use flumen_model::node::topic::check_name;
+use flumen_model::security::Operation::{Describe, DescribeConfigs, Read};
+use flumen_model::{Code, Error, Result};
+use flumen_wire::{MetadataRequest, ReplicasRequest, TopicMetadata};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// The topics and clients on the overview.
+const BUSIEST: usize = 5;
+/// The points of a lag plot in the list of groups.
+const SPARKLINE_POINTS: usize = 30;
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+pub(super) struct Api<'a> {
+    pub(super) console: &'a Console,
+    pub(super) probe: &'a Probe,
+    pub(super) viewer: &'a Viewer,
+}
+
+fn parse<'a, T: Deserialize<'a>>(query: &'a str) -> Result<T> {
+    serde_urlencoded::from_str(query)
+        .map_err(|error| Error::new(Code::InvalidRequest, format!("invalid query: {error}")))
+}
+
+impl Api<'_> {
+    /// Blocks.
+    pub(super) fn handle(&self, path: &str, query: &str) -> Result<Value> {
+        let (Api { console, probe, viewer }, name) = (self, || parse::<Named>(query).map(|query| query.name));
+        console.cluster.touch(probe);
+        console.groups.touch(probe);
+        match path {
+            "api/session" => Ok(json!({
+                "user": probe.security.as_ref().map(|_| viewer.principal()),
+                "version": env!("CARGO_PKG_VERSION"),
+                "sees_cluster": viewer.may(Describe, Cluster),
+            })),
+            "api/cluster" => self.cluster(),
+            "api/clients" => {
+                viewer.require(Describe, Cluster)?;
+                let overview = &console.cluster.latest()?.overview;
+                Ok(json!({ "clients": overview.clients, "nodes_missing": overview.nodes_missing() }))
+            }
+            "api/topics" => {
+                let overview = &console.cluster.latest()?.overview;
+                let topics = Vec::from_iter(
+                    overview.topics.iter().filter(|topic| viewer.may_list(Topic(&topic.name))),
+                );
+                Ok(json!({ "topics": topics, "nodes_missing": overview.nodes_missing() }))
+            }
+            "api/topic" => self.topic(&name()?),
+            "api/records" => {
+                let (name, query) = (name()?, parse(query)?);
+                viewer.require(Read, Topic(&name))?;
+                self.with_topic(&name, |client, topic| records::read(client, &topic, &query))
+            }
+            "api/groups" => self.groups(None),
+            "api/group" => self.groups(Some(&name()?)),
+            _ => Err(Error::new(Code::InvalidRequest, "the console has no such path")),
+        }
+    }
+
+    fn cluster(&self) -> Result<Value> {
+        self.viewer.require(Describe, Cluster)?;
+        let state = self.console.cluster.latest()?;
+        let (cluster, overview) = (&state.sample.cluster, &state.overview);
+        let mut degraded =
+            Vec::from_iter(overview.topics.iter().filter(|topic| topic.status > PartitionStatus::Unknown));
+        degraded.sort_by_key(|topic| (std::cmp::Reverse(topic.status), &topic.name));
+        Ok(json!({
+            "status": cluster,
+            "problems": overview.problems,
+            "warnings": Vec::from_iter(cluster.warnings().into_iter().chain(cluster.single_replica_warning())),
+            "degraded": degraded[..degraded.len().min(BUSIEST)],
+            "nodes": overview.nodes,
+            "nodes_missing": overview.nodes_missing(),
+            "settings": overview.settings,
+            "history": state.history,
+            "topics": Vec::from_iter(overview.topics.iter().take(BUSIEST)),
+            "clients": Vec::from_iter(overview.clients.iter().take(BUSIEST)),
+        }))
+    }
+
+    /// Unlike [`NodeClient::topic`], it does not suggest other names, which the viewer may have no right to see.
+    fn with_topic(
+        &self,
+        name: &str,
+        work: impl FnOnce(&mut NodeClient, TopicMetadata) -> Result<Value>,
+    ) -> Result<Value> {
+        check_name("topic", name)?;
+        self.console.pool.with(self.probe, |client| {
+            let found = client.call(&MetadataRequest { topics: vec![name.to_owned()] })?.topics.pop();
+            work(
+                client,
+                found
+                    .ok_or_else(|| Error::new(Code::UnknownTopic, format!("topic {name} does not exist")))?,
+            )
+        })
+    }
+
+    fn topic(&self, name: &str) -> Result<Value> {
+        self.viewer.require(Describe, Topic(name))?;
+        self.with_topic(name, |client, topic| {
+            let views = PartitionViews::fetch(client, std::slice::from_ref(&topic))?;
+            let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name })?.map(|reply| reply.partitions).unwrap_or_default();
+            let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| {
+                let (view, placed) = (views.of(partition.group), replicas.get(number));
+                let state = view.description.as_ref();
+                json!({
+                    "partition": number,
+                    "health": view.status,
+                    "isr": view.isr,
+                    "offline": view.offline_replicas,
+                    "leader": placed.map_or(Some(1), |placed| placed.leader.map(|node| node.0)),
+                    "replicas": placed.map_or(vec![1], |placed| placed.wanted.iter().map(|(node, _)| node.0).collect()),
+                    "log_start": state.map(|state| state.log_start.0),
+                    "high_watermark": state.map(|state| state.high_watermark.0),
+                    "bytes": state.map(|state| state.bytes),
+                })
+            });
+            let (partitions, cluster) = (Value::from_iter(partitions), self.console.cluster.latest()?);
+            Ok(json!({
+                "partitions": partitions,
+                "load": cluster.overview.topics.iter().find(|row| row.name == name),
+                "nodes_missing": cluster.overview.nodes_missing(),
+                "settings": self.viewer.may(DescribeConfigs, Topic(name)).then_some(&topic.settings),
+            }))
+        })
+    }
+
+    /// A group's lag covers all of its topics, so the viewer must see those too.
+    fn groups(&self, only: Option<&str>) -> Result<Value> {
+        let (state, viewer) = (self.console.groups.latest()?, self.viewer);
+        let mut visible = state.groups.iter().filter(|(group, _)| {
+            viewer.may_list(Group(&group.name))
+                && group.topics.iter().all(|topic| viewer.may_list(Topic(topic)))
+        });
+        if let Some(name) = only {
+            viewer.require(Describe, Group(name))?;
+            let unknown = || {
+                Error::new(
+                    Code::UnknownGroup,
+                    "the group does not exist, or you may not describe all of its topics",
+                )
+            };
+            let (group, history) = visible.find(|(group, _)| group.name == name).ok_or_else(unknown)?;
+            let slowest =
+                Vec::from_iter(group.slowest.iter().filter(|(topic, ..)| viewer.may(Describe, Topic(topic))));
+            return Ok(json!({ "group": group, "history": history, "slowest": slowest }));
+        }
+        let rows = visible.map(|(group, history)| {
+            json!({ "group": group, "history": Vec::from_iter(history.iter().step_by(history.len().div_ceil(SPARKLINE_POINTS))) })
+        });
+        Ok(json!({ "groups": Value::from_iter(rows), "is_truncated": state.is_truncated }))
+    }
+}

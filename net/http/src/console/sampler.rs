@@ -1,0 +1,165 @@
+//! The threads that sample the cluster while the console is in use. Pages are served from their latest results, so
+//! neither a dead node nor many browsers slow anything down. Groups have their own thread, since they wait for a coordinator.
+
+use super::pool::Pool;
+use crate::probe::Probe;
+use flumen_admin::groups::{GroupSummary, summaries};
+use flumen_admin::monitor::{Latency, Monitor, Overview, Sample};
+use flumen_admin::node_client::now;
+use flumen_engine::activity::Traffic;
+use flumen_model::node::limits::GROUPS_SHOWN_MAX;
+use flumen_model::{Code, Error, Result};
+use flumen_wire::ListSubscriptionsRequest;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The length of the plots, and the time for which sampling continues without a visitor.
+const HISTORY: Duration = Duration::from_secs(15 * 60);
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The time between the first two samples, which the first page waits for.
+const FIRST_INTERVAL: Duration = Duration::from_millis(250);
+const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A state that a thread keeps current.
+pub(super) trait Sampling: Send + Sync + Sized + 'static {
+    /// Returns the function that takes each sample.
+    fn sampler(probe: Probe) -> impl FnMut() -> Result<Self>;
+}
+
+/// The latest result of a sampling thread.
+pub(super) struct Sampled<T> {
+    slot: Mutex<Slot<T>>,
+    sampled: Condvar,
+    /// Whether the thread continues without a visitor.
+    is_permanent: bool,
+}
+
+struct Slot<T> {
+    /// `None` while no thread runs.
+    last_used: Option<Instant>,
+    latest: Option<Result<Arc<T>>>,
+}
+
+impl<T: Sampling> Sampled<T> {
+    pub(super) fn new(is_permanent: bool) -> Self {
+        Sampled {
+            slot: Mutex::new(Slot { last_used: None, latest: None }),
+            sampled: Condvar::new(),
+            is_permanent,
+        }
+    }
+
+    fn slot(&self) -> MutexGuard<'_, Slot<T>> {
+        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the thread if it needs no visitor.
+    pub(super) fn start_if_permanent(self: &Arc<Self>, probe: &Probe) {
+        if self.is_permanent {
+            self.touch(probe);
+        }
+    }
+
+    /// Starts the thread, or keeps it running.
+    pub(super) fn touch(self: &Arc<Self>, probe: &Probe) {
+        let (mut slot, this, probe) = (self.slot(), self.clone(), probe.clone());
+        if slot.last_used.is_some()
+            || std::thread::Builder::new().name("console".to_owned()).spawn(move || this.run(probe)).is_ok()
+        {
+            slot.last_used = Some(Instant::now());
+        }
+    }
+
+    pub(super) fn latest(&self) -> Result<Arc<T>> {
+        let waited =
+            self.sampled.wait_timeout_while(self.slot(), FIRST_RESULT_TIMEOUT, |slot| slot.latest.is_none());
+        let latest = waited.unwrap_or_else(PoisonError::into_inner).0.latest.clone();
+        latest.unwrap_or_else(|| Err(Error::new(Code::Timeout, "the cluster has not responded yet")))
+    }
+
+    fn run(&self, probe: Probe) {
+        let mut sample = T::sampler(probe);
+        loop {
+            let (result, mut slot) = (sample().map(Arc::new), self.slot());
+            slot.last_used.take_if(|used| !self.is_permanent && used.elapsed() > HISTORY);
+            slot.latest = slot.last_used.map(|_| result);
+            if slot.latest.is_none() {
+                return;
+            }
+            drop(slot);
+            self.sampled.notify_all();
+            std::thread::sleep(INTERVAL);
+        }
+    }
+}
+
+fn is_recent(time_ms: i64, now_ms: i64) -> bool {
+    (0..HISTORY.as_millis() as i64).contains(&(now_ms - time_ms))
+}
+
+pub(super) struct ClusterState {
+    pub(super) sample: Arc<Sample>,
+    pub(super) overview: Overview,
+    pub(super) history: Vec<Point>,
+}
+
+#[derive(Clone, Serialize)]
+pub(super) struct Point {
+    time_ms: i64,
+    per_second: Traffic,
+    latency: Latency,
+    /// The p99 of each node's journal writes.
+    journal_us: BTreeMap<u64, u64>,
+}
+
+impl Sampling for ClusterState {
+    fn sampler(probe: Probe) -> impl FnMut() -> Result<Self> {
+        let mut monitor = Monitor::new(vec![probe.address.to_string()], probe.connector());
+        let (mut before, mut history) = (Arc::new(monitor.sample().unwrap_or_default()), Vec::<Point>::new());
+        std::thread::sleep(FIRST_INTERVAL);
+        move || {
+            let sample = Arc::new(monitor.sample()?);
+            let overview = Overview::between(&before, &sample);
+            before = sample.clone();
+            let Overview { time_ms, per_second, latency, .. } = overview;
+            let journal_us = overview
+                .nodes
+                .iter()
+                .filter_map(|node| Some((node.node, node.latency.journal?.p99_us)))
+                .collect();
+            history.retain(|point| is_recent(point.time_ms, time_ms));
+            history.push(Point { time_ms, per_second, latency, journal_us });
+            Ok(ClusterState { sample, overview, history: history.clone() })
+        }
+    }
+}
+
+/// Times in milliseconds, and the lag if it was known.
+pub(super) type LagHistory = Vec<(i64, Option<u64>)>;
+
+pub(super) struct GroupsState {
+    pub(super) groups: Vec<(GroupSummary, LagHistory)>,
+    pub(super) is_truncated: bool,
+}
+
+impl Sampling for GroupsState {
+    fn sampler(probe: Probe) -> impl FnMut() -> Result<Self> {
+        let (pool, mut histories) = (Pool::default(), BTreeMap::<String, LagHistory>::new());
+        move || {
+            let names = pool.with(&probe, |client| client.call(&ListSubscriptionsRequest {}))?.names;
+            let found =
+                pool.with(&probe, |client| summaries(client, &names[..names.len().min(GROUPS_SHOWN_MAX)]))?;
+            let (mut earlier, now_ms) = (std::mem::take(&mut histories), now().0);
+            let groups = found.into_iter().map(|group| {
+                let mut history = earlier.remove(&group.name).unwrap_or_default();
+                history.retain(|(time_ms, _)| is_recent(*time_ms, now_ms));
+                history.push((now_ms, group.lag_known.then_some(group.lag_records)));
+                histories.insert(group.name.clone(), history.clone());
+                (group, history)
+            });
+            Ok(GroupsState { groups: groups.collect(), is_truncated: names.len() > GROUPS_SHOWN_MAX })
+        }
+    }
+}
