@@ -1,16 +1,43 @@
-//! The log targets of release 0.1.0, and the modules that log those events today.
+//! The log targets of earlier releases, and the modules that log those events today.
 //!
 //! A target is a module path, so moving code changes it. Operators have the released targets in their `log_level` settings and log
-//! queries, so the filter and the JSON log keep using them. When you move a module that is listed here, update its row. When a
+//! queries, so the filter and the log keep using them. When you move a module that logs, add a row to `MOVED`. When a
 //! module gets events from a second released module, write `target: "released::path"` at those call sites.
 
 use tracing::Metadata;
 
 /// The crates of the binary, without their `flumen` prefix.
 const CRATES: &[&str] = &[
-"","_access","_admin","_bench","_client","_config","_connection","_controller","_engine","_http","_io","_kafka","_kafka_server","_log","_model","_native_server","_node","_peers","_replication","_rpc","_sasl","_secrets","_service","_state","_tls","_tuning","_wire"];
+    "",
+    "_access",
+    "_admin",
+    "_bench",
+    "_client",
+    "_config",
+    "_connection",
+    "_controller",
+    "_engine",
+    "_http",
+    "_io",
+    "_kafka",
+    "_kafka_server",
+    "_log",
+    "_model",
+    "_native_server",
+    "_node",
+    "_peers",
+    "_replication",
+    "_rpc",
+    "_sasl",
+    "_secrets",
+    "_service",
+    "_state",
+    "_tls",
+    "_tuning",
+    "_wire",
+];
 
-/// Every released target, and the module that logs its events now. A target has several rows if its module was split. If a module
+/// Every target of 0.1.0, and its module in 0.1.1. A target has several rows if its module was split. If a module
 /// has several rows, the first is its default, and the others are set at call sites.
 #[rustfmt::skip]
 pub const RELEASED: &[(&str, &str)] = &[
@@ -95,23 +122,53 @@ pub const RELEASED: &[(&str, &str)] = &[
     ("flumen_net::server", "flumen_native_server::protocol"),
 ];
 
-/// The two names of an event's source.
+/// The modules of release 0.1.1 that have moved, and their paths now.
+#[rustfmt::skip]
+pub const MOVED: &[(&str, &str)] = &[
+    ("flumen::http", "flumen_http"),
+    ("flumen::http::access", "flumen_http::access"),
+    ("flumen::oauth", "flumen_secrets::oauth"),
+    ("flumen::sizing", "flumen_config::sizing"),
+    ("flumen::sizing::resources", "flumen_config::sizing::resources"),
+    ("flumen::start::security", "flumen_secrets"),
+    ("flumen::start::security::certificates", "flumen_secrets::certificates"),
+    ("flumen::start::security::certificates", "flumen_secrets::watcher"),
+    ("flumen_engine::shard::backfill", "flumen_engine::catch_up::backfill"),
+    ("flumen_engine::shard::backfill::compacted", "flumen_engine::catch_up::backfill::compacted"),
+    ("flumen_engine::shard::compaction::cleaner", "flumen_engine::compaction::cleaner::scheduler"),
+    ("flumen_engine::shard::future_timestamps", "flumen_engine::retention::future_timestamps"),
+    ("flumen_engine::shard::retention", "flumen_engine::retention::enforcer"),
+    ("flumen_engine::shard::scrub", "flumen_engine::catch_up::scrubber"),
+    ("flumen_engine::shard::snapshot", "flumen_engine::catch_up::snapshot"),
+];
+
+/// The names of an event's source.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
-    /// The target in release 0.1.0. For a module that did not log then, this is its current path.
+    /// The target in release 0.1.0. For a module that did not log then, this is its path in 0.1.1.
     pub released: &'a str,
+    /// The module path in release 0.1.1, or that of a newer module.
+    pub previous: &'a str,
     /// The current module path.
     pub module: &'a str,
 }
 
 impl<'a> Target<'a> {
-/// The names for an event.
+    /// The names for an event.
     pub fn of(event: &Metadata<'a>) -> Target<'a> {
-        let target = event.target();
-        let module = event.module_path().unwrap_or(target);
+        let names = Target::of_module(event.module_path().unwrap_or(event.target()));
         // A target that differs from the module path was set at the call site, and is the released one.
-        let row = RELEASED.iter().find(|row| target == module && row.1 == module);
-        Target { released: row.map_or(target, |row| row.0), module }
+        if event.target() == names.module { names } else { Target { released: event.target(), ..names } }
+    }
+
+    /// The names for the events of a module that set no target.
+    pub fn of_module(module: &'a str) -> Target<'a> {
+        let previous = MOVED.iter().find(|row| row.1 == module).map_or(module, |row| row.0);
+        Target {
+            released: RELEASED.iter().find(|row| row.1 == previous).map_or(previous, |row| row.0),
+            previous,
+            module,
+        }
     }
 }
 
@@ -139,7 +196,8 @@ mod tests {
     /// The directory of this crate and of every workspace crate that it depends on, by crate name.
     fn crates() -> BTreeMap<String, PathBuf> {
         let (root, workspace) = (Path::new("../.."), manifest(Path::new("../..")));
-        let (mut found, mut pending) = (BTreeMap::new(), vec![("flumen".to_owned(), PathBuf::from("../flumen"))]);
+        let (mut found, mut pending) =
+            (BTreeMap::new(), vec![("flumen".to_owned(), PathBuf::from("../flumen"))]);
         while let Some((name, directory)) = pending.pop() {
             for dependency in manifest(&directory)["dependencies"].as_table().unwrap().keys() {
                 let entry = workspace["workspace"]["dependencies"].get(dependency);
@@ -173,7 +231,8 @@ mod tests {
                     .any(|call| source.contains(call)),
             )
         };
-        let stale: Vec<_> = RELEASED.iter().filter(|(_, module)| logs(module) != Some(true)).collect();
+        let in_place = RELEASED.iter().filter(|row| MOVED.iter().all(|moved| moved.0 != row.1));
+        let stale: Vec<_> = in_place.chain(MOVED).filter(|(_, module)| logs(module) != Some(true)).collect();
         assert!(stale.is_empty(), "these modules are gone or no longer log; update their rows: {stale:#?}");
     }
 

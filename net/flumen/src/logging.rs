@@ -6,6 +6,7 @@
 mod filter;
 mod json;
 mod stalls;
+mod text;
 
 pub(crate) use stalls::StallNotes;
 
@@ -73,7 +74,8 @@ pub(crate) fn start(level: &str, format: LogFormat, is_audited: bool) -> Result<
     let layer = tracing_subscriber::fmt::layer().with_writer(log);
     let started = match format {
         LogFormat::Text => {
-            subscriber.with(layer.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields())).try_init()
+            let layer = layer.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields());
+            subscriber.with(layer.event_format(text::TextFormat)).try_init()
         }
         LogFormat::Json => subscriber.with(layer.json().event_format(JsonFormat::new())).try_init(),
     };

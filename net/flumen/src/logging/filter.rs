@@ -1,7 +1,7 @@
 //! The `log_level` filter. It has the syntax of `EnvFilter`, and also understands the log targets of release 0.1.0.
 //!
 //! A directive that names a released crate or module selects events by their released target, so it selects the same events
-//! wherever their code has moved. Any other directive selects events by their current module path.
+//! wherever their code has moved. Any other directive selects events by their module path, now or in 0.1.1.
 
 use flumen_config::log_targets::{self, Target};
 use tracing::Metadata;
@@ -50,7 +50,8 @@ impl LogFilter {
     fn level(&self, target: Target<'_>, has_field: impl Fn(&str) -> bool) -> LevelFilter {
         let applies = |directive: &&Directive| {
             let selects = |path: &str| path.starts_with(&directive.prefix);
-            (selects(target.released) || (!directive.is_released && selects(target.module)))
+            (selects(target.released)
+                || (!directive.is_released && (selects(target.previous) || selects(target.module))))
                 && directive.field.as_deref().is_none_or(&has_field)
         };
         self.directives.iter().rfind(applies).map_or(LevelFilter::OFF, |directive| directive.level)
@@ -75,12 +76,24 @@ impl Directive {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flumen_config::log_targets::RELEASED;
+    use flumen_config::log_targets::{MOVED, RELEASED};
     use tracing::Level;
     use tracing_subscriber::filter::Targets;
 
     fn level(filter: &str, released: &str, module: &str) -> LevelFilter {
-        LogFilter::parse(filter).unwrap().level(Target { released, module }, |field| field == "topic")
+        LogFilter::parse(filter)
+            .unwrap()
+            .level(Target { released, previous: module, module }, |field| field == "topic")
+    }
+
+    #[test]
+    fn a_moved_module_is_selected_by_its_earlier_path_and_keeps_its_target() {
+        for (before, now) in MOVED {
+            let filter = LogFilter::parse(&format!("off,{before}=debug")).unwrap();
+            assert_eq!(filter.level(Target::of_module(now), |_| false), LevelFilter::DEBUG, "{now}");
+        }
+        assert_eq!(Target::of_module("flumen_config::sizing").released, "flumen::fit");
+        assert_eq!(Target::of_module("flumen_secrets::oauth").released, "flumen::oauth");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The JSON log format: `tracing_subscriber`'s, except that `target` is an event's released target and `module` its current module path.
+//! The JSON log format: `tracing_subscriber`'s, except that `target` is an event's target in 0.1.0 and `module` its module in 0.1.1.
 
 use flumen_config::log_targets::Target;
 use std::fmt;
@@ -32,7 +32,7 @@ where
         // The library has no hook for the target. It writes that key last, and module paths need no escaping.
         match line.strip_suffix(&format!("\"target\":\"{}\"}}\n", event.metadata().target())) {
             Some(fields) => {
-                let Target { released, module } = Target::of(event.metadata());
+                let Target { released, previous: module, .. } = Target::of(event.metadata());
                 writeln!(writer, "{fields}\"target\":\"{released}\",\"module\":\"{module}\"}}")
             }
             // A dependency's event that came through the `log` crate.

@@ -24,6 +24,13 @@ fn a_pipe_gets_the_released_headers_and_a_terminal_the_documented_ones() {
 }
 
 #[test]
+fn a_moved_module_keeps_its_path_in_the_text_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = Node::start_with(directory.path(), 1, &["log_level=info"]).terminate().2;
+    assert!(log.contains(" INFO flumen::sizing: "), "{log}");
+}
+
+#[test]
 fn a_moved_event_is_selected_by_either_path_and_keeps_its_released_target_in_json() {
     for path in ["flumen::fit", "flumen::sizing"] {
         let directory = tempfile::tempdir().unwrap();
