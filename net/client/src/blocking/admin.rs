@@ -16,7 +16,7 @@ pub struct Admin {
 
 impl Admin {
     pub(crate) fn new(target: &Target, settings: Settings) -> Result<Admin> {
-        Ok(Admin { driver: Driver::new(target, AdminEngine::new(settings)?) })
+        Ok(Admin { driver: Driver::new(target, AdminEngine::new(settings)?)? })
     }
 
     fn call<R: Request + Send + 'static>(&mut self, request: AdminCall<R>) -> Result<R::Reply> {

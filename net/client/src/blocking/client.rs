@@ -86,7 +86,7 @@ impl Client {
 
     /// Creates a subscriber. Add topics or partitions to it; it connects on its first read.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
-        Ok(Subscriber::new(&self.target, SubscriberEngine::new(self.settings.clone(), settings)?))
+        Subscriber::new(&self.target, SubscriberEngine::new(self.settings.clone(), settings)?)
     }
 
     /// Joins a consumer group, which divides the partitions of `topics` among its members, including Kafka
@@ -95,7 +95,7 @@ impl Client {
     /// 45 s without one, its partitions are reassigned.
     pub fn consumer_group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
-        Ok(Subscriber::new(&self.target, engine))
+        Subscriber::new(&self.target, engine)
     }
 
     /// An earlier name of [`Client::consumer_group`].

@@ -3,7 +3,6 @@
 
 mod admin;
 mod client;
-pub(crate) mod connecting;
 mod driver;
 mod producer;
 mod raw;

@@ -30,17 +30,21 @@ pub struct Producer {
 impl Producer {
     pub(crate) fn new(target: &Target, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
         let batch_bytes = producer.effective_batch_bytes();
-        Ok(Producer::with_engine(target, ProducerEngine::new(settings, producer)?, batch_bytes))
+        Producer::with_engine(target, ProducerEngine::new(settings, producer)?, batch_bytes)
     }
 
-    pub(super) fn with_engine(target: &Target, engine: ProducerEngine, batch_bytes: usize) -> Producer {
-        Producer {
-            driver: Driver::new(target, engine),
+    pub(super) fn with_engine(
+        target: &Target,
+        engine: ProducerEngine,
+        batch_bytes: usize,
+    ) -> Result<Producer> {
+        Ok(Producer {
+            driver: Driver::new(target, engine)?,
             last_tag: 0,
             completed: VecDeque::new(),
             batch_bytes,
             gathered_bytes: 0,
-        }
+        })
     }
 
     /// Lets records time out only after a whole delivery timeout without a success or a report of throttling. A bulk
@@ -211,7 +215,7 @@ mod tests {
         let mut producer = crate::blocking::Client::of_servers(address.into(), Settings::default())
             .producer(ProducerSettings::default())
             .unwrap();
-        producer.driver.process.0 += 1;
+        producer.driver.0.process.0 += 1;
         let error = producer.send_and_wait("t", 0, None, None).unwrap_err();
         assert!(error.message.contains("after fork"), "{error}");
     }

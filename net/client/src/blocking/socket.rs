@@ -1,12 +1,11 @@
 //! Helpers for blocking sockets: connect, write, read, and the mapping of I/O errors to client errors.
 
-use crate::blocking::connecting::unreachable;
 use crate::core::connection::Connection;
 use crate::core::outgoing::Outgoing;
 use bytes::Buf;
 use flumen_model::{Code, Error, Result};
 use std::io::{ErrorKind, IoSlice, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 /// The maximum number of slices in one vectored write.
@@ -72,12 +71,6 @@ pub(crate) fn is_pause(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
-/// The error with which a failed read closes the connection; `None` for a timeout or an interrupt.
-pub(crate) fn read_error(error: &std::io::Error) -> Option<Error> {
-    let harmless = is_pause(error) || error.kind() == ErrorKind::Interrupted;
-    (!harmless).then(|| failed("read from", error))
-}
-
 #[cold]
 pub(crate) fn gone() -> Error {
     Error::new(Code::Closed, "the node closed the connection; reconnect")
@@ -101,4 +94,9 @@ pub(crate) fn speaks_kafka(address: &str) -> bool {
     set_timeout(&stream, Some(WITHIN)).is_ok()
         && stream.write_all(API_VERSIONS).and_then(|()| stream.read_exact(&mut response)).is_ok()
         && response.ends_with(b"flum")
+}
+
+#[cold]
+pub(crate) fn unreachable(at: SocketAddr, error: &std::io::Error) -> Error {
+    Error::new(Code::Closed, format!("failed to connect to {at}: {error}; is the node running?"))
 }

@@ -21,8 +21,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(crate) fn new(target: &Target, engine: SubscriberEngine) -> Subscriber {
-        Subscriber { driver: Driver::new(target, engine) }
+    pub(crate) fn new(target: &Target, engine: SubscriberEngine) -> Result<Subscriber> {
+        Ok(Subscriber { driver: Driver::new(target, engine)? })
     }
 
     /// Subscribes to all partitions of a topic. Partitions that are added later are discovered within seconds

@@ -25,7 +25,8 @@ impl TransactionalProducer {
     ) -> Result<Self, Error> {
         let batch_bytes = transactions.producer.effective_batch_bytes();
         let engine = ProducerEngine::transactional(settings, transactions, Moment::default())?;
-        let mut this = TransactionalProducer { producer: Producer::with_engine(target, engine, batch_bytes) };
+        let mut this =
+            TransactionalProducer { producer: Producer::with_engine(target, engine, batch_bytes)? };
         this.outcome().map_err(CommitError::into_cause)?;
         Ok(this)
     }

@@ -11,9 +11,9 @@ mod tests;
 pub(super) use search::SearchPlan;
 
 use super::socket::Socket;
-use crate::blocking::connecting::{ConnectState, Connecting};
 use crate::blocking::socket::failed;
 use crate::core::moment::Moment;
+use crate::nonblocking::connecting::{ConnectState, Connecting};
 use flumen_model::{Error, Result};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -46,7 +46,7 @@ impl Lookup {
         for attempt in std::mem::take(&mut self.attempts).into_iter().map(Ok).chain(added) {
             match attempt.and_then(check_if_ready) {
                 Ok(ConnectState::Connected(stream)) => {
-                    return Ok(Socket::Connected { stream, is_full: false });
+                    return Ok(Socket::connected(stream));
                 }
                 Ok(ConnectState::InProgress(attempt)) => self.attempts.push(attempt),
                 Err(error) => self.connect_error = Some(error),

@@ -20,9 +20,10 @@
 //! ```
 
 mod client;
+mod connecting;
 mod dns;
 mod producer;
-mod reactor;
+pub(crate) mod reactor;
 mod resolver;
 mod socket;
 mod subscriber;

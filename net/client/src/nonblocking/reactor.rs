@@ -7,11 +7,13 @@ use crate::blocking::socket::{LARGE_WRITE_BYTES, failed};
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
 use crate::fork::Process;
+use crate::target::Target;
 use bytes::Buf;
 use flumen_model::{Code, Error, Result};
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -24,7 +26,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The engines of one handle.
-pub(super) trait Engines {
+pub(crate) trait Engines {
     const COUNT: u64;
 
     fn engine(&mut self, index: u64) -> &mut dyn Engine;
@@ -39,8 +41,8 @@ impl<E: Engine> Engines for E {
 }
 
 #[derive(Debug)]
-pub(super) struct Reactor<E> {
-    pub(super) engines: E,
+pub(crate) struct Reactor<E> {
+    pub(crate) engines: E,
     pub(super) epoll: OwnedFd,
     pub(super) waker: Waker,
     /// A wake-up has ended no poll yet.
@@ -48,15 +50,27 @@ pub(super) struct Reactor<E> {
     /// By token: the socket id times the number of engines, plus the engine's index.
     sockets: BTreeMap<u64, Socket>,
     resolver: Resolver,
+    reads_directly: bool,
     busy_poll: Duration,
     origin: Instant,
     read_at: Moment,
     abandoned_connects: usize,
-    pub(super) process: Process,
+    pub(crate) process: Process,
 }
 
 impl<E: Engines> Reactor<E> {
-    pub(super) fn new(client: &Client, mut engines: E) -> Result<Reactor<E>> {
+    pub(super) fn new(client: &Client, engines: E) -> Result<Reactor<E>> {
+        let (resolver, busy_poll) = (client.resolver.clone(), client.busy_poll);
+        Ok(Reactor {
+            resolver,
+            busy_poll,
+            reads_directly: false,
+            ..Reactor::blocking(&client.target, engines)?
+        })
+    }
+
+    /// A reactor that nothing wakes or embeds. It uses the system's resolver, and reads a sole socket without a poll.
+    pub(crate) fn blocking(target: &Target, mut engines: E) -> Result<Reactor<E>> {
         let descriptors = epoll::create(CreateFlags::CLOEXEC).and_then(|epoll| {
             let waker = Waker::new()?;
             epoll::add(&epoll, &waker.0, EventData::new_u64(WAKER_TOKEN), EventFlags::IN)?;
@@ -68,15 +82,16 @@ impl<E: Engines> Reactor<E> {
                 format!("failed to create an epoll descriptor: {error}; raise the open file limit"),
             )
         })?;
-        (0..E::COUNT).for_each(|index| client.target.apply_to(engines.engine(index).session()));
+        (0..E::COUNT).for_each(|index| target.apply_to(engines.engine(index).session()));
         Ok(Reactor {
             engines,
             epoll,
             waker,
             is_woken: false,
             sockets: BTreeMap::new(),
-            resolver: client.resolver.clone(),
-            busy_poll: client.busy_poll,
+            reads_directly: true,
+            resolver: Resolver::System,
+            busy_poll: Duration::ZERO,
             origin: Instant::now(),
             read_at: Moment::default(),
             abandoned_connects: 0,
@@ -84,7 +99,7 @@ impl<E: Engines> Reactor<E> {
         })
     }
 
-    pub(super) fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> Moment {
         Moment(self.origin.elapsed())
     }
 
@@ -108,7 +123,7 @@ impl<E: Engines> Reactor<E> {
     }
 
     /// Runs until `ready` returns a value, for at most `wait`.
-    pub(super) fn run<T>(
+    pub(crate) fn run<T>(
         &mut self,
         wait: Duration,
         ready: impl FnMut(&mut E, Moment) -> Option<T>,
@@ -161,7 +176,7 @@ impl<E: Engines> Reactor<E> {
     }
 
     /// Changes the engines, and sends what results.
-    pub(super) fn update<T>(&mut self, change: impl FnOnce(&mut E, Moment) -> T) -> T {
+    pub(crate) fn update<T>(&mut self, change: impl FnOnce(&mut E, Moment) -> T) -> T {
         let now = self.catch_up();
         let result = change(&mut self.engines, now);
         self.step(now);
@@ -176,6 +191,20 @@ impl<E: Engines> Reactor<E> {
 
     /// Waits for events, handles them, and returns the time.
     pub(super) fn turn(&mut self, wait: Duration) -> Moment {
+        if !self.read_directly(wait) {
+            self.handle_events(wait);
+        }
+        let now = self.read_at;
+        let is_late = |socket: &Socket| socket.deadline().is_some_and(|deadline| deadline <= now);
+        while let Some((&token, _)) = self.sockets.iter().find(|(_, socket)| is_late(socket)) {
+            self.on_event(token, now);
+        }
+        self.step(now);
+        now
+    }
+
+    /// Returns whether there were any.
+    pub(crate) fn handle_events(&mut self, wait: Duration) -> bool {
         let mut events = [MaybeUninit::uninit(); EVENTS_MAX];
         // An interrupted wait counts as a short one.
         let ready = epoll::wait(&self.epoll, &mut events, Timespec::try_from(wait).ok().as_ref());
@@ -191,7 +220,7 @@ impl<E: Engines> Reactor<E> {
                 self.fail(token, error.clone(), now);
             }
         }
-        for event in ready {
+        for event in &*ready {
             match event.data.u64() {
                 WAKER_TOKEN => {
                     self.waker.reset();
@@ -200,12 +229,54 @@ impl<E: Engines> Reactor<E> {
                 token => self.on_event(token, now),
             }
         }
-        let is_late = |socket: &Socket| socket.deadline().is_some_and(|deadline| deadline <= now);
-        while let Some((&token, _)) = self.sockets.iter().find(|(_, socket)| is_late(socket)) {
-            self.on_event(token, now);
+        !ready.is_empty()
+    }
+
+    /// Waits in the read of the only socket, which saves a system call. Returns false if that is not possible.
+    fn read_directly(&mut self, wait: Duration) -> bool {
+        if !self.reads_directly || wait.is_zero() || self.sockets.len() > 1 || self.process.check().is_err() {
+            return false;
         }
-        self.step(now);
-        now
+        let Some((&token, socket @ Socket::Connected { full_since: None, .. })) =
+            self.sockets.iter_mut().next()
+        else {
+            return false;
+        };
+        let (session, id) = (self.engines.engine(token % E::COUNT).session(), SocketId(token / E::COUNT));
+        let read = session.room(id).map_or(Ok(0), |buffer| socket.read_within(buffer, wait));
+        self.read_at = self.now();
+        self.on_read(token, read, self.read_at);
+        true
+    }
+
+    fn on_read(&mut self, token: u64, read: Result<usize>, now: Moment) {
+        match read {
+            Ok(0) => {}
+            Ok(bytes) => self.engines.engine(token % E::COUNT).session().received(
+                SocketId(token / E::COUNT),
+                bytes,
+                now,
+            ),
+            Err(error) => self.fail(token, error, now),
+        }
+    }
+
+    /// Waits until the sockets have taken all queued bytes. The engines run meanwhile, so that they can fail over.
+    pub(crate) fn write_all(&mut self) {
+        self.write(self.now());
+        while let Some((since, token)) =
+            self.sockets.iter().filter_map(|(token, socket)| Some((socket.full_since()?, *token))).min()
+        {
+            let (now, timeout) =
+                (self.now(), self.engines.engine(token % E::COUNT).session().settings().request_timeout);
+            match now.until(since.plus(timeout)) {
+                Duration::ZERO => self.fail(token, failed("write to", &ErrorKind::TimedOut.into()), now),
+                left => {
+                    let wait = left.min(self.time_to_deadline());
+                    self.turn(wait);
+                }
+            }
+        }
     }
 
     fn step(&mut self, now: Moment) {
@@ -244,11 +315,8 @@ impl<E: Engines> Reactor<E> {
     fn on_event(&mut self, token: u64, now: Moment) {
         let (session, id) = (self.engines.engine(token % E::COUNT).session(), SocketId(token / E::COUNT));
         if let Some(socket @ Socket::Connected { .. }) = self.sockets.get(&token) {
-            match session.room(id).map_or(Ok(0), |buffer| socket.read(buffer)) {
-                Ok(0) => {}
-                Ok(bytes) => session.received(id, bytes, now),
-                Err(error) => self.fail(token, error, now),
-            }
+            let read = session.room(id).map_or(Ok(0), |buffer| socket.read(buffer));
+            self.on_read(token, read, now);
         } else if let (Some(address), Some(socket)) = (session.address(id), self.remove(token)) {
             self.insert(token, socket.advance(&address, self.abandoned_connects, now), now);
         }
@@ -267,7 +335,7 @@ impl<E: Engines> Reactor<E> {
                 failures.push((token, error));
                 continue;
             }
-            let mut written = socket.write(out);
+            let mut written = socket.write(out, now);
             if socket.interest() != interest {
                 let modified =
                     epoll::modify(&self.epoll, &*socket, EventData::new_u64(token), socket.interest());

@@ -1,12 +1,12 @@
 //! Non-blocking connection attempts. Several can run at once, and one that hangs does not block established
-//! connections. Only DNS resolution blocks.
+//! connections.
 
-use crate::blocking::socket::failed;
+use crate::blocking::socket::{failed, unreachable};
 use flumen_model::{Code, Error, Result};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::vec::IntoIter;
 
 /// A connection attempt in progress.
@@ -19,14 +19,8 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
-    /// Starts to connect to one of the addresses of `host:port`. `silent` counts abandoned attempts, so each
-    /// retry starts with another address.
-    pub(crate) fn begin(address: &str, silent: usize) -> Result<Connecting> {
-        let found = address.to_socket_addrs().map_err(|error| failed("resolve the address for", &error))?;
-        Connecting::to_any(address, found.collect(), silent)
-    }
-
-    /// Like [`Connecting::begin`], for a name that is resolved already.
+    /// Starts to connect to one of the addresses of `host:port`. `silent` counts abandoned attempts, so each retry
+    /// starts with another address.
     pub(crate) fn to_any(address: &str, mut found: Vec<SocketAddr>, silent: usize) -> Result<Connecting> {
         let none =
             Error::new(Code::InvalidRequest, format!("{address} resolves to no address; use host:port"));
@@ -75,9 +69,4 @@ fn begin(at: SocketAddr) -> rustix::io::Result<OwnedFd> {
         Ok(()) | Err(Errno::INPROGRESS) => Ok(fd),
         Err(error) => Err(error),
     }
-}
-
-#[cold]
-pub(crate) fn unreachable(at: SocketAddr, error: &std::io::Error) -> Error {
-    Error::new(Code::Closed, format!("failed to connect to {at}: {error}; is the node running?"))
 }
