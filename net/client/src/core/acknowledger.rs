@@ -4,41 +4,48 @@ use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, Notice, Session};
+use crate::core::worker::AcquiredRecord;
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The default of `queue.lock.ms`.
-pub(crate) const LOCK_MS_DEFAULT: u64 = 30_000;
+const LOCK_MS_DEFAULT: u64 = 30_000;
 /// The number of renewals per lock duration.
-pub(crate) const RENEWALS: u32 = 3;
+const RENEWALS: u32 = 3;
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
-pub(crate) const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The `queue.lock.ms` among a topic's settings.
-pub(crate) fn lock_ms_of(settings: &[(String, String)]) -> Option<u64> {
+fn lock_ms_of(settings: &[(String, String)]) -> Option<u64> {
     let lock = settings.iter().find(|(key, _)| key == "queue.lock.ms");
     lock.map_or(Some(LOCK_MS_DEFAULT), |(_, value)| value.parse().ok())
 }
 
-/// A record that the worker has acquired.
+/// Consecutive records that the worker has acquired. Only a renewal has more than one.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lock {
-    pub(crate) raft_group: RaftGroupId,
-    pub(crate) partition: PartitionNumber,
-    pub(crate) offset: Offset,
+struct Lock {
+    raft_group: RaftGroupId,
+    partition: PartitionNumber,
+    offset: Offset,
+    end: Offset,
 }
 
 #[derive(Debug)]
-pub(crate) struct Acknowledger {
+pub struct Acknowledger {
     session: Session,
     queue: String,
     /// Reused for each record.
     request: SettleRequest,
-    held: VecDeque<Lock>,
+    /// A record with a token is held for as long as that exists.
+    held: VecDeque<(Lock, Option<Weak<()>>)>,
+    /// The calls of [`Acknowledger::acknowledge_ranges`], and their results.
+    range_calls: BTreeSet<CallId>,
+    range_results: VecDeque<(CallId, Result<()>)>,
     /// First attempts, by endpoint and correlation id. One that fails becomes a call.
     sent: VecDeque<((Endpoint, u32), Lock, Verdict)>,
     calls: BTreeMap<CallId, (Lock, Verdict)>,
@@ -51,7 +58,7 @@ pub(crate) struct Acknowledger {
 }
 
 impl Acknowledger {
-    pub(crate) fn new(settings: Settings, queue: &str, worker: u64) -> Result<Acknowledger> {
+    pub fn new(settings: Settings, queue: &str, worker: u64) -> Result<Acknowledger> {
         let mut session = Session::new(settings)?;
         session.probe_when_idle();
         Ok(Acknowledger {
@@ -62,6 +69,8 @@ impl Acknowledger {
             sent: VecDeque::new(),
             calls: BTreeMap::new(),
             pending: 0,
+            range_calls: BTreeSet::new(),
+            range_results: VecDeque::new(),
             first_error: None,
             lock_ms: LOCK_MS_DEFAULT,
             renewed_at: Moment::default(),
@@ -69,12 +78,51 @@ impl Acknowledger {
         })
     }
 
+    /// Renews a lock until the record, or the token that it gets here, is dropped.
+    pub fn hold_with_token(&mut self, acquired: &mut AcquiredRecord, now: Moment) {
+        if self.held.len() == self.held.capacity() {
+            self.forget_dropped();
+            self.held.reserve(self.held.len());
+        }
+        acquired.token = Some(Arc::new(()));
+        self.hold(acquired, now);
+    }
+
     /// Renews a lock until its record is acknowledged.
-    pub(crate) fn hold(&mut self, lock: Lock, now: Moment) {
+    pub(crate) fn hold(
+        &mut self,
+        AcquiredRecord { raft_group, record, token, .. }: &AcquiredRecord,
+        now: Moment,
+    ) {
         if self.held.is_empty() {
             self.renewed_at = now;
         }
-        self.held.push_back(lock);
+        let (partition, offset) = (record.partition, record.offset);
+        self.held.push_back((
+            Lock { raft_group: *raft_group, partition, offset, end: offset.plus(1) },
+            token.as_ref().map(Arc::downgrade),
+        ));
+    }
+
+    fn forget_dropped(&mut self) {
+        self.held.retain(|(_, token)| token.as_ref().is_none_or(|token| token.strong_count() > 0));
+    }
+
+    /// Starts to acknowledge records of one partition atomically. [`Acknowledger::next_range_result`] has the result.
+    pub fn acknowledge_ranges(
+        &mut self,
+        group: RaftGroupId,
+        settlements: Vec<Settlement>,
+        now: Moment,
+    ) -> CallId {
+        self.session.resume();
+        let call = self.call_leader(SettleRequest { group, worker: self.request.worker, settlements }, now);
+        self.range_calls.insert(call);
+        call
+    }
+
+    pub fn next_range_result(&mut self) -> Option<(CallId, Result<()>)> {
+        self.range_results.pop_front()
     }
 
     /// Starts to acknowledge a held record.
@@ -85,8 +133,9 @@ impl Acknowledger {
         verdict: Verdict,
         now: Moment,
     ) -> Result<()> {
-        let index = self.held.iter().position(|lock| (lock.partition, lock.offset) == (partition, offset));
-        let lock = index.and_then(|index| self.held.remove(index)).ok_or_else(|| {
+        let index =
+            self.held.iter().position(|(lock, _)| (lock.partition, lock.offset) == (partition, offset));
+        let (lock, _) = index.and_then(|index| self.held.remove(index)).ok_or_else(|| {
             let message = format!(
                 "the worker does not hold offset {offset} of {}/{partition}; acknowledge each record once",
                 self.queue
@@ -111,7 +160,7 @@ impl Acknowledger {
     fn prepare(&mut self, lock: Lock, verdict: Verdict) {
         self.request.group = lock.raft_group;
         self.request.settlements.clear();
-        self.request.settlements.push(Settlement { first: lock.offset, end: lock.offset.plus(1), verdict });
+        self.request.settlements.push(Settlement { first: lock.offset, end: lock.end, verdict });
     }
 
     fn send(&mut self, lock: Lock, verdict: Verdict, now: Moment) {
@@ -125,14 +174,25 @@ impl Acknowledger {
 
     fn call(&mut self, lock: Lock, verdict: Verdict, now: Moment) {
         self.prepare(lock, verdict);
-        let route = Route::Leader { topic: self.queue.clone(), raft_group: lock.raft_group };
-        let call = self.session.call(self.request.clone(), route, OnLoss::Retry, now);
+        let call = self.call_leader(self.request.clone(), now);
         self.calls.insert(call, (lock, verdict));
     }
 
+    fn call_leader(&mut self, request: SettleRequest, now: Moment) -> CallId {
+        let route = Route::Leader { topic: self.queue.clone(), raft_group: request.group };
+        self.session.call(request, route, OnLoss::Retry, now)
+    }
+
     /// A lost lock shows in its record's acknowledgement, so renewals have no result.
-    fn complete(&mut self, Lock { partition, offset, .. }: Lock, verdict: Verdict, error: Option<Error>) {
+    fn complete(&mut self, lock: Lock, verdict: Verdict, error: Option<Error>, now: Moment) {
+        let Lock { partition, offset, end, .. } = lock;
         if verdict == Verdict::Renew {
+            // One lost lock must not fail the renewal of the others.
+            if end > offset.plus(1) && error.is_some_and(|error| error.code == Code::NotAcquired) {
+                for offset in (offset.0..end.0).map(Offset) {
+                    self.send(Lock { offset, end: offset.plus(1), ..lock }, verdict, now);
+                }
+            }
             return;
         }
         self.pending -= 1;
@@ -152,7 +212,7 @@ impl Acknowledger {
                 };
                 match refusal(&body) {
                     Some(error) if is_retriable(&error) => self.call(lock, verdict, now),
-                    error => self.complete(lock, verdict, error),
+                    error => self.complete(lock, verdict, error, now),
                 }
             }
             Notice::Down(lost) => {
@@ -161,7 +221,10 @@ impl Acknowledger {
                 }
             }
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
-                Some((lock, verdict)) => self.complete(lock, verdict, result.err()),
+                Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
+                None if self.range_calls.remove(&call) => {
+                    self.range_results.push_back((call, result.map(drop)))
+                }
                 None => self.lock_ms = lock_ms_in(result).unwrap_or(self.lock_ms),
             },
             _ => {}
@@ -179,15 +242,21 @@ impl Acknowledger {
 
     fn renew_all(&mut self, now: Moment) {
         self.renewed_at = now;
-        for index in 0..self.held.len() {
-            let lock = self.held[index];
-            // Renewals must not pile up while a leader is unreachable.
-            if !self
-                .calls
-                .values()
-                .any(|(retried, _)| (retried.raft_group, retried.offset) == (lock.raft_group, lock.offset))
+        self.forget_dropped();
+        let mut index = 0;
+        while let Some(&(mut run, _)) = self.held.get(index) {
+            index += 1;
+            while let Some((next, _)) = self.held.get(index)
+                && (next.raft_group, next.offset) == (run.raft_group, run.end)
             {
-                self.send(lock, Verdict::Renew, now);
+                (run.end, index) = (next.end, index + 1);
+            }
+            // Renewals must not pile up while a leader is unreachable.
+            let covers = |(retried, _): &(Lock, Verdict)| {
+                retried.raft_group == run.raft_group && retried.offset <= run.offset && run.end <= retried.end
+            };
+            if !self.calls.values().any(covers) {
+                self.send(run, Verdict::Renew, now);
             }
         }
     }

@@ -92,16 +92,6 @@ pub(crate) fn describe_queues(topic: &TopicMetadata) -> AdminCall<DescribeQueues
     idempotent(DescribeQueuesRequest { groups: raft_groups }, FIRST)
 }
 
-/// Acknowledges records that a worker has acquired. Safe to retry.
-pub(crate) fn acknowledge(
-    queue: &str,
-    raft_group: RaftGroupId,
-    worker: u64,
-    settlements: Vec<Settlement>,
-) -> AdminCall<SettleRequest> {
-    idempotent(SettleRequest { group: raft_group, worker, settlements }, owner(queue, raft_group))
-}
-
 fn owner(topic: &str, raft_group: RaftGroupId) -> Route {
     Route::Leader { topic: topic.to_string(), raft_group }
 }

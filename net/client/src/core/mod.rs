@@ -2,7 +2,8 @@
 //! the blocking API and the simulator all run this code. It never uses a clock, socket, thread or runtime,
 //! which a test checks in these files. TLS, random nonces and token files come from a [`crate::Security`].
 
-pub(crate) mod acknowledger;
+#[doc(hidden)]
+pub mod acknowledger;
 pub mod admin;
 mod backoff;
 mod bootstrap;

@@ -47,10 +47,13 @@ impl Default for WorkerSettings {
 
 /// A record that the worker has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AcquiredRecord {
-    pub(crate) raft_group: RaftGroupId,
-    pub(crate) record: Record,
-    pub(crate) deliveries: u8,
+#[doc(hidden)]
+pub struct AcquiredRecord {
+    pub raft_group: RaftGroupId,
+    pub record: Record,
+    pub deliveries: u8,
+    /// The lock is renewed while this exists.
+    pub(crate) token: Option<Arc<()>>,
 }
 
 /// The queue's state in the latest metadata.
@@ -134,10 +137,10 @@ impl WorkerEngine {
         })
     }
 
-    /// The next record, for a simulation that acknowledges none.
+    /// The next record, for simulations.
     #[doc(hidden)]
-    pub fn next_record(&mut self) -> Option<Result<Record>> {
-        self.next().map(|next| next.map(|acquired| acquired.record))
+    pub fn next_record(&mut self) -> Option<Result<AcquiredRecord>> {
+        self.next()
     }
 
     /// The next buffered record. If there is none, more are requested.
@@ -155,13 +158,19 @@ impl WorkerEngine {
         std::iter::from_fn(|| self.acquired.pop_front_if(|next| next.is_ok())?.ok()).collect()
     }
 
+    /// The buffered records that have arrived since the last of them got a token.
+    pub(crate) fn without_token(&mut self) -> impl Iterator<Item = &mut AcquiredRecord> {
+        let last = self.acquired.iter().rposition(|one| one.as_ref().is_ok_and(|one| one.token.is_some()));
+        self.acquired.range_mut(last.map_or(0, |at| at + 1)..).flatten()
+    }
+
     /// Whether [`WorkerEngine::next`] has a result.
     pub(crate) fn has_acquired(&self) -> bool {
         !self.acquired.is_empty()
     }
 
     /// The buffered records that the application has not fetched.
-    pub(crate) fn buffered(&self) -> Vec<(RaftGroupId, Offset)> {
+    fn buffered(&self) -> Vec<(RaftGroupId, Offset)> {
         let acquired = self.acquired.iter().flatten();
         acquired.map(|acquired| (acquired.raft_group, acquired.record.offset)).collect()
     }
@@ -326,7 +335,12 @@ impl WorkerEngine {
             while ranges.next_if(|range| range.end <= record.offset).is_some() {}
             if let Some(own) = ranges.peek().filter(|range| range.first <= record.offset) {
                 let deliveries = own.deliveries;
-                self.acquired.push_back(Ok(AcquiredRecord { raft_group: reply.group, record, deliveries }));
+                self.acquired.push_back(Ok(AcquiredRecord {
+                    raft_group: reply.group,
+                    record,
+                    deliveries,
+                    token: None,
+                }));
             } else {
                 self.spare_headers.recycle(record);
             }

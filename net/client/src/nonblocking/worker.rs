@@ -3,10 +3,9 @@
 use super::reactor::{Engines, Reactor};
 use super::{Client, Waker};
 use crate::Record;
-use crate::core::acknowledger::{Acknowledger, Lock};
-use crate::core::moment::Moment;
+use crate::core::acknowledger::Acknowledger;
 use crate::core::session::Engine;
-use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings};
+use crate::core::worker::{WorkerEngine, WorkerSettings};
 use crate::settings::random;
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use flumen_wire::Verdict;
@@ -32,13 +31,6 @@ pub enum Outcome {
 struct WorkerEngines {
     acquirer: WorkerEngine,
     acknowledger: Acknowledger,
-}
-
-impl WorkerEngines {
-    fn hold(&mut self, AcquiredRecord { raft_group, record, .. }: &AcquiredRecord, now: Moment) {
-        self.acknowledger
-            .hold(Lock { raft_group: *raft_group, partition: record.partition, offset: record.offset }, now);
-    }
 }
 
 impl Engines for WorkerEngines {
@@ -76,7 +68,7 @@ impl Worker {
             self.reactor.engines.acquirer.spare_headers.recycle(record);
         }
         let acquired = self.reactor.poll(wait, |engines, now| {
-            Some(engines.acquirer.next()?.inspect(|acquired| engines.hold(acquired, now)))
+            Some(engines.acquirer.next()?.inspect(|acquired| engines.acknowledger.hold(acquired, now)))
         });
         Ok(acquired
             .transpose()?
@@ -112,7 +104,8 @@ impl Worker {
     pub fn close(&mut self, wait: Duration) -> Result<bool> {
         while let Some(buffered) = self.reactor.engines.acquirer.next_buffered() {
             let Ok(acquired) = buffered else { continue };
-            self.reactor.engines.hold(&acquired, self.reactor.now());
+            let now = self.reactor.now();
+            self.reactor.engines.acknowledger.hold(&acquired, now);
             self.acknowledge(acquired.record.partition, acquired.record.offset, Outcome::PutBack)?;
         }
         self.flush(wait)

@@ -43,11 +43,6 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Lets a worker's acknowledgements fail over together with its acquire requests.
-    pub(super) fn probe_when_idle(&self) {
-        self.owner.0.update(|engine, _, _| engine.session().probe_when_idle());
-    }
-
     pub(crate) fn new(target: &Target, settings: Settings) -> Result<Admin> {
         Ok(Admin { owner: Owner(Shared::start(target, AdminEngine::new(settings)?)?) })
     }

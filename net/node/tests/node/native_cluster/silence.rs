@@ -103,7 +103,8 @@ impl Clients {
                 }
             }
             records.extend(
-                std::iter::from_fn(|| self.worker.act(|engine, _| engine.next_record())).map(Result::unwrap),
+                std::iter::from_fn(|| self.worker.act(|engine, _| engine.next_record()))
+                    .map(|next| next.unwrap().record),
             );
             for record in records.into_iter().filter(|record| record.value.as_deref() == Some(value)) {
                 if read.insert((record.topic.to_string(), record.partition)) {
