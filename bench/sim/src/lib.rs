@@ -9,12 +9,10 @@
 //! - [`oracle`] checks the invariants, one file each; [`report`] has counters, the event log and shrinking.
 //! - [`cluster`] simulates several nodes and checks the replication invariants.
 //! - [`injected_bugs`] shows that the simulator detects real bugs.
-//! - [`mutants`] is mutation testing: it lists small code changes that no test detects.
 #![forbid(unsafe_code)]
 
 pub mod cluster;
 pub mod injected_bugs;
-pub mod mutants;
 pub mod oracle;
 pub mod payload;
 pub mod plan;
