@@ -219,16 +219,16 @@ impl Campaign {
     fn report(&self, verdict: &Verdict) {
         let violation = verdict.violation.as_ref().expect("only failures are reported");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
-        let shrunk = shrink(&verdict.plan, violation.invariant);
-        println!("SHRUNK  {} (in {} runs)", shrunk.verdict.plan, shrunk.tries);
-        println!("        clients: {:?}", shrunk.verdict.plan.clients);
-        match &shrunk.verdict.violation {
+        let (shrunk, tries) = shrink(&verdict.plan, violation.invariant);
+        println!("SHRUNK  {} (in {} runs)", shrunk.plan, tries);
+        println!("        clients: {:?}", shrunk.plan.clients);
+        match &shrunk.violation {
             Some(violation) => println!("        {violation}\n"),
             None => {
                 println!("        THE SAME PLAN DID NOT FAIL AGAIN: a run depends on more than its seed\n")
             }
         }
-        shrunk.verdict.event_log.iter().for_each(|line| println!("  {line}"));
+        shrunk.event_log.iter().for_each(|line| println!("  {line}"));
         let (seed, name, steps) = (verdict.plan.seed, verdict.plan.scenario, verdict.plan.steps);
         println!(
             "\nagain: cargo run --profile simulation -p flumen-sim -- --seed {seed} --scenario {name} --steps {steps} --trace"

@@ -6,16 +6,15 @@ use super::producer::Progress;
 use super::{REQUEST_TIMEOUT, TOPIC, sim_node};
 use crate::oracle::{Credentials, PartitionName};
 use crate::rng::{self, Rng};
+use crate::transport::kafka::group::{
+    GroupProtocol, is_unknown_member, member_names, must_rejoin, read_assignment,
+};
 use crate::transport::{Dialect, KafkaClient};
-use crate::workload::kafka::{consumer, is_unknown_member, must_rejoin, read_assignment};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::consumer_protocol_assignment::TopicPartition;
-use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
-use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use flumen_kafka::messages::sync_group_request::SyncGroupRequestAssignment;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, StrBytes, codes};
 use std::rc::Rc;
@@ -26,9 +25,13 @@ const GROUP: &str = "workers";
 const SESSION: Duration = Duration::from_secs(5);
 /// For this long a deposed coordinator may still accept heartbeats that its successor does not know about.
 const DEPOSED_COORDINATOR_GRACE: Duration = Duration::from_secs(2);
-const REBALANCE: Duration = Duration::from_secs(3);
-/// A join waits for all members, including dead ones until they time out.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
+const PROTOCOL: GroupProtocol = GroupProtocol {
+    group: GROUP,
+    session_timeout: SESSION,
+    rebalance_timeout: Duration::from_secs(3),
+    request_timeout: REQUEST_TIMEOUT,
+    commit_metadata: "",
+};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -146,10 +149,7 @@ impl Member {
             if let Some(joined) = good
                 && joined.leader == joined.member_id
             {
-                let who = |member: &join_group_response::JoinGroupResponseMember| {
-                    member.group_instance_id.as_ref().unwrap_or(&member.member_id).to_string()
-                };
-                groups.formed(GROUP, joined.generation_id, joined.members.iter().map(who), now);
+                groups.formed(GROUP, joined.generation_id, member_names(joined), now);
             }
             groups.membership_response(GROUP, returning.as_deref(), good.map(|joined| joined.generation_id));
             if good.is_none() {
@@ -173,27 +173,10 @@ impl Member {
         }
     }
 
-    /// Sends JoinGroup. A new member first receives an id and joins again with it (KIP-394).
     async fn request_join(&mut self) -> Option<JoinGroupResponse> {
         let subscription =
             ConsumerProtocolSubscription::default().with_topics(vec![StrBytes::from_static_str(TOPIC)]);
-        let protocol = JoinGroupRequestProtocol::default()
-            .with_name(StrBytes::from_static_str("range"))
-            .with_metadata(consumer(&subscription));
-        let mut request = JoinGroupRequest::default()
-            .with_group_id(group_id())
-            .with_group_instance_id(self.instance.as_deref().map(text))
-            .with_session_timeout_ms(SESSION.as_millis() as i32)
-            .with_rebalance_timeout_ms(REBALANCE.as_millis() as i32)
-            .with_protocol_type(StrBytes::from_static_str("consumer"))
-            .with_protocols(vec![protocol])
-            .with_member_id(text(&self.id));
-        let response: JoinGroupResponse = self.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await?;
-        if response.error_code != codes::MEMBER_ID_REQUIRED {
-            return Some(response);
-        }
-        request.member_id = response.member_id;
-        self.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await
+        PROTOCOL.join(&mut self.rpc, (&self.id, self.instance.as_deref()), &subscription).await
     }
 
     async fn sync(&mut self, joined: &JoinGroupResponse) {
@@ -203,14 +186,9 @@ impl Member {
             instance: self.instance.clone(),
         };
         let leads = joined.leader == joined.member_id;
-        let request = SyncGroupRequest::default()
-            .with_group_id(group_id())
-            .with_generation_id(by.generation)
-            .with_member_id(joined.member_id.clone())
-            .with_group_instance_id(by.instance.as_deref().map(text))
-            .with_assignments(if leads { self.assign_partitions(joined) } else { Vec::new() });
+        let assignments = if leads { self.assign_partitions(joined) } else { Vec::new() };
         let requested_at = self.now();
-        let synced: Option<SyncGroupResponse> = self.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
+        let synced = PROTOCOL.sync(&mut self.rpc, &by, joined, &assignments).await;
         let code = synced.as_ref().map(|synced| synced.error_code);
         let Some(synced) = synced.filter(|synced| synced.error_code == codes::NONE) else {
             self.context.count(&format!("assignments refused: {code:?}"), 1);
@@ -236,36 +214,27 @@ impl Member {
     }
 
     /// Assigns each partition to one member.
-    fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+    fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<ConsumerProtocolAssignment> {
         let count = joined.members.len();
         let turn = self.rng.below(count as u64) as usize;
-        let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
+        let share = |place| {
             let its =
                 (0..self.context.plan.partitions).filter(|number| (*number as usize + turn) % count == place);
             let topic = TopicPartition::default()
                 .with_topic(sim_node::topic())
                 .with_partitions(its.map(|number| number as i32).collect());
-            let assignment = ConsumerProtocolAssignment::default()
+            ConsumerProtocolAssignment::default()
                 .with_assigned_partitions(vec![topic])
-                .with_user_data(Some(Bytes::new()));
-            SyncGroupRequestAssignment::default()
-                .with_member_id(member.member_id.clone())
-                .with_assignment(consumer(&assignment))
+                .with_user_data(Some(Bytes::new()))
         };
-        joined.members.iter().enumerate().map(share).collect()
+        (0..joined.members.len()).map(share).collect()
     }
 
     /// Sends a heartbeat.
     async fn heartbeat(&mut self) {
         let Some(by) = self.membership.as_ref().map(|membership| membership.by.clone()) else { return };
-        let request = HeartbeatRequest::default()
-            .with_group_id(group_id())
-            .with_generation_id(by.generation)
-            .with_member_id(text(&by.member))
-            .with_group_instance_id(by.instance.as_deref().map(text));
         let requested_at = self.now();
-        let response: Option<HeartbeatResponse> =
-            self.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
+        let response = PROTOCOL.heartbeat(&mut self.rpc, &by).await;
         self.handle_code(&by, response.map(|response| response.error_code), requested_at).await;
         if self.membership.is_some() {
             self.next_heartbeat = self.context.backend.now().plus(HEARTBEAT_INTERVAL).0;
@@ -319,10 +288,8 @@ impl Member {
         }
         self.end_membership();
         let member = std::mem::take(&mut self.id);
-        let request = LeaveGroupRequest::default().with_group_id(group_id()).with_member_id(text(&member));
         self.context.observed.oracle.borrow_mut().groups.membership_request(GROUP, None);
-        let response: Option<LeaveGroupResponse> =
-            self.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
+        let response = PROTOCOL.leave(&mut self.rpc, &member).await;
         self.context.count("members that left", 1);
         let groups = &mut self.context.observed.oracle.borrow_mut().groups;
         groups.membership_response(GROUP, None, None);
@@ -370,25 +337,9 @@ impl Member {
         if offsets.is_empty() {
             return None;
         }
-        let part = |((_, number), offset): &(PartitionName, u64)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(*number as i32)
-                .with_committed_offset(*offset as i64)
-                .with_committed_metadata(Some(StrBytes::default()))
-        };
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(sim_node::topic())
-            .with_partitions(offsets.iter().map(part).collect());
-        let request = OffsetCommitRequest::default()
-            .with_group_id(group_id())
-            .with_generation_id_or_member_epoch(who.by.generation)
-            .with_member_id(text(&who.by.member))
-            .with_group_instance_id(who.by.instance.as_deref().map(text))
-            .with_topics(vec![topic]);
         let requested_at = self.now();
         let id = self.context.observed.oracle.borrow_mut().groups.commits(GROUP, &offsets, requested_at);
-        let response: Option<OffsetCommitResponse> =
-            self.request(Api::OffsetCommit, &request, REQUEST_TIMEOUT).await;
+        let response = PROTOCOL.commit(&mut self.rpc, &who.by, &offsets).await;
         let parts = response?.topics.into_iter().flat_map(|topic| topic.partitions);
         let code = parts.map(|part| part.error_code).find(|code| *code != codes::NONE).unwrap_or(codes::NONE);
         let now = self.now();
@@ -414,7 +365,8 @@ impl Member {
         let topic = OffsetFetchRequestTopic::default()
             .with_name(sim_node::topic())
             .with_partition_indexes(vec![number as i32]);
-        let request = OffsetFetchRequest::default().with_group_id(group_id()).with_topics(Some(vec![topic]));
+        let request =
+            OffsetFetchRequest::default().with_group_id(PROTOCOL.id()).with_topics(Some(vec![topic]));
         let requested_at = self.now();
         let response: Option<OffsetFetchResponse> =
             self.request(Api::OffsetFetch, &request, REQUEST_TIMEOUT).await;
@@ -433,12 +385,4 @@ impl Member {
             window,
         );
     }
-}
-
-fn group_id() -> GroupId {
-    GroupId(StrBytes::from_static_str(GROUP))
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_string())
 }

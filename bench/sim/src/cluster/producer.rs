@@ -7,14 +7,13 @@ use super::{TOPIC, sim_node};
 use crate::oracle::{Invariant, ProducerKind};
 use crate::payload::{RecordId, VALUE_BYTES_MIN};
 use crate::rng::{self, Rng};
+use crate::transport::kafka::produce::{DUPLICATE_SEQUENCE, base_offset, batch_of, init_request};
 use bytes::Bytes;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use flumen_kafka::messages::{
-    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
-};
+use flumen_kafka::messages::{InitProducerIdResponse, ProduceRequest, ProduceResponse};
 use flumen_kafka::{Api, codes};
-use flumen_model::batch::{BatchBuilder, Compression, Sequence};
+use flumen_model::batch::{Compression, Sequence};
 use flumen_model::{Code, ProducerId, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -30,8 +29,6 @@ const BACK_OFF_MS_MAX: u64 = 3_000;
 const STICKY_FOR: Duration = Duration::from_secs(16);
 const SMALL_BYTES: u64 = 400;
 const LARGE_BYTES: u64 = 100_000;
-/// `DUPLICATE_SEQUENCE_NUMBER`: the batch is a duplicate whose offset the node no longer knows.
-const DUPLICATE_SEQUENCE: i16 = 46;
 /// The error codes that guarantee that the batch was not written.
 const NOT_WRITTEN: [i16; 5] = [3, 6, 19, 45, 56];
 
@@ -152,7 +149,7 @@ impl Producer {
             };
             match part.error_code {
                 codes::NONE | DUPLICATE_SEQUENCE => {
-                    let base = (part.error_code == codes::NONE).then_some(part.base_offset as u64);
+                    let base = base_offset(&part);
                     self.settle(sequence, base);
                 }
                 code => {
@@ -214,39 +211,35 @@ impl Producer {
     fn pack(&mut self) -> PendingBatch {
         let (producer_id, producer_epoch) =
             self.identity.expect("the producer id is obtained before the first send");
-        let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let sequence = self.next_sequence;
-        builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence: sequence });
         let is_large = self.context.plan.is_heavy || self.rng.below(100) < self.context.plan.large;
         let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
         let (now, wall) = (self.context.backend.now().0, UnixMillis(self.context.backend.wall_ms()));
-        let mut ids = Vec::with_capacity(count as usize);
-        for _ in 0..count {
+        let records = (0..count).map(|_| {
             let len = match self.context.plan.is_heavy {
                 true => LARGE_BYTES,
                 false => self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max),
             };
             let key = self.context.key(self.part);
-            let (id, value) = self.context.record(self.number, ProducerKind::Idempotent, key, len as usize);
-            builder.append(wall, None, Some(&value), &[]).expect("small records fit");
-            ids.push(id);
-        }
+            self.context.record(self.number, ProducerKind::Idempotent, key, len as usize)
+        });
+        let (ids, batch) = batch_of(
+            records,
+            Compression::None,
+            Some(Sequence { producer_id, producer_epoch, base_sequence: sequence }),
+            wall,
+        );
         self.next_sequence += count as i32;
-        PendingBatch { ids, batch: builder.finish(), sequence, tries: 0, not_written: 0, since: now }
+        PendingBatch { ids, batch, sequence, tries: 0, not_written: 0, since: now }
     }
 
     async fn has_identity(&mut self) -> bool {
         if self.identity.is_some() {
             return true;
         }
-        let request = InitProducerIdRequest::default()
-            .with_transactional_id(None)
-            .with_transaction_timeout_ms(60_000)
-            .with_producer_id((-1).into())
-            .with_producer_epoch(-1);
         let response: Option<InitProducerIdResponse> =
-            self.partition_client.request(Api::InitProducerId, &request).await;
+            self.partition_client.request(Api::InitProducerId, &init_request()).await;
         let Some(response) = response else { return false };
         if response.error_code != codes::NONE {
             self.refused(&format!(

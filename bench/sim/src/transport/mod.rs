@@ -2,7 +2,7 @@
 //! It moves bytes, runs timers, and opens and closes sockets when the core asks it to.
 
 mod driver;
-mod kafka;
+pub(crate) mod kafka;
 mod native;
 
 pub use driver::{Driver, EngineState, SharedEngine};

@@ -2,15 +2,19 @@
 //! responses in order. It never retries.
 
 mod dialect;
+pub(crate) mod group;
+pub(crate) mod produce;
 
 pub use dialect::Dialect;
 
+use crate::oracle::PartitionName;
 use crate::plan::Plan;
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemStream};
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::client::{Decodable, Encodable, frame, next_response, read_response, request};
+use flumen_kafka::messages::TopicName;
 use flumen_kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse,
@@ -246,4 +250,17 @@ impl Link {
             }
         }
     }
+}
+
+pub(crate) fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_string())
+}
+
+pub(crate) fn topic_name(name: &str) -> TopicName {
+    TopicName(text(name))
+}
+
+/// Groups consecutive partitions by topic, as requests need them.
+pub(crate) fn by_topic<T>(parts: &[(PartitionName, T)]) -> impl Iterator<Item = &[(PartitionName, T)]> {
+    parts.chunk_by(|one, next| one.0.0 == next.0.0)
 }

@@ -5,25 +5,24 @@ use super::member::{GROUP, MemberTask, SESSION};
 use super::{REQUEST_TIMEOUT, text, topic_name};
 use crate::oracle::{Credentials, PartitionName};
 use crate::transport::Dialect;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use crate::transport::kafka::group::{
+    GroupProtocol, is_unknown_member, member_names, must_rejoin, read_assignment,
+};
+use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::consumer_protocol_assignment::TopicPartition;
-use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
-use flumen_kafka::messages::leave_group_request::MemberIdentity;
-use flumen_kafka::messages::sync_group_request::SyncGroupRequestAssignment;
 use flumen_kafka::messages::*;
-use flumen_kafka::{Api, StrBytes, codes};
-use flumen_model::Code;
+use flumen_kafka::{Api, codes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The rebalance timeout.
-const REBALANCE: Duration = Duration::from_secs(2);
-/// A join waits for all members, including dead ones until they time out.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
-/// The consumer protocol version of all members.
-const CONSUMER_VERSION: i16 = 1;
+pub(super) const PROTOCOL: GroupProtocol = GroupProtocol {
+    group: GROUP,
+    session_timeout: SESSION,
+    rebalance_timeout: Duration::from_secs(2),
+    request_timeout: REQUEST_TIMEOUT,
+    commit_metadata: "read",
+};
 
 /// A member's credentials and assignment in one generation.
 #[derive(Clone, Debug)]
@@ -41,29 +40,6 @@ impl Membership {
     pub(super) fn offsets(&self) -> Vec<(PartitionName, u64)> {
         self.owned.iter().filter_map(|(name, next)| Some((name.clone(), (*next)?))).collect()
     }
-}
-
-pub(super) fn group_id() -> GroupId {
-    GroupId(StrBytes::from_static_str(GROUP))
-}
-
-pub(crate) fn consumer(message: &impl Encodable) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_i16(CONSUMER_VERSION);
-    message.encode(&mut out, CONSUMER_VERSION).expect("the version has these fields");
-    out.freeze()
-}
-
-/// Whether the code means that the coordinator no longer knows the member id, so that the client needs a new
-/// one.
-pub(crate) fn is_unknown_member(code: i16) -> bool {
-    [Code::UnknownMember, Code::FencedInstance].iter().any(|known| known.kafka() == code)
-}
-
-/// Whether the code means that the client is no longer a member or must rejoin.
-pub(crate) fn must_rejoin(code: i16) -> bool {
-    is_unknown_member(code)
-        || [Code::IllegalGeneration, Code::RebalanceInProgress].map(Code::kafka).contains(&code)
 }
 
 impl MemberTask {
@@ -114,17 +90,13 @@ impl MemberTask {
         }
         let leads = joined.leader == joined.member_id && !joined.skip_assignment;
         if leads {
-            let who = |member: &join_group_response::JoinGroupResponseMember| {
-                member.group_instance_id.as_ref().unwrap_or(&member.member_id).to_string()
-            };
-            groups.formed(GROUP, joined.generation_id, joined.members.iter().map(who), now);
+            groups.formed(GROUP, joined.generation_id, member_names(&joined), now);
         }
         groups.membership_response(GROUP, returning, Some(joined.generation_id));
         sim.stats.count("joins", 1);
         Some((joined, leads))
     }
 
-    /// Sends JoinGroup. A new member first receives an id and joins again with it (KIP-394).
     async fn request_join(&mut self) -> Option<JoinGroupResponse> {
         let mut topics: Vec<_> = self.catalog.names.iter().map(|(topic, _)| text(topic)).collect();
         topics.dedup();
@@ -132,24 +104,8 @@ impl MemberTask {
         // the group leader is absent.
         let seen = Some(self.catalog.as_text());
         let subscription = ConsumerProtocolSubscription::default().with_topics(topics).with_user_data(seen);
-        let protocol = JoinGroupRequestProtocol::default()
-            .with_name(text("range"))
-            .with_metadata(consumer(&subscription));
-        let mut request = JoinGroupRequest::default()
-            .with_group_id(group_id())
-            .with_group_instance_id(self.own.instance.as_deref().map(text))
-            .with_session_timeout_ms(SESSION.as_millis() as i32)
-            .with_rebalance_timeout_ms(REBALANCE.as_millis() as i32)
-            .with_protocol_type(text("consumer"))
-            .with_protocols(vec![protocol])
-            .with_member_id(text(&self.own.lock().id));
-        let response: JoinGroupResponse =
-            self.coordinator.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await?;
-        if response.error_code != codes::MEMBER_ID_REQUIRED {
-            return Some(response);
-        }
-        request.member_id = response.member_id;
-        self.coordinator.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await
+        let member = self.own.lock().id.clone();
+        PROTOCOL.join(&mut self.coordinator, (&member, self.own.instance.as_deref()), &subscription).await
     }
 
     async fn sync(&mut self, joined: &JoinGroupResponse, leads: bool) {
@@ -158,18 +114,10 @@ impl MemberTask {
             member: joined.member_id.to_string(),
             instance: self.own.instance.clone(),
         };
-        let is_newer = self.coordinator.dialect == Dialect::Java;
-        let request = SyncGroupRequest::default()
-            .with_group_id(group_id())
-            .with_generation_id(by.generation)
-            .with_member_id(joined.member_id.clone())
-            .with_group_instance_id(by.instance.as_deref().map(text))
-            .with_protocol_type(joined.protocol_type.clone().filter(|_| is_newer))
-            .with_protocol_name(joined.protocol_name.clone().filter(|_| is_newer))
-            .with_assignments(if leads { self.assign_partitions(joined) } else { Vec::new() });
+        let assignments = if leads { self.assign_partitions(joined) } else { Vec::new() };
         let requested_at = self.backend.now().0;
-        let synced = self.coordinator.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
-        let Some(synced): Option<SyncGroupResponse> = synced else { return };
+        let synced = PROTOCOL.sync(&mut self.coordinator, &by, joined, &assignments).await;
+        let Some(synced) = synced else { return };
         if synced.error_code != codes::NONE {
             if is_unknown_member(synced.error_code) {
                 self.own.lock().id.clear();
@@ -187,22 +135,19 @@ impl MemberTask {
     }
 
     /// Assigns each partition to one member.
-    fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+    fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<ConsumerProtocolAssignment> {
         let turn = self.rng.below(joined.members.len() as u64) as usize;
-        let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
+        let share = |place| {
             let is_its = |at: &usize| (at + turn) % joined.members.len() == place;
             let names = self.catalog.names.iter().enumerate().filter(|(at, _)| is_its(at));
             let one = |(_, (topic, number)): (usize, &PartitionName)| {
                 TopicPartition::default().with_topic(topic_name(topic)).with_partitions(vec![*number as i32])
             };
-            let assignment = ConsumerProtocolAssignment::default()
+            ConsumerProtocolAssignment::default()
                 .with_assigned_partitions(names.map(one).collect())
-                .with_user_data(Some(self.catalog.as_text()));
-            SyncGroupRequestAssignment::default()
-                .with_member_id(member.member_id.clone())
-                .with_assignment(consumer(&assignment))
+                .with_user_data(Some(self.catalog.as_text()))
         };
-        joined.members.iter().enumerate().map(share).collect()
+        (0..joined.members.len()).map(share).collect()
     }
 
     /// Sends a heartbeat.
@@ -210,14 +155,9 @@ impl MemberTask {
         let Some(by) = self.own.lock().membership.as_ref().map(|membership| membership.by.clone()) else {
             return;
         };
-        let request = HeartbeatRequest::default()
-            .with_group_id(group_id())
-            .with_generation_id(by.generation)
-            .with_member_id(text(&by.member))
-            .with_group_instance_id(by.instance.as_deref().map(text));
         let requested_at = self.backend.now().0;
-        let response = self.coordinator.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
-        let Some(response): Option<HeartbeatResponse> = response else { return };
+        let response = PROTOCOL.heartbeat(&mut self.coordinator, &by).await;
+        let Some(response) = response else { return };
         self.handle_code(&by, response.error_code, requested_at);
     }
 
@@ -249,16 +189,8 @@ impl MemberTask {
         }
         self.end_membership();
         let member = std::mem::take(&mut self.own.lock().id);
-        let request = LeaveGroupRequest::default().with_group_id(group_id());
-        let request = match self.coordinator.dialect {
-            Dialect::Librdkafka => request.with_member_id(text(&member)),
-            Dialect::Java => {
-                request.with_members(vec![MemberIdentity::default().with_member_id(text(&member))])
-            }
-        };
         self.shared.lock().oracle.groups.membership_request(GROUP, None);
-        let response = self.coordinator.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
-        let response: Option<LeaveGroupResponse> = response;
+        let response = PROTOCOL.leave(&mut self.coordinator, &member).await;
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("members that left", 1);
@@ -290,23 +222,4 @@ impl MemberTask {
         });
         self.shared.count("coordinators found", u64::from(found));
     }
-}
-
-/// Decodes an assignment: the member's partitions, and all partitions that the leader saw. Empty if the
-/// leader left the member out.
-pub(crate) fn read_assignment(mut bytes: Bytes) -> (Vec<PartitionName>, Bytes) {
-    if bytes.is_empty() {
-        return Default::default();
-    }
-    let version = bytes.get_i16();
-    let response = ConsumerProtocolAssignment::decode(&mut bytes, version);
-    let response =
-        response.unwrap_or_else(|error| panic!("an assignment is not what the leader wrote: {error}"));
-    let of = |topic: TopicPartition| {
-        let name = topic.topic.to_string();
-        topic.partitions.into_iter().map(move |number| (name.clone(), number as u32))
-    };
-    let mut partitions: Vec<_> = response.assigned_partitions.into_iter().flat_map(of).collect();
-    partitions.sort();
-    (partitions, response.user_data.unwrap_or_default())
 }

@@ -8,17 +8,17 @@ mod reading;
 mod session;
 
 pub(crate) use member::{Member, Progress};
-pub(crate) use membership::{consumer, is_unknown_member, must_rejoin, read_assignment};
 pub(crate) use producer::KafkaProducer;
 
 use crate::oracle::{PartitionKey, PartitionName};
 use crate::sim::Shared;
 use crate::transport::KafkaClient;
+use crate::transport::kafka::{by_topic, text, topic_name};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
-use flumen_kafka::messages::{MetadataRequest, MetadataResponse, TopicName};
-use flumen_kafka::{Api, StrBytes};
+use flumen_kafka::Api;
+use flumen_kafka::messages::{MetadataRequest, MetadataResponse};
 use flumen_model::TopicId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,17 +70,4 @@ impl Catalog {
     fn as_text(&self) -> Bytes {
         format!("{:?}", self.names).into()
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_string())
-}
-
-fn topic_name(name: &str) -> TopicName {
-    TopicName(text(name))
-}
-
-/// Groups consecutive partitions by topic, as requests need them.
-fn by_topic<T>(parts: &[(PartitionName, T)]) -> impl Iterator<Item = &[(PartitionName, T)]> {
-    parts.chunk_by(|one, next| one.0.0 == next.0.0)
 }

@@ -9,6 +9,7 @@ use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::Client;
 use crate::rng::{self, Rng};
 use crate::sim::Shared;
+use crate::transport::kafka::produce::{DUPLICATE_SEQUENCE, base_offset, batch_of, init_request};
 use crate::transport::{Dialect, KafkaClient};
 use crate::workload::is_quiet;
 use bytes::Bytes;
@@ -16,11 +17,9 @@ use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::produce_response::PartitionProduceResponse;
-use flumen_kafka::messages::{
-    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
-};
+use flumen_kafka::messages::{InitProducerIdResponse, ProduceRequest, ProduceResponse};
 use flumen_kafka::{Api, codes};
-use flumen_model::batch::{BatchBuilder, Compression, Sequence};
+use flumen_model::batch::{Compression, Sequence};
 use flumen_model::{Code, ProducerId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -234,17 +233,12 @@ impl KafkaProducerTask {
         producer: u32,
     ) -> PendingBatch {
         let codec = [Compression::None, Compression::None, Compression::Lz4][self.rng.below(3) as usize];
-        let mut builder = BatchBuilder::new(1 << 20, codec).expect("the codecs are there");
-        if let Some(sequence) = sequence {
-            builder.set_sequence(sequence);
-        }
         let is_large = self.rng.below(100) < self.large;
         let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
         let (now, wall) = (self.backend.now().0, UnixMillis(self.backend.wall_ms()));
         let kind = if self.own.is_idempotent { ProducerKind::Idempotent } else { ProducerKind::Free };
-        let mut ids = Vec::with_capacity(count as usize);
-        for _ in 0..count {
+        let records = (0..count).map(|_| {
             let len = self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max) as usize;
             let mut sim = self.shared.lock();
             let id = sim.oracle.ledger.next_id();
@@ -259,10 +253,10 @@ impl KafkaProducerTask {
                 home: None,
             });
             sim.stats.count("records sent through Kafka", 1);
-            builder.append(wall, None, Some(&value(id, len)), &[]).expect("small records fit");
-            ids.push(id);
-        }
-        PendingBatch { key: partition_state.resolved.key, ids, batch: builder.finish(), since: now }
+            (id, value(id, len))
+        });
+        let (ids, batch) = batch_of(records, codec, sequence, wall);
+        PendingBatch { key: partition_state.resolved.key, ids, batch, since: now }
     }
 
     fn produce_request(&self, pending_batches: &[(PartitionName, PendingBatch)]) -> ProduceRequest {
@@ -296,7 +290,6 @@ impl KafkaProducerTask {
         pending: &PendingBatch,
         part: &PartitionProduceResponse,
     ) {
-        const DUPLICATE_SEQUENCE: i16 = 46;
         assert_eq!(part.index, *number as i32, "partitions are in request order");
         let own = self.own.clone();
         let mut kept = own.lock();
@@ -307,7 +300,7 @@ impl KafkaProducerTask {
         match part.error_code {
             codes::NONE | DUPLICATE_SEQUENCE => {
                 partition_state.open.retain(|open| open.ids != pending.ids);
-                let base = (part.error_code == codes::NONE).then_some(part.base_offset as u64);
+                let base = base_offset(part);
                 for (place, id) in (0..).zip(&pending.ids) {
                     sim.oracle.acked(*id, topic, *number, base.map(|base| base + place), now);
                 }
@@ -362,12 +355,7 @@ impl KafkaProducerTask {
         if self.own.lock().identity.is_some() {
             return true;
         }
-        let request = InitProducerIdRequest::default()
-            .with_transactional_id(None)
-            .with_transaction_timeout_ms(60_000)
-            .with_producer_id((-1).into())
-            .with_producer_epoch(-1);
-        let response = self.rpc.request(Api::InitProducerId, &request, REQUEST_TIMEOUT).await;
+        let response = self.rpc.request(Api::InitProducerId, &init_request(), REQUEST_TIMEOUT).await;
         let response: Option<InitProducerIdResponse> = response;
         let response = response.filter(|response| response.error_code == codes::NONE);
         let identity = response.map(|response| (ProducerId(response.producer_id.0), response.producer_epoch));

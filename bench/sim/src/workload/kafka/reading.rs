@@ -2,16 +2,16 @@
 //! goes to the oracle first.
 
 use super::member::{GROUP, MemberTask};
-use super::membership::{group_id, must_rejoin};
-use super::{REQUEST_TIMEOUT, ResolvedPartition, by_topic, text, topic_name};
+use super::membership::PROTOCOL;
+use super::{REQUEST_TIMEOUT, ResolvedPartition, by_topic, topic_name};
 use crate::oracle::{Credentials, PartitionName};
 use crate::payload::open;
 use crate::transport::Dialect;
+use crate::transport::kafka::group::must_rejoin;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -182,14 +182,14 @@ impl MemberTask {
                     let topic = OffsetFetchRequestTopic::default().with_name(topic_name(&parts[0].0.0));
                     topic.with_partition_indexes(numbers(parts))
                 });
-                request.with_group_id(group_id()).with_topics(Some(topics.collect()))
+                request.with_group_id(PROTOCOL.id()).with_topics(Some(topics.collect()))
             }
             Dialect::Java => {
                 let topics = by_topic(unknown).map(|parts| {
                     let topic = OffsetFetchRequestTopics::default().with_name(topic_name(&parts[0].0.0));
                     topic.with_partition_indexes(numbers(parts))
                 });
-                let group = OffsetFetchRequestGroup::default().with_group_id(group_id());
+                let group = OffsetFetchRequestGroup::default().with_group_id(PROTOCOL.id());
                 request.with_groups(vec![group.with_topics(Some(topics.collect()))])
             }
         };
@@ -263,25 +263,9 @@ impl MemberTask {
         by: &Credentials,
         offsets: &[(PartitionName, u64)],
     ) -> Option<i16> {
-        let topics = by_topic(offsets).map(|parts| {
-            let part = |((_, number), offset): &(PartitionName, u64)| {
-                OffsetCommitRequestPartition::default()
-                    .with_partition_index(*number as i32)
-                    .with_committed_offset(*offset as i64)
-                    .with_committed_metadata(Some(text("read")))
-            };
-            let topic = OffsetCommitRequestTopic::default().with_name(topic_name(&parts[0].0.0));
-            topic.with_partitions(parts.iter().map(part).collect())
-        });
-        let request = OffsetCommitRequest::default()
-            .with_group_id(group_id())
-            .with_generation_id_or_member_epoch(by.generation)
-            .with_member_id(text(&by.member))
-            .with_group_instance_id(by.instance.as_deref().map(text))
-            .with_topics(topics.collect());
         let requested_at = self.backend.now().0;
         let id = self.shared.lock().oracle.groups.commits(GROUP, offsets, requested_at);
-        let response = self.coordinator.request(Api::OffsetCommit, &request, REQUEST_TIMEOUT).await;
+        let response = PROTOCOL.commit(&mut self.coordinator, by, offsets).await;
         let response: OffsetCommitResponse = response?;
         let now = self.backend.now().0;
         let mut parts =
