@@ -32,6 +32,7 @@ pub mod fault;
 mod group;
 mod member;
 mod native_client;
+mod native_workers;
 mod operator;
 mod partition_client;
 pub mod plan;

@@ -4,6 +4,7 @@
 use super::combined::{self, Feature};
 use super::compaction::{self, CompactionPlan};
 use super::fault::{ClusterFault, FaultKind, Target};
+use super::native_workers;
 use super::sequenced::{self, Writers};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
@@ -90,7 +91,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&compaction::SCENARIOS)
         .chain(&transactions::SCENARIOS)
         .chain(&sequenced::SCENARIOS)
-        .chain([&combined::SCENARIO])
+        .chain([&native_workers::SCENARIO, &combined::SCENARIO])
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -112,6 +113,9 @@ impl ClusterScenario {
         }
         if seed > INJECTED_BUG_SEEDS && rng.one_in(6) {
             return &sequenced::SCENARIOS[rng.index(sequenced::SCENARIOS.len())];
+        }
+        if seed > INJECTED_BUG_SEEDS && rng.one_in(20) {
+            return &native_workers::SCENARIO;
         }
         let count = basic_scenarios().count() as u64;
         // The last scenario has a draw of its own, so that the seeds which do not get it keep their scenario.
@@ -217,6 +221,8 @@ pub struct ClusterPlan {
     pub transactions: Option<TransactionPlan>,
     /// The writers of an additional topic that allows memory acks.
     pub sequenced: Option<Writers>,
+    /// Whether a further queue has native workers.
+    pub has_native_workers: bool,
     /// The features that the scenario `combined` has chosen.
     pub features: Vec<Feature>,
     /// The faults, in order.
@@ -267,6 +273,7 @@ impl ClusterPlan {
             compaction: None,
             transactions: None,
             sequenced: None,
+            has_native_workers: false,
             features: Vec::new(),
             faults,
             except: Vec::new(),

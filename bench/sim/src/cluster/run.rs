@@ -6,6 +6,7 @@ use super::context::{ClusterContext, Observations};
 use super::fault::ClusterFault;
 use super::group::Committer;
 use super::member::Member;
+use super::native_workers::NativeQueue;
 use super::operator::Operator;
 use super::plan::ClusterPlan;
 use super::producer::{Producer, Progress};
@@ -182,6 +183,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let tenants = security::begin(context).await;
     let compacted = CompactedTopic::begin(context).await;
     let transactional = TransactionalTopic::begin(context).await;
+    let native_queue = NativeQueue::begin(context).await;
     let sequenced = SequencedTopic::begin(context).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
@@ -237,6 +239,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
     }
     if let Some(topic) = sequenced {
         topic.finish().await;
+    }
+    if let Some(queue) = native_queue {
+        queue.finish().await;
     }
     verify::all_replicas_caught_up(context).await;
     verify::all_records_readable(context).await;

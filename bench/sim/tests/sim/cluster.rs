@@ -215,3 +215,8 @@ fn machines_are_replaced_one_by_one_whether_they_leave_or_die() {
 fn three_nodes_become_fewer_and_three_again() {
     holds("shrinking");
 }
+
+#[test]
+fn native_workers_keep_the_locks_of_long_jobs() {
+    crate::compaction::holds_until("native-workers", vec!["native workers: long jobs delivered once"]);
+}
