@@ -1,5 +1,6 @@
 //! Tests of transactions on a simulated node, and their fixture. The cluster simulator covers failovers.
 
+mod error_codes;
 mod features;
 mod limits;
 mod producer_state;

@@ -1,5 +1,6 @@
 //! Tests of transactions together with queues, share groups, compaction, retention and a full disk.
 
+use super::error_codes::*;
 use super::*;
 use crate::common::kafka::text;
 use crate::common::log;
@@ -167,7 +168,7 @@ fn a_directory_keeps_its_format_until_the_first_transactional_producer() {
         });
         assert_eq!(
             [node.code(5, absent.end(false)).await, node.code(12, absent.produce("t", "k", "v")).await],
-            [49, 49]
+            [INVALID_PRODUCER_ID_MAPPING, INVALID_PRODUCER_ID_MAPPING]
         );
         assert_eq!(
             [node.code(1, absent.abort_as_operator("t")).await, node.code(4, init_producer()).await],

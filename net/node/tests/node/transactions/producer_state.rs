@@ -1,5 +1,6 @@
 //! Tests of what partitions and the coordinator remember of producers, and for how long.
 
+use super::error_codes::*;
 use super::*;
 use crate::common::kafka::produce_of;
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
@@ -64,7 +65,7 @@ fn a_producer_expires_only_after_its_transaction_and_continues_with_the_first_pr
             assert_eq!(node.tracked("t").await, []);
         }
         node.producer("a").await;
-        assert_eq!(node.code(11, producer.produce("t", "k", "fenced")).await, 47);
+        assert_eq!(node.code(11, producer.produce("t", "k", "fenced")).await, INVALID_PRODUCER_EPOCH);
         assert_eq!(node.committed(0).await, ["one", "two"]);
     });
 }
@@ -112,7 +113,10 @@ fn a_second_batch_cannot_overtake_the_first_of_its_transaction() {
     on_node(&[], async |node| {
         let producer = node.producer("a").await;
         let [first, second] = ["one", "two"].map(|value| producer.produce("t", "k", value));
-        assert_eq!((node.code(12, second.clone()).await, node.ends().await), (45, [0, 0]));
+        assert_eq!(
+            (node.code(12, second.clone()).await, node.ends().await),
+            (OUT_OF_ORDER_SEQUENCE_NUMBER, [0, 0])
+        );
         assert_eq!([node.code(12, first).await, node.code(12, second).await], [0, 0]);
         node.end(&producer, true).await;
         assert_eq!(node.committed(0).await, ["one", "two"]);
@@ -126,7 +130,7 @@ fn the_ids_of_one_application_do_not_expire_those_of_a_quiet_one() {
         node.use_ids_once(9).await;
         node.sleep(3_700).await;
         let code = async |id| node.code(0, Producer::named(id).describe()).await;
-        assert_eq!([code("job-0-0").await, code("job-0-1").await], [105, 0]);
+        assert_eq!([code("job-0-0").await, code("job-0-1").await], [TRANSACTIONAL_ID_NOT_FOUND, 0]);
         node.send(&quiet, "late").await;
         node.end(&quiet, true).await;
         node.producer("new").await;

@@ -1,5 +1,6 @@
 //! Tests of Kafka's transaction protocol. Most are modelled on faults that other brokers have had.
 
+use super::error_codes::*;
 use super::*;
 use crate::common::kafka::text;
 use flumen_io::local::join2;
@@ -32,15 +33,15 @@ fn a_batch_outside_its_transaction_opens_nothing() {
     on_node(&[], async |node| {
         let producer = node.producer("a").await;
         let batch = producer.produce("t", "k", "late");
-        assert_eq!(node.code(9, batch.clone()).await, 48);
+        assert_eq!(node.code(9, batch.clone()).await, INVALID_TXN_STATE);
         assert_eq!(node.code(3, producer.add("t")).await, 0);
         node.end(&producer, false).await;
-        assert_eq!(node.code(11, batch.clone()).await, 120);
+        assert_eq!(node.code(11, batch.clone()).await, TRANSACTION_ABORTABLE);
         node.producer("a").await;
-        assert_eq!((node.code(12, batch).await, node.ends().await), (47, [0, 0]));
+        assert_eq!((node.code(12, batch).await, node.ends().await), (INVALID_PRODUCER_EPOCH, [0, 0]));
         assert_eq!(
             [node.code(1, producer.end(true)).await, node.code(2, producer.end(true)).await],
-            [47, 90]
+            [INVALID_PRODUCER_EPOCH, PRODUCER_FENCED]
         );
     });
 }
@@ -53,7 +54,10 @@ fn an_abandoned_transaction_releases_its_partition_and_its_group_after_a_restart
         assert_eq!(node.code(5, producer.commit_offset("g", "t", 1)).await, 0);
         node.sleep(TIMEOUT_SECONDS / 2).await;
         let (node, stable) = (node.restart().await, || committed("g", Some("t")).with_require_stable(true));
-        assert_eq!([node.code(9, stable()).await, node.code(9, committed("g", Some("t"))).await], [88, 0]);
+        assert_eq!(
+            [node.code(9, stable()).await, node.code(9, committed("g", Some("t"))).await],
+            [UNSTABLE_OFFSET_COMMIT, 0]
+        );
         node.sleep(TIMEOUT_SECONDS / 2 + 1).await;
         assert_eq!((node.code(9, stable()).await, node.ends().await), (0, [2, 2]));
         assert_eq!(probe(9, stable()).reading("committed_offset").outcome(&node.kafka).await, [-1]);
@@ -69,8 +73,11 @@ fn a_former_member_cannot_add_offsets() {
             .commit_offset("g", "t", 1)
             .with_member_id(joined.member_id)
             .with_generation_id(joined.generation_id);
-        assert_eq!(node.code(5, current.clone().with_member_id(text("gone"))).await, 25);
-        assert_eq!(node.code(5, current.clone().with_generation_id(joined.generation_id - 1)).await, 22);
+        assert_eq!(node.code(5, current.clone().with_member_id(text("gone"))).await, UNKNOWN_MEMBER_ID);
+        assert_eq!(
+            node.code(5, current.clone().with_generation_id(joined.generation_id - 1)).await,
+            ILLEGAL_GENERATION
+        );
         assert_eq!(node.code(5, current).await, 0);
     });
 }
@@ -140,7 +147,7 @@ fn an_operator_finds_a_transaction_by_one_partition_and_aborts_it_in_all() {
             assert_eq!(call(&node.kafka, 2, &request).await.transaction_states.len(), count, "{request:?}");
         }
         assert_eq!(node.code(1, producer.abort_as_operator("other")).await, 0);
-        assert_eq!((node.code(3, producer.end(true)).await, node.ends().await), (90, [3, 3]));
+        assert_eq!((node.code(3, producer.end(true)).await, node.ends().await), (PRODUCER_FENCED, [3, 3]));
         assert_eq!(node.committed(0).await, ["plain"]);
     });
 }
@@ -150,7 +157,10 @@ fn ids_and_timeouts_past_their_limits_are_refused_and_unused_ids_expire() {
     on_node(&[], async |node| {
         let init = |id: &str| Producer::named(id).init();
         assert_eq!([node.code(4, init("")).await, node.code(4, init(&"x".repeat(1025))).await], [42, 42]);
-        assert_eq!(node.code(4, init("a").with_transaction_timeout_ms(3_600_000)).await, 50);
+        assert_eq!(
+            node.code(4, init("a").with_transaction_timeout_ms(3_600_000)).await,
+            INVALID_TRANSACTION_TIMEOUT
+        );
         for id in ["a", "b", "c", "d", "e"] {
             node.producer(id).await;
         }
@@ -158,7 +168,7 @@ fn ids_and_timeouts_past_their_limits_are_refused_and_unused_ids_expire() {
         node.sleep(200).await;
         assert_eq!(
             [node.code(0, Producer::named("a").describe()).await, node.code(4, init("f")).await],
-            [105, 0]
+            [TRANSACTIONAL_ID_NOT_FOUND, 0]
         );
     });
 }
