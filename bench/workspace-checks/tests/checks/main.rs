@@ -7,6 +7,7 @@ mod lexing;
 mod purity;
 mod root_folder;
 mod sources;
+mod types;
 mod vocabulary;
 
 use flumen_workspace_checks::rust_text::{Parts, parts};
