@@ -62,6 +62,9 @@ static rd_kafka_t *kafka_client(rd_kafka_type_t type) {
     for (int at = 0; at < (type == RD_KAFKA_PRODUCER ? 8 : 4); at += 2) {
         if (rd_kafka_conf_set(config, pairs[at], pairs[at + 1], error, sizeof error)) die(error);
     }
+    for (char **pair = settings; *pair; pair += 2) {
+        if (rd_kafka_conf_set(config, pair[0], pair[1], error, sizeof error)) die(error);
+    }
     if (type == RD_KAFKA_PRODUCER) rd_kafka_conf_set_dr_msg_cb(config, on_delivery);
     rd_kafka_t *client = rd_kafka_new(type, config, error, sizeof error);
     if (!client) die(error);

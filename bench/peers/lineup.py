@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 
-from brokers import TARGET, Flumen, Kafka, built, compiled, kafka_jars
+from brokers import TARGET, Bare, Flumen, Kafka, built, compiled, kafka_jars
 from parts import Load
 from secured import SecuredFlumen, SecuredKafka
 from table import CACHED, FLUMEN, FLUSHED
@@ -60,3 +60,15 @@ def cluster(name: str, nodes: int, options: argparse.Namespace, secured: bool = 
             yield Load([options.load], broker, nodes, None), data
         finally:
             broker.stop()
+
+
+@contextlib.contextmanager
+def bare_responder(client: str, directory: str, topic: str) -> Iterator[str]:
+    """Starts the minimal durable Kafka responder with one partition, and returns its address."""
+    bare = Bare()
+    try:
+        bare.start(compiled("bare"), directory)
+        Load([client], bare, 1, None)("create", topic, 1, 1)
+        yield bare.address
+    finally:
+        bare.stop()

@@ -6,7 +6,8 @@ once; the plots of paced loads add the records that it would have delayed, as Hd
 
 A "polling" load has a second node with cpu_profile=latency, which is paused between its turns, and a native client busy polls.
 librdkafka logs timeouts for that node while the other servers warm up.
-With one node, the native clients are pinned to another CPU than the node's. The bare load is the floor for any TCP server.
+With one node, the native clients are pinned to another CPU than the node's.
+The bare load is librdkafka with a minimal responder that writes durably.
 
 The benchmark needs Java, Maven, librdkafka's headers and the whole machine. Set FLUMEN to the binary of an earlier run to skip the build."""
 
@@ -25,6 +26,7 @@ from statistics import median
 
 from background import quantile
 from brokers import HERE, KAFKA_VERSION, ROOT, TARGET, Flumen, Kafka, built, compiled, free_ports, kafka_jars
+from lineup import bare_responder
 from parts import Load as KafkaAdmin
 from plots import draw_percentiles
 from table import spread
@@ -44,12 +46,11 @@ TARGETS: list[tuple[str, str, dict[int, float]]] = [
     (C, RUST, {50: 1.05}),
     (READ, RDKAFKA_READ, {50: 0.7}),
     (READ + POLLING, RDKAFKA_READ + POLLING, {50: 0.7}),
-    (BARE, RDKAFKA_READ + POLLING, {}),
+    (RDKAFKA, BARE, {}),
     (C, AERON_SYNC, {50: 1, 99: 1}),
     (C + POLLING, AERON_SYNC, {50: 1.1}),
     (EARLIER, AERON_SYNC, {}),
     (C + POLLING, EARLIER, {}),
-    (BARE, AERON_SYNC, {}),
     (MEMORY, KAFKA, {50: 1, 99: 1}),
     (MEMORY + POLLING, KAFKA, {50: 1, 99: 1}),
     (RDKAFKA_MEMORY, KAFKA, {50: 1, 99: 1}),
@@ -99,7 +100,7 @@ def build(options: argparse.Namespace) -> None:
     prefix, archive = f"{TARGET}/peers/c", f"{TARGET}/release/libflumen_client_c.a"
     subprocess.run([f"{ROOT}/net/client-c/install", prefix], check=True, env=os.environ | {"FLUMEN_ARCHIVE": archive})
     options.c = compiled("latency", f"-I{prefix}/include", f"{prefix}/lib/libflumen.so", f"-Wl,-rpath,{prefix}/lib", "-lrdkafka")
-    options.admin, options.bare = compiled("load", "-lrdkafka", "-lpthread"), compiled("round_trip")
+    options.admin = compiled("load", "-lrdkafka", "-lpthread")
     jar = f"{TARGET}/peers/aeron-all-{AERON_VERSION}.jar"
     if not os.path.exists(jar):
         artifact = f"-Dartifact=io.aeron:aeron-all:{AERON_VERSION}"
@@ -146,7 +147,8 @@ def start_loads(stack: contextlib.ExitStack, nodes: int, names: list[str], optio
         if name in (AERON, AERON_SYNC):
             command = [*options.aeron, f"{data}/{topic}", str(int(name == AERON_SYNC)), str(free_ports(1)[0])]
         elif name == BARE:
-            command = [options.bare, f"{data}/{topic}", str(node_cpu)]
+            address = stack.enter_context(bare_responder(options.admin, f"{data}/{topic}", topic))
+            command = [options.c, "librdkafka", "ack", address, topic, "enable.idempotence", "false"]
         elif name == KAFKA:
             kafka.start(kafka_jars(), f"{data}/kafka", nodes, ["controlled.shutdown.enable=false"])
             KafkaAdmin([options.admin], kafka, nodes, None)("create", topic, 1, nodes)
@@ -154,7 +156,7 @@ def start_loads(stack: contextlib.ExitStack, nodes: int, names: list[str], optio
         else:
             with resumed(paused):
                 command = flumen_command(name, node, topic, options)
-        if nodes == 1 and name.startswith(("C,", "Rust,", "bare,")):
+        if nodes == 1 and name.startswith(("C,", "Rust,")):
             command[:0] = ["taskset", "--cpu-list", str(client_cpu)]
         process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         loads[name] = Load(process, paused)

@@ -1,7 +1,7 @@
 """Produce latency in steady state: open loop, while segments roll, retention deletes and compaction runs.
 
 All clients are librdkafka's. The measured topic takes 500 records of 256 B a second. Beside it, a topic of 8 partitions and
-64 MiB segments takes 20 MB/s, and a compacted one 0.5 MB/s. Each has a consumer. A bare program writes durably to the same disk
+64 MiB segments takes 20 MB/s, and a compacted one 0.5 MB/s. Each has a consumer. A bare responder writes durably to the same disk
 at the same time and rate. Retention deletes nothing in the control periods before and after the measured time.
 
 Set FLUMEN to a flumen binary to skip the build. The benchmark needs a C compiler, librdkafka and the whole machine."""
@@ -12,12 +12,12 @@ import os
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
 
-from background import quantile, running, sampling, windows
-from brokers import compiled
-from lineup import cluster, parse
+from background import Samples, quantile, running, sampling, windows
+from lineup import bare_responder, cluster, parse
 from parts import RECORD_BYTES, Load
 from plots import Panel, draw, pyplot
 from table import BARE, Figure, Results, text
@@ -39,6 +39,15 @@ def wait(title: str, seconds: int) -> float:
     return time.monotonic()
 
 
+@contextlib.contextmanager
+def bare_acks(data: str, options: argparse.Namespace) -> Iterator[Samples]:
+    with (
+        bare_responder(options.load, f"{data}/bare", "quiet") as address,
+        sampling(options.load, address, "probe", "quiet", 1, RECORD_BYTES, RATE) as samples,
+    ):
+        yield samples
+
+
 def run(title: str, load: Load, data: str, options: argparse.Namespace) -> Panel:
     client, segments = [*load.program, load.broker.address], f"segment.bytes={SEGMENT_BYTES}"
     for topic, partitions in PARTITIONS.items():
@@ -52,7 +61,7 @@ def run(title: str, load: Load, data: str, options: argparse.Namespace) -> Panel
             stack.enter_context(running(*client, "follow", topic, partitions, 0))
         lines = {
             "acks": stack.enter_context(sampling(*client, "probe", "quiet", 1, RECORD_BYTES, RATE)),
-            "bare writes": stack.enter_context(sampling(options.writer, f"{data}/bare", RATE)),
+            "bare responder": stack.enter_context(bare_acks(data, options)),
         }
         start = wait(f"{title}, warm-up", options.warm_up)
         first = wait(f"{title}, control", options.control)
@@ -87,9 +96,9 @@ def report(name: str, panel: Panel) -> str:
 
 
 def idle_disk(options: argparse.Namespace) -> str:
-    """Beside the brokers, the bare program shares every stall that they cause in the disk."""
-    with tempfile.TemporaryDirectory(dir=options.dir) as data, sampling(options.writer, f"{data}/bare", RATE) as samples:
-        wait("bare writes alone", WINDOW_SECONDS)
+    """Beside the brokers, the bare responder shares every stall that they cause in the disk."""
+    with tempfile.TemporaryDirectory(dir=options.dir) as data, bare_acks(data, options) as samples:
+        wait("the bare responder alone", WINDOW_SECONDS)
     ordered = sorted(latency for _, latency in samples)
     return "Bare, alone: " + ", ".join(f"{label} {quantile(ordered, share):.2f} ms" for label, share in QUANTILES.items())
 
@@ -102,7 +111,7 @@ def main() -> None:
     options = parse(parser, ["flumen"], [1, 3])
     if not WINDOW_SECONDS <= options.seconds <= SECONDS_MAX:
         parser.error(f"--seconds takes {WINDOW_SECONDS} to {SECONDS_MAX}")
-    options.writer, panels = compiled("writer"), []
+    panels = []
     if options.plot:
         pyplot()
     if options.control:
