@@ -2,8 +2,10 @@
 
 import importlib
 import os
+import re
 import subprocess
 import sys
+from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
@@ -51,6 +53,7 @@ def draw(panels: list[Panel], file: str) -> None:
         by_percentile.set_xticks([0.3, 1, 2, 3, 4], ["50", "90", "99", "99.9", "99.99"])
         by_percentile.legend()
     figure.savefig(file)
+    minify(file)
 
 
 def draw_percentiles(rows: list[dict[str, dict[str, list[float]]]], file: str) -> None:
@@ -69,3 +72,11 @@ def draw_percentiles(rows: list[dict[str, dict[str, list[float]]]], file: str) -
             axes.set_xticks([0.3, 1, 2, 3, 4], ["p50", "p90", "p99", "p99.9", "p99.99"])
         row[0].legend(fontsize="small")
     figure.savefig(file)
+    minify(file)
+
+
+def minify(file: str) -> None:
+    """Puts an SVG file on one line, and shortens its coordinates."""
+    if file.endswith(".svg"):
+        text = re.sub(r"<metadata>.*?</metadata>|(?<=\.\d\d)\d{3,}", "", " ".join(Path(file).read_text().split()))
+        Path(file).write_text(text.replace("> <", "><") + "\n")
