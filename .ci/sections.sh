@@ -15,7 +15,8 @@ readonly RELEASES=(97bf063 dd1e0c7)
 
 mkdir -p "$target"
 skips="$(mktemp "$target/skips-XXXXXX")"
-trap 'rm -f "$skips"' EXIT
+declare -A running=()
+trap 'rm -f "$skips"; for pid in "${running[@]}"; do kill -- "-$pid" 2>/dev/null || true; done' EXIT
 # Records a check that this machine cannot run.
 skip() {
     echo "skipped: $1"
@@ -66,6 +67,26 @@ failed() {
     exit "$code"
 }
 trap failed ERR
+
+# Runs a function at the lowest priority, in the CPU time that the tests leave while they wait.
+start() {
+    set -m
+    (
+        renice -n 19 "$BASHPID" >/dev/null
+        "$1"
+        echo "$1 ended $SECONDS s into the run"
+    ) &>"$target/$1.txt" &
+    running[$1]=$!
+    set +m
+}
+# Waits for such a function, and prints its output.
+finish() {
+    local code=0
+    wait "${running[$1]}" || code=$?
+    unset "running[$1]"
+    cat "$target/$1.txt"
+    return "$code"
+}
 
 as_root() {
     if [[ $EUID -eq 0 ]]; then "$@"; else sudo -n "$@"; fi
