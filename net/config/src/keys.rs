@@ -196,7 +196,7 @@ fn node() -> Vec<Key> {
         key!("" "default_replicas", Count, limits.default_replicas,
             "Default replication factor for new topics. With 3, a topic has one replica per node, up \
              to three, and gains replicas as the cluster grows; with 1 it keeps one. Give this key and \
-             the next two the same value on all nodes."),
+             the keys replace_after_ms and auto_balance the same value on all nodes."),
         key!("" "replace_after_ms", Duration, limits.replace_after_ms,
             "When a node has been offline for this long, its replicas are rebuilt on other nodes, if \
              any are available. 0 disables this."),
@@ -259,7 +259,7 @@ fn security() -> Vec<Key> {
              connections.max.reauth.ms). 0 sets no limit. A login with a token also ends with the token."),
         key!("" "oauth_jwks", LocationOrOff, oauth_jwks,
             "The https URL or the file of the keys (JWKS) that sign OAuth tokens. It enables the SASL \
-             mechanism OAUTHBEARER, and requires the next two keys."),
+             mechanism OAUTHBEARER, and requires oauth_issuer and oauth_audience."),
         key!("" "oauth_issuer", Text, oauth_issuer,
             "The issuer (iss) that a token must name."),
         key!("" "oauth_audience", Text, oauth_audience,
@@ -452,7 +452,7 @@ fn disk_limits() -> Vec<Key> {
     vec![
         key!("limits" "disk_warn_bytes", Size, limits.disk_warn_bytes,
             "The node logs a warning when free disk space falls below this. If unset, this and the \
-             next two are lower on disks smaller than 64 GiB."),
+             limits disk_refuse_bytes and disk_reserve_bytes are lower on disks smaller than 64 GiB."),
         key!("limits" "disk_refuse_bytes", Size, limits.disk_refuse_bytes,
             "The node rejects produce requests when free disk space falls below this. Consuming and \
              deleting still work."),
