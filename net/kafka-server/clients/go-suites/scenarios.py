@@ -2,9 +2,11 @@
 
 import os
 import subprocess
+import sys
+import tempfile
 from pathlib import Path
 
-from node import Node
+from node import FLUMEN, Node
 
 FRANZ_GO_WITHOUT = [
     # A topic __consumer_offsets, and batches over 16 MiB.
@@ -12,11 +14,15 @@ FRANZ_GO_WITHOUT = [
     "TestIssueFetchLargerThanBrokerMaxReadBytes",
 ]
 
+KAFKA_GO_SECURED = "Test.*(ACLs|ClientQuotas)"
 KAFKA_GO_WITHOUT = [
-    # Security, quotas, partitions that move between brokers, and a compacted topic with segments of 200 bytes.
+    KAFKA_GO_SECURED,
+    # They store a salted password of the wrong length, with which no client could log in.
+    "Test.*UserScramCredentials",
+    # SASL without TLS, partitions that move between brokers, and a compacted topic with segments of 200 bytes.
     "TestUnsupportedSASLMechanism",
     "TestWriter/writing_a_message_with_SASL_Plain_authentication",
-    "Test.*(ACLs|UserScramCredentials|ClientQuotas|PartitionReassignments.*|ElectLeaders|CompactedMessage)",
+    "Test.*(PartitionReassignments.*|ElectLeaders|CompactedMessage)",
     # Kafka 3.9.1 fails the rest too. This one wants a topic that its own question brings into being to have no partitions.
     "TestConn/test_delete_topics.*",
     # The first wants 12 records for each of two members, who share three partitions of 8. The others ask for a coordinator
@@ -25,9 +31,9 @@ KAFKA_GO_WITHOUT = [
 ]
 
 
-def passes(package, without, **environment):
+def passes(package, without, only=".", **environment):
     skip = "|".join(f"^{name}$" for name in without)
-    command = ["go", "test", "-count=1", "-skip", skip, package]
+    command = ["go", "test", "-count=1", "-run", only, "-skip", skip, package]
     # In the module that says which version it is.
     module = Path(__file__).parent.parent / "go"
     done = subprocess.run(command, cwd=module, env=os.environ | environment, text=True, stdout=subprocess.PIPE)
@@ -47,4 +53,20 @@ def kafka_go_passes_its_own_tests(client, node):
         own.stop()
 
 
-SCENARIOS = [franz_go_passes_its_own_tests, kafka_go_passes_its_own_tests]
+def kafka_go_manages_a_secured_node(client, node):
+    with tempfile.TemporaryDirectory() as folder:
+        for words in ["init", folder, "--hosts", "127.0.0.1"], ["cert", folder, "--client", "go"]:
+            subprocess.run([FLUMEN, "security", *words], check=True, stdout=subprocess.DEVNULL)
+        own = Node("127.0.0.1:0", "kafka_advertised=127.0.0.1:9092", f"security={folder}/127.0.0.1", native="127.0.0.1:0")
+        command = [sys.executable, Path(__file__).with_name("login_proxy.py"), "9092", own.kafka, f"{folder}/go"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as proxy:
+            try:
+                assert proxy.stdout.readline(), "port 9092 must be free"
+                own.flumen("user", "promote", "CN=go", "--credentials", f"{folder}/admin")
+                passes("github.com/segmentio/kafka-go", [], KAFKA_GO_SECURED, KAFKA_VERSION="3.7.0")
+            finally:
+                proxy.terminate()
+                own.stop()
+
+
+SCENARIOS = [franz_go_passes_its_own_tests, kafka_go_passes_its_own_tests, kafka_go_manages_a_secured_node]
