@@ -234,8 +234,10 @@ fn the_audit_log_names_the_consoles_users_at_any_log_level_and_a_token_brings_it
     assert_ne!(read("orders"), 401, "a new key is not refused");
     until("the group may read", || read("orders") == 200);
     assert_eq!([read("payroll"), https.get(None, "/console/", &basic("admin", "wrong")).0], [403, 401]);
+    assert_eq!(https.get(None, "/console/", "Authorization: Bearer a.b.c\r\n").0, 401);
     let log = secured.node.terminate().2;
     for words in [
+        ["refused login", "peer=", "HTTP Bearer"],
         ["accepted login", "\"User:sso:admin\"", "HTTP Bearer"],
         ["read records in the console", "\"User:sso:admin\"", "orders"],
         ["denied an HTTP request", "\"User:sso:admin\"", "payroll"],
