@@ -395,11 +395,17 @@ impl ClusterContext {
         };
         let voters =
             if self.replicated_since.get().is_some_and(|since| since < acked.since) { REPLICAS } else { 1 };
-        if 2 * self.sim_nodes.iter().filter(has).count() <= voters {
-            self.sim_nodes.iter().for_each(|sim_node| {
-                self.observed.disks.borrow_mut().search(sim_node.number, sim_node.machine.world())
-            });
+        if 2 * self.sim_nodes.iter().filter(has).count() > voters {
+            return;
         }
+        self.sim_nodes.iter().for_each(|sim_node| {
+            self.observed.disks.borrow_mut().search(sim_node.number, sim_node.machine.world())
+        });
+        // A large batch is in its segment before its reference is durable, so only a late ack counts segments.
+        let is_late = self.backend.now().0 - acked.since > Duration::from_secs(1).as_nanos() as u64;
+        let has = |sim_node: &&Rc<SimNode>| {
+            has(sim_node) || (is_late && Disks::has_in_segment(sim_node.machine.world(), acked.sequence))
+        };
         let having: Vec<_> = self.sim_nodes.iter().filter(has).map(|sim_node| sim_node.number + 1).collect();
         if 2 * having.len() <= voters {
             let what = format!(

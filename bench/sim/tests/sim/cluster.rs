@@ -220,3 +220,8 @@ fn three_nodes_become_fewer_and_three_again() {
 fn native_workers_keep_the_locks_of_long_jobs() {
     crate::compaction::holds_until("native-workers", vec!["native workers: long jobs delivered once"]);
 }
+
+#[test]
+fn an_ack_that_arrives_after_the_journals_have_wrapped_is_durable() {
+    assert_eq!(crate::compaction::verdict(115, "native-workers").violation, None);
+}

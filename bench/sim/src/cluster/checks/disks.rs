@@ -4,7 +4,7 @@
 
 use flumen_io::mem::MemWorld;
 use flumen_model::RaftGroupId;
-use flumen_model::batch::BATCH_HEADER_BYTES;
+use flumen_model::batch::{BATCH_HEADER_BYTES, Batches};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -61,6 +61,27 @@ impl Disks {
             let Ok(bytes) = world.read_range(&path, 0..size) else { continue };
             (0..bytes.len()).step_by(BLOCK_BYTES).for_each(|at| index.note(&path, at as u64, &bytes[at..]));
         }
+    }
+
+    /// Whether a segment holds the batch durably. An ack can be delayed until the journal has been overwritten.
+    pub(in crate::cluster) fn has_in_segment(world: &MemWorld, name: BatchName) -> bool {
+        let segments = world
+            .files()
+            .into_iter()
+            .filter(|(path, _)| !is_journal(path) && path.extension().is_some_and(|kind| kind == "log"));
+        segments
+            .filter_map(|(path, size)| {
+                let bytes = world.read_range(&path, 0..size).ok()?;
+                let mut heads = bytes
+                    .windows(BATCH_HEADER_BYTES)
+                    .enumerate()
+                    .filter(|(_, head)| name_of(head) == Some(name));
+                let place = heads.find_map(|(at, _)| {
+                    Some(at as u64..(at + Batches::new(&bytes[at..]).next()?.total_bytes()) as u64)
+                })?;
+                world.is_durable(&path, place).ok()
+            })
+            .any(|is_durable| is_durable)
     }
 
     /// Whether the batch would survive a power loss on this machine.
@@ -135,8 +156,12 @@ fn batches(write: &[u8]) -> impl Iterator<Item = (BatchName, Range<usize>)> + '_
             let head = payload
                 .get(if kind == KIND_REFERENCE { LOCATION_BYTES } else { 0 }..)?
                 .get(..BATCH_HEADER_BYTES)?;
-            let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
-            (producer >= 0).then_some(((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)), place))
+            Some((name_of(head)?, place))
         },
     )
+}
+
+fn name_of(head: &[u8]) -> Option<BatchName> {
+    let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
+    (producer >= 0).then_some((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)))
 }
