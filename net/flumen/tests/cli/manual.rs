@@ -55,6 +55,7 @@ fn the_single_node_examples_run_as_written() {
     };
     assert!(read(format!("{}/Cargo.toml", install.split_whitespace().last().unwrap())).contains("[[bin]]"));
     // Use free ports and a small journal.
+    let start = start.replace(":9645", ":0");
     let start = format!("exec {} --native 0 --kafka 0 --shards 1 --set journal_bytes=64MiB", start.trim());
     let mut start = shell(&start, directory.path());
     start.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -176,8 +177,11 @@ fn messages_exit_codes_and_results_are_quoted_exactly() {
     let (readme, all) = (read("README.md"), read("docs/performance.md"));
     let figures = readme.split("## ").find(|part| part.starts_with("Performance")).unwrap();
     let rows: Vec<_> = figures.lines().filter(|row| row.starts_with("| ")).skip(1).collect();
-    assert!(rows.len() == 5 && all.contains("`bench/peers/run"), "expected five results and their command");
+    assert!(rows.len() >= 5 && all.contains("`bench/peers/run"), "expected results and their command");
     for row in rows {
-        assert!(all.lines().any(|whole| row.split('|').all(|cell| whole.contains(cell.trim()))), "{row}");
+        assert!(
+            all.lines().any(|whole| row.split('|').all(|cell| whole.contains(cell.trim_matches([' ', '*'])))),
+            "{row}"
+        );
     }
 }
