@@ -10,7 +10,7 @@ use std::rc::Rc;
 pub enum Acks {
     /// No response is sent.
     None,
-    /// The batch is durable on the leader.
+    /// The batch is committed, whatever `min.insync.replicas` is.
     Leader,
     /// The topic's durability is met: the batch is on a quorum's disks, or in its memory if the topic allows
     /// that.

@@ -5,6 +5,7 @@
 mod command;
 mod compaction;
 mod conditional;
+mod early_acks;
 mod errors;
 mod expiry;
 mod health;
@@ -22,6 +23,7 @@ mod transactions;
 mod waiters;
 
 pub(crate) use command::{PartitionCommand, move_log_start_command};
+pub(crate) use early_acks::EarlyAcks;
 pub(crate) use expiry::StateExpiry;
 pub use reading::TailRead;
 pub(crate) use share_groups::unknown_share_group;
@@ -480,7 +482,8 @@ impl<B: IoBackend> Partition<B> {
         others.iter().map(|replica| (replica.node, replica.shard)).collect()
     }
 
-    fn wake_watchers(&self) {
+    /// Tells every watcher to read again.
+    pub fn wake_watchers(&self) {
         for (watcher, key) in self.watchers.borrow().values() {
             watcher.on_progress(*key);
         }

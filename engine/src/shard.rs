@@ -55,7 +55,7 @@ use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{MetadataView, Topic};
 use crate::metrics::ConnectionMetrics;
-use crate::partition::{Partition, move_log_start_command};
+use crate::partition::{EarlyAcks, Partition, move_log_start_command};
 use crate::raft_replica::{Peers, is_sole_replica};
 use crate::retention::ShardTime;
 use crate::table::{RaftGroupTable, sorted_keys};
@@ -127,6 +127,7 @@ pub struct Shard<B: IoBackend> {
     /// Raft groups with pending journal writes, collected until [`Shard::flush`].
     dirty: RefCell<Vec<RaftGroupId>>,
     committed: RefCell<Vec<Entry>>,
+    early_acks: EarlyAcks<B>,
     slab: RefCell<BytesMut>,
     unflushed_bytes: Cell<usize>,
     /// The logs of deleted topics whose files are not purged yet.
@@ -355,6 +356,15 @@ impl<B: IoBackend> Shard<B> {
             }
         }
         Ok(())
+    }
+
+    /// Waits until reads see every record that was acknowledged as durable before this call. A request that reads records
+    /// or end offsets starts with this.
+    pub async fn wait_for_acked(&self) {
+        // Boxed, because few requests wait.
+        if let Some(applied) = self.early_acks.applied(&self.progress, || self.closing.get()).map(Box::pin) {
+            applied.await;
+        }
     }
 
     /// Freezes a received batch. Large ones are kept as they are; small ones are copied into a shared slab.

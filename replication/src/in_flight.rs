@@ -21,6 +21,8 @@ struct PendingWrite {
 #[derive(Debug, Default)]
 pub(crate) struct InFlightWrites {
     written: VecDeque<PendingWrite>,
+    /// The newest Ready with a term or a vote.
+    last_ballot: u64,
     /// Messages that may be sent with the next Ready.
     released: Vec<Message>,
 }
@@ -28,6 +30,9 @@ pub(crate) struct InFlightWrites {
 impl InFlightWrites {
     /// Adds a Ready that must be durable.
     pub(crate) fn begin(&mut self, number: u64, ballot: bool, point: Option<u64>, payload_bytes: usize) {
+        if ballot {
+            self.last_ballot = number;
+        }
         self.written.push_back(PendingWrite { number, ballot, point, payload_bytes, held: Vec::new() });
     }
 
@@ -56,6 +61,11 @@ impl InFlightWrites {
     /// need not wait for log entries, as for a leader. All messages wait for a pending term or vote: a sole
     /// voter leads before its term is on disk, and would reuse that term after a crash.
     pub(crate) fn send(&mut self, mut messages: Vec<Message>, at_once: bool) -> u32 {
+        // A leader whose disk pauses has thousands of writes in flight, so it must not search them.
+        if at_once && self.oldest().is_none_or(|oldest| oldest > self.last_ballot) {
+            self.released.append(&mut messages);
+            return 0;
+        }
         let waits_for = self.written.iter_mut().rfind(|written| written.ballot || !at_once);
         match waits_for {
             Some(written) => {

@@ -149,6 +149,14 @@ impl Waiters {
         self.take_while(is_due, |waiter| waiter.ack.complete(Ok(waiter.appended)));
     }
 
+    /// Completes the appends that are durable on enough other replicas.
+    pub(super) fn durable_elsewhere(&self, is_durable: impl Fn(Index, Requirement) -> bool) {
+        self.take_while(
+            |waiter| is_durable(waiter.index, waiter.requirement),
+            |waiter| waiter.ack.complete(Ok(waiter.appended)),
+        );
+    }
+
     fn take_while(&self, is_due: impl Fn(&Waiter) -> bool, complete: impl Fn(Waiter)) {
         loop {
             let next = self.appends.borrow_mut().pop_front_if(|waiter| is_due(waiter));

@@ -16,7 +16,7 @@ use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
-use crate::partition::{Partition, PartitionCommand, PartitionState};
+use crate::partition::{EarlyAcks, Partition, PartitionCommand, PartitionState};
 use crate::retention::ShardTime;
 use crate::state_machine::ReplicatedStateMachine;
 use crate::state_machine::StateMachine;
@@ -206,6 +206,7 @@ impl<B: IoBackend> Shard<B> {
             liveness: PeerLiveness::default(),
             dirty: RefCell::default(),
             committed: RefCell::default(),
+            early_acks: EarlyAcks::new(),
             slab: RefCell::new(BytesMut::new()),
             unflushed_bytes: Cell::new(0),
             retiring: RefCell::default(),

@@ -270,6 +270,8 @@ impl<B: IoBackend> Shard<B> {
                 self.take_readys(replica, driver);
             }
         }
+        let is_ahead =
+            driver.as_ref().is_some_and(|one| one.is_leader() && one.commit() > one.applied_index());
         drop(driver);
         let mut commands = commands.iter().peekable();
         for entry in &entries {
@@ -280,6 +282,9 @@ impl<B: IoBackend> Shard<B> {
         entries.clear();
         *self.committed.borrow_mut() = entries;
         self.refresh_role(replica, has_committed);
+        if is_ahead && let Some(partition) = self.partitions.borrow().get(&log.raft_group()) {
+            self.early_acks.release(partition);
+        }
         if let Some(to) = log_start {
             self.log_start_moved(log, to);
         }

@@ -1,4 +1,5 @@
 //! The table that maps each RPC request to its handler, in the shard service or in a role of shard 0.
+//! The `reads` first wait until every acknowledged record is readable. A fetch does that itself, to save an allocation.
 
 use crate::ShardService;
 use flumen_engine::Shard;
@@ -11,11 +12,16 @@ use std::rc::Rc;
 macro_rules! dispatch {
     (
         $service:ident, $request:ident,
+        reads { $($read_kind:ident => $read_handler:ident,)* }
         shard { $($kind:ident => $handler:ident,)* }
         $($role:ident { $($role_kind:ident => $role_handler:ident,)* })*
     ) => {
         match $request {
             AnyRequest::Append(request) => $service.append(request),
+            $(AnyRequest::$read_kind(request) => {
+                let (shard, response) = ($service.shard.clone(), Box::pin($service.$read_handler(request)));
+                PendingResponse::boxed(async move { shard.wait_for_acked().await; response.await }, AnyResponse::$read_kind)
+            })*
             $(AnyRequest::$kind(request) => PendingResponse::boxed($service.$handler(request), AnyResponse::$kind),)*
             $($(AnyRequest::$role_kind(request) => match $service.$role.clone() {
                 Some(role) => PendingResponse::boxed(role.$role_handler(request), AnyResponse::$role_kind),
@@ -35,45 +41,47 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
         self.shard.detect_pause();
         dispatch! {
             self, request,
-            shard {
-                Fetch => fetch,
-                CompleteFetch => complete_fetch,
+            reads {
                 OffsetsByTime => offsets_by_time,
                 EpochEnds => epoch_ends,
                 EpochsAt => epochs_at,
                 CommittedEnds => committed_ends,
                 DeleteRecords => delete_records,
+                Producers => producers,
+                DescribePartitions => describe,
+                FetchSnapshot => fetch_snapshot,
+                Acquire => acquire,
+                CountQueues => count_queues,
+                AcquireShared => acquire_shared,
+                CountShared => count_shared,
+                ResetShared => reset_shared,
+                Compact => compact,
+                OpenTransactions => open_transactions,
+            }
+            shard {
+                Fetch => fetch,
+                CompleteFetch => complete_fetch,
                 LeaderEpochs => leader_epochs,
                 DiskBytes => disk_bytes,
                 DescribeDrive => describe_drive,
-                Producers => producers,
                 TransferLeadership => transfer_leadership,
-                DescribePartitions => describe,
                 DescribeHealth => describe_health,
-                FetchSnapshot => fetch_snapshot,
                 MissingRecords => missing_records,
                 CompactedRecords => compacted_records,
                 HoldRecords => hold_records,
-                Acquire => acquire,
                 Acknowledge => acknowledge,
                 LeaveQueue => leave_queue,
-                CountQueues => count_queues,
-                AcquireShared => acquire_shared,
                 AcknowledgeShared => acknowledge_shared,
-                CountShared => count_shared,
-                ResetShared => reset_shared,
                 ReplicaReport => replica_report,
                 ElectPreferred => elect,
                 ForceReconfigure => force_reconfigure,
                 PollLeaderships => leaderships,
                 OutOfSync => out_of_sync,
-                Compact => compact,
                 DescribeCompaction => describe_compaction,
                 ExchangeDefaults => exchange_defaults,
                 Groups => coordinator_request,
                 JoinTransaction => join_transaction,
                 WriteMarkers => write_markers,
-                OpenTransactions => open_transactions,
             }
             transactions {
                 InitTransactions => init,

@@ -105,6 +105,7 @@ impl<B: IoBackend> ShardService<B> {
             self.watches.begin(fetch_id);
         }
         async move {
+            self.shard.wait_for_acked().await;
             let all = 0..request.parts.len();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
             let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0 };
@@ -176,6 +177,10 @@ impl<B: IoBackend> ShardService<B> {
     async fn read_part(&self, state: &FetchState, part: FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
         self.watches.watch(state.request.fetch_id, &partition);
+        if state.request.is_multi_shard && partition.is_acked_ahead() {
+            // The client's next request must not reuse this result.
+            partition.wake_watchers();
+        }
         let usual = part.bytes_max.min(state.request.bytes_max);
         let bytes_max = usual.min(state.request.bytes_max.saturating_sub(state.bytes));
         let is_first = state.bytes == 0;

@@ -51,9 +51,9 @@ async fn assert_one_stall(nodes: &Secured, topic: &str, stage: &str) {
 #[test]
 fn a_slow_disk_is_told_from_slow_followers() {
     on_leader(3, 100, async |nodes, leader| {
-        for (is_leader, stage) in [(true, "disk"), (false, "followers")] {
+        for (includes_leader, stage) in [(true, "disk"), (false, "followers")] {
             (1..=3)
-                .filter(|id| (*id == leader) == is_leader)
+                .filter(|id| *id != leader || includes_leader)
                 .for_each(|id| nodes.machine(id).world().hang_disk(DELAY));
             append(nodes, leader).await;
             assert_one_stall(nodes, "t", stage).await;
