@@ -266,6 +266,10 @@ impl<B: IoBackend> Controller<B> {
             self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::ReplicatedMemory).await?;
         }
+        if command.settings().and_then(TopicSettings::leader_racks).is_some() {
+            self.metadata.with(|metadata| metadata.validate(command))?;
+            self.enable_feature(Feature::LeaderPlacement).await?;
+        }
         let outcome = self.commit(command).await?;
         self.wait_until_applied().await?;
         Ok(outcome)

@@ -10,6 +10,7 @@ pub mod keyless;
 pub mod latency;
 pub mod limits;
 pub mod live;
+pub mod racks;
 pub mod topic;
 pub mod transaction_report;
 pub mod transactions;

@@ -15,8 +15,7 @@ pub(super) struct LiveSettings {
 
 impl LiveSettings {
     pub(super) fn new(limits: &Limits) -> LiveSettings {
-        let initial =
-            RefCell::new(Rc::new(NodeSettings { log_level: "info".to_owned(), limits: limits.clone() }));
+        let initial = RefCell::new(Rc::new(NodeSettings::of(limits.clone())));
         LiveSettings { configured: initial.clone(), effective: initial }
     }
 }

@@ -9,6 +9,7 @@ use super::units::{
     Duration, Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::Config;
+use flumen_model::node::racks::LEADER_RACKS;
 use flumen_model::node::topic::{
     CLEANUP_POLICY, COMPACTION_KEYS, REPLICATED_MEMORY, SETTINGS, Setting, SettingType, includes_compact,
 };
@@ -75,6 +76,13 @@ impl Key {
                 "cannot include compact; set that on each topic, as in `flumen topic create NAME --compact`"
                     .to_owned(),
             ),
+            Storage::Topic(setting) if setting.key == LEADER_RACKS => {
+                match text.trim() {
+                    "" => Ok(()),
+                    _ => Err("must be equal on all nodes; run `flumen config set leader_racks=a,b` instead"
+                        .to_owned()),
+                }
+            }
             Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
                 "cannot be {REPLICATED_MEMORY}; set that on each topic, with `--set durability={REPLICATED_MEMORY}`"
             )),
@@ -410,6 +418,9 @@ fn limits() -> Vec<Key> {
         key!("limits" "stall_threshold_ms", Duration, limits.stall_threshold_ms,
             "An acknowledgement that takes this long is logged and counted as a stall, with the time \
              that it spent in each stage. 0 disables this."),
+        key!("limits" "slow_drive_ms_min", Duration, limits.slow_drive_ms_min,
+            "Leaders leave a drive that takes twice as long as the other replicas for the same records, \
+             and at least this much longer. 0 disables this."),
         key!("limits" "catch_up_bytes_per_second", Size, limits.catch_up_bytes_per_second,
             "Per-shard rate limit for replica catch-up after a reassignment or an outage. A higher \
              limit shortens recovery and raises produce latency."),

@@ -14,7 +14,7 @@ impl Key {
 impl Config {
     /// The settings that can change while the node runs.
     pub fn live_settings(&self) -> NodeSettings {
-        NodeSettings { log_level: self.log_level.clone(), limits: self.limits.clone() }
+        NodeSettings { log_level: self.log_level.clone(), ..NodeSettings::of(self.limits.clone()) }
     }
 
     /// Takes what differs between this configuration and a `new` one into `settings`. Returns the keys that differ and
@@ -54,11 +54,13 @@ pub fn with_unit(path: &str, value: &str) -> Result<String, String> {
 mod tests {
     use super::*;
     use crate::LoadedConfig;
+    use flumen_model::node::live::LiveScope;
 
     #[test]
     fn every_live_setting_is_a_key_and_accepts_its_default() {
         let defaults = Config::default().live_settings();
-        assert_eq!(keys().iter().filter_map(Key::live).count(), LIVE_SETTINGS.len());
+        let in_files = LIVE_SETTINGS.iter().filter(|setting| setting.scope == LiveScope::Anywhere);
+        assert_eq!(keys().iter().filter_map(Key::live).count(), in_files.count());
         for setting in &LIVE_SETTINGS {
             let shown = with_unit(setting.key, &setting.get(&defaults)).unwrap();
             assert_eq!(setting.parse(&shown).unwrap(), setting.get(&defaults));

@@ -253,8 +253,10 @@ async fn propose_bootstrap<B: IoBackend>(
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { Feature::Reassignments.bit() };
         // Nodes that join will store its topics and transactions.
-        let in_use =
-            Feature::Compaction.bit() | Feature::Transactions.bit() | Feature::ReplicatedMemory.bit();
+        let in_use = Feature::Compaction.bit()
+            | Feature::Transactions.bit()
+            | Feature::ReplicatedMemory.bit()
+            | Feature::LeaderPlacement.bit();
         let features = features | (superblock.features & in_use);
         shard
             .require_controller()?

@@ -80,6 +80,8 @@ features! {
     /// Quotas in security tables that were never initialized.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     QuotasWithoutSecurity = 131072, Cluster, "quotas without security";
+    /// Preferred racks, maintenance mode and fetching from followers, which work only if all nodes follow them.
+    LeaderPlacement = 262144, Cluster, "leader racks, maintenance and follower fetching";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -173,6 +173,8 @@ pub struct Limits {
     pub read_bytes_per_second_min: u64,
     /// An ack that takes this long is recorded as a stall. 0 disables the stall recorder.
     pub stall_threshold_ms: u64,
+    /// The least time by which a slow drive lags behind the other replicas. 0 disables the comparison.
+    pub slow_drive_ms_min: u64,
     /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
     /// between replicas are multiples of it.
     pub compaction_check_ms: u64,
@@ -246,6 +248,7 @@ impl Limits {
             deletion_bytes_per_second: 64 << 20,
             read_bytes_per_second_min: 32 << 20,
             stall_threshold_ms: 100,
+            slow_drive_ms_min: 3,
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,

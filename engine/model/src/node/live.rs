@@ -1,11 +1,17 @@
 //! Live settings: the node settings that can change without a restart. A value for one node overrides a value for the
 //! cluster, which overrides the node's own configuration.
 
+use super::features::Feature;
 use super::limits::Limits;
+use super::racks;
 use crate::{Code, Error, Result, units};
 
 /// The key of the log filter.
 pub const LOG_LEVEL: &str = "log_level";
+/// The key of the default for the topic setting `leader.racks`.
+pub const DEFAULT_LEADER_RACKS: &str = "leader_racks";
+/// The key that keeps leaders off a node.
+pub const MAINTENANCE: &str = "maintenance";
 /// The longest value of a live setting.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -16,6 +22,35 @@ pub struct NodeSettings {
     pub log_level: String,
     /// The limits. Only those in [`LIVE_SETTINGS`] ever change.
     pub limits: Limits,
+    /// The settings that no configuration file has.
+    pub stored: StoredSettings,
+}
+
+/// The live settings that only the metadata holds, because all nodes must agree on them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredSettings {
+    /// The default for `leader.racks`, which also applies to the controller and the coordinator.
+    pub leader_racks: String,
+    /// This node leads only what no other node can.
+    pub maintenance: bool,
+}
+
+impl NodeSettings {
+    /// The settings with these limits, and defaults for the rest.
+    pub fn of(limits: Limits) -> NodeSettings {
+        NodeSettings { log_level: "info".to_owned(), limits, stored: StoredSettings::default() }
+    }
+}
+
+/// Where a live setting can be set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LiveScope {
+    /// In a node's configuration, and in the metadata for the cluster or a node.
+    Anywhere,
+    /// In the metadata, for the cluster.
+    Cluster,
+    /// In the metadata, for a node.
+    Node,
 }
 
 /// The type of a live setting. A number has a minimum that keeps the cluster usable.
@@ -25,6 +60,8 @@ pub enum LiveType {
     Level,
     /// True or false.
     Switch,
+    /// A list of racks.
+    Racks,
     /// Bytes.
     Size(u64),
     /// Milliseconds.
@@ -44,6 +81,10 @@ pub struct LiveSetting {
     pub value_type: LiveType,
     /// A new value can delete data, so SIGHUP does not reload it.
     pub can_delete: bool,
+    /// Where it can be set.
+    pub scope: LiveScope,
+    /// The feature that all nodes need before it is set.
+    pub feature: Feature,
     zero_is_off: bool,
     get: fn(&NodeSettings) -> String,
     set: fn(&mut NodeSettings, &str) -> bool,
@@ -56,6 +97,8 @@ macro_rules! live {
             kafka_name: $key,
             value_type: $value_type,
             can_delete: false,
+            scope: LiveScope::Anywhere,
+            feature: Feature::LiveSettings,
             zero_is_off: false,
             get: |settings| settings.$($field).+.to_string(),
             set: |settings, text| text.parse().map(|value| settings.$($field).+ = value).is_ok(),
@@ -69,7 +112,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 13] = [
+pub static LIVE_SETTINGS: [LiveSetting; 16] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -86,11 +129,20 @@ pub static LIVE_SETTINGS: [LiveSetting; 13] = [
     live!(connections_max, LiveType::Count(10)).in_kafka("max.connections"),
     live!(idle_ms_max, LiveType::Millis(10_000)).in_kafka("connections.max.idle.ms"),
     live!(transaction_timeout_ms_max, LiveType::Millis(1_000)).in_kafka("transaction.max.timeout.ms"),
+    live!(slow_drive_ms_min, LiveType::Millis(1)).or_off(),
+    live!(DEFAULT_LEADER_RACKS, LiveType::Racks, stored.leader_racks)
+        .stored(LiveScope::Cluster, Feature::LeaderPlacement),
+    live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
+        .stored(LiveScope::Node, Feature::LeaderPlacement),
 ];
 
 impl LiveSetting {
     const fn or_off(self) -> LiveSetting {
         LiveSetting { zero_is_off: true, ..self }
+    }
+
+    const fn stored(self, scope: LiveScope, feature: Feature) -> LiveSetting {
+        LiveSetting { scope, feature, ..self }
     }
 
     const fn in_kafka(self, kafka_name: &'static str) -> LiveSetting {
@@ -144,6 +196,7 @@ impl LiveSetting {
             LiveType::Switch => {
                 text.to_lowercase().parse().map(|on: bool| on.to_string()).map_err(|_| "true or false".into())
             }
+            LiveType::Racks => racks::parse(text),
             LiveType::Size(min) => number(units::bytes(text), min, 1 << 50, " bytes, such as 64MiB"),
             LiveType::Millis(min) => number(units::millis(text), min, u32::MAX.into(), " ms, such as 30s"),
             LiveType::Count(min) => number(text.replace('_', "").parse().ok(), min, i32::MAX as u64, ""),
@@ -210,7 +263,7 @@ mod tests {
     proptest! {
         #[test]
         fn every_accepted_value_takes_effect(text in "[0-9]{1,20}(s|d|GiB)?|TRUE|([a-z_:]{0,3}=|info|,){1,6}|\\PC{0,80}") {
-            let mut settings = NodeSettings { log_level: String::new(), limits: Limits::production() };
+            let mut settings = NodeSettings::of(Limits::production());
             for (setting, value) in LIVE_SETTINGS.iter().filter_map(|one| Some((one, one.parse(&text).ok()?))) {
                 setting.set(&mut settings, &value);
                 prop_assert_eq!(setting.get(&settings), value);

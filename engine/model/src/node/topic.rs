@@ -252,6 +252,11 @@ impl TopicSettings {
         self.set[Key::CompressionValidation as usize].is_some()
     }
 
+    /// `leader.racks`, if it is set.
+    pub fn leader_racks(&self) -> Option<&str> {
+        self.texts.get(&SETTINGS[Key::LeaderRacks as usize].number).map(|list| &**list)
+    }
+
     /// Adds a queue's defaults for settings that are not set. Retention is unlimited, so that unconsumed
     /// records never expire. Segments are small, since a partition takes at least one on disk.
     pub fn with_queue_presets(mut self) -> TopicSettings {

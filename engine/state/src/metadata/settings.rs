@@ -3,7 +3,7 @@
 
 use super::flat::{Reader, put_count, put_list, put_option, put_string};
 use bytes::{BufMut, BytesMut};
-use flumen_model::node::live::{LIVE_SETTINGS, LiveSetting, NodeSettings};
+use flumen_model::node::live::{LIVE_SETTINGS, LiveScope, LiveSetting, NodeSettings};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::collections::BTreeMap;
 
@@ -28,6 +28,14 @@ impl SettingsChange {
         let mut values = BTreeMap::new();
         for (name, text) in pairs {
             let setting = LiveSetting::named(name)?;
+            let remedy = match (setting.scope, node) {
+                (LiveScope::Cluster, Some(_)) => Some("the whole cluster; do not name a node"),
+                (LiveScope::Node, None) => Some("one node; name it"),
+                _ => None,
+            };
+            if let Some(remedy) = remedy {
+                return Err(Error::new(Code::InvalidRequest, format!("{} applies to {remedy}", setting.key)));
+            }
             if values
                 .insert(setting.key.to_owned(), text.map(|text| setting.parse(text)).transpose()?)
                 .is_some()

@@ -176,6 +176,9 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
                 .any(|topic| topic.settings.is_replicated_memory())
                 .then_some(Feature::ReplicatedMemory),
         )
+        .chain(
+            view.topics().find_map(|topic| topic.settings.leader_racks()).map(|_| Feature::LeaderPlacement),
+        )
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(committed.transactions().is_used().then_some(Feature::Transactions))
         .chain(Feature::finalized(view.security().feature()))

@@ -6,6 +6,7 @@ use crate::error::{Code, Error, Result};
 use crate::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, Limits, SEGMENT_BYTES_MIN, TOPIC_SETTINGS_BYTES_MAX,
 };
+use crate::node::racks;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 const WEEK_MS: i64 = 7 * DAY_MS;
@@ -39,10 +40,11 @@ pub(super) enum Key {
     LockMs,
     DelayMs,
     CompressionValidation,
+    LeaderRacks,
 }
 
 /// The number of rows. New settings are added at the end.
-pub(super) const SETTING_COUNT: usize = Key::CompressionValidation as usize + 1;
+pub(super) const SETTING_COUNT: usize = Key::LeaderRacks as usize + 1;
 
 /// The Kafka type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -89,8 +91,10 @@ enum Values {
     Ratio,
     /// A list of cleanup policies, stored as its index in [`POLICIES`].
     Policies,
-    /// A list of `partition:broker` pairs, or `*`. Only these values are stored as text.
+    /// A list of `partition:broker` pairs, or `*`. It is stored as text.
     Replicas,
+    /// A list of racks. It is stored as text.
+    Racks,
 }
 
 pub(super) const RATIO_SCALE: f64 = 1e6;
@@ -340,6 +344,15 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         values: SWITCH,
         default_value: DefaultValue::Fixed(1),
     },
+    Setting {
+        key: racks::LEADER_RACKS,
+        about: "The racks in which the partitions' leaders should be, most preferred first, such as a,b. Set \
+             the default with `flumen config set leader_racks=a,b`.",
+        has_effect: true,
+        number: 51,
+        values: Values::Racks,
+        default_value: DefaultValue::Fixed(0),
+    },
 ];
 
 impl Setting {
@@ -355,7 +368,7 @@ impl Setting {
             )),
             Values::Policies => parse_policy(text)
                 .ok_or_else(|| self.invalid_value(text, "delete, compact or compact,delete".to_string())),
-            Values::Replicas => self.parse_list(text).map(|_| 0),
+            Values::Replicas | Values::Racks => self.parse_list(text).map(|_| 0),
             Values::Ratio => {
                 let ratio = text.trim().parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
                 let ratio = ratio.map(|ratio| (ratio * RATIO_SCALE).round() as i64);
@@ -370,6 +383,9 @@ impl Setting {
 
     /// Validates and normalizes a value that is stored as text.
     pub(super) fn parse_list(&self, text: &str) -> Result<Box<str>> {
+        if let Values::Racks = self.values {
+            return racks::parse(text).map(Box::from).map_err(|expected| self.invalid_value(text, expected));
+        }
         let is_replica = |item: &str| {
             let number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
             item.split_once(':').is_some_and(|(partition, broker)| number(partition) && number(broker))
@@ -397,7 +413,7 @@ impl Setting {
 
     /// Whether the values are stored as text.
     pub(super) fn is_text(&self) -> bool {
-        matches!(self.values, Values::Replicas)
+        matches!(self.values, Values::Replicas | Values::Racks)
     }
 
     /// The Kafka type of the setting.
@@ -410,7 +426,7 @@ impl Setting {
             Values::OneOf(["false", ..]) => SettingType::Boolean,
             Values::OneOf(_) => SettingType::String,
             Values::Ratio => SettingType::Double,
-            Values::Policies | Values::Replicas => SettingType::List,
+            Values::Policies | Values::Replicas | Values::Racks => SettingType::List,
         }
     }
 
@@ -418,7 +434,7 @@ impl Setting {
     pub(super) fn format(&self, value: i64) -> String {
         match self.values {
             Values::Policies => POLICIES[value as usize].to_string(),
-            Values::Replicas => String::new(),
+            Values::Replicas | Values::Racks => String::new(),
             Values::Number { .. } => value.to_string(),
             Values::OneOf(names) => names[value as usize].to_string(),
             Values::Ratio => (value as f64 / RATIO_SCALE).to_string(),
@@ -431,7 +447,7 @@ impl Setting {
         match self.values {
             Values::Number { min, .. } => value >= min.min(NUMBER_MIN),
             Values::Policies => (0..POLICIES.len() as i64).contains(&value),
-            Values::Replicas => false,
+            Values::Replicas | Values::Racks => false,
             Values::Ratio => (0..=RATIO_SCALE as i64).contains(&value),
             Values::OneOf(names) => usize::try_from(value).is_ok_and(|index| index < names.len()),
         }

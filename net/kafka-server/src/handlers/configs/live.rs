@@ -5,7 +5,7 @@ use crate::context::RequestContext;
 use flumen_engine::metadata::{Command, SettingsChange};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::Limits;
-use flumen_model::node::live::{LIVE_SETTINGS, LOG_LEVEL, LiveSetting, LiveType, NodeSettings};
+use flumen_model::node::live::{LIVE_SETTINGS, LOG_LEVEL, LiveScope, LiveSetting, LiveType, NodeSettings};
 use flumen_model::node::topic::{Change, SettingType};
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_rpc::ChangeMetadata;
@@ -22,10 +22,10 @@ pub(super) fn live_settings<B: IoBackend>(
     is_of_broker: bool,
 ) -> Vec<ConfigEntry> {
     let (view, configured) = (context.view(), context.shard().configured());
-    let built_in = NodeSettings { log_level: "info".to_owned(), limits: Limits::production() };
+    let built_in = NodeSettings::of(Limits::production());
     let describe = |setting: &LiveSetting| {
         let setting_type = match setting.value_type {
-            LiveType::Level => SettingType::String,
+            LiveType::Level | LiveType::Racks => SettingType::String,
             LiveType::Switch => SettingType::Boolean,
             LiveType::Count(_) => SettingType::Int,
             LiveType::Size(_) | LiveType::Millis(_) => SettingType::Long,
@@ -105,8 +105,10 @@ pub(super) async fn alter_broker<B: IoBackend>(
         _ => Err(Error::new(Code::InvalidRequest, "a broker setting can only be set or deleted")),
     });
     let mut change = SettingsChange::parse(node, pairs.collect::<Result<Vec<_>>>()?)?;
+    // A tool that replaces Kafka's broker settings does not mean to change the cluster's layout.
     for setting in LIVE_SETTINGS
         .iter()
+        .filter(|setting| setting.scope == LiveScope::Anywhere)
         .filter(|setting| requested.replace && view.settings().get(node, setting.key).is_some())
     {
         if change.values.iter().all(|(key, _)| key != setting.key) {

@@ -1,0 +1,53 @@
+//! The operator's rules for where leaders should be: preferred racks, and nodes in maintenance. They are preferences, and
+//! never prevent an election.
+
+use super::{MetadataView, Partition, Replica};
+use flumen_model::node::live::{DEFAULT_LEADER_RACKS, MAINTENANCE};
+use flumen_model::node::racks;
+use flumen_model::{NodeId, RaftGroupId};
+
+/// The rules in one view of the metadata.
+pub struct LeaderPolicy<'a> {
+    view: &'a MetadataView,
+    default_racks: &'a str,
+    maintenance: Vec<NodeId>,
+}
+
+impl<'a> LeaderPolicy<'a> {
+    /// Reads the rules.
+    pub fn of(view: &'a MetadataView) -> LeaderPolicy<'a> {
+        let (settings, nodes) = (view.settings(), view.nodes().iter().map(|node| node.id));
+        LeaderPolicy {
+            view,
+            default_racks: settings.get(None, DEFAULT_LEADER_RACKS).unwrap_or_default(),
+            maintenance: nodes
+                .filter(|node| settings.get(Some(*node), MAINTENANCE) == Some("true"))
+                .collect(),
+        }
+    }
+
+    /// Whether a node should lead nothing.
+    pub fn is_in_maintenance(&self, node: NodeId) -> bool {
+        self.maintenance.contains(&node)
+    }
+
+    /// The preferred racks of a partition or an internal Raft group, separated by commas.
+    pub fn racks(&self, raft_group: RaftGroupId) -> &'a str {
+        let own = self.view.partition(raft_group).and_then(|(topic, _)| topic.settings.leader_racks());
+        own.unwrap_or(self.default_racks)
+    }
+
+    /// The position of a node's rack in such a list.
+    pub fn rack_rank(&self, racks: &str, node: NodeId) -> usize {
+        racks::rank(racks, self.view.node(node).map_or("", |node| &node.rack))
+    }
+
+    /// The replica that should lead a partition: the first, unless others suit the rules better. Those take turns.
+    pub fn preferred(&self, partition: &Partition) -> Replica {
+        let (voters, racks) = (partition.voters(), self.racks(partition.raft_group));
+        let rank = |one: &&Replica| (self.is_in_maintenance(one.node), self.rack_rank(racks, one.node));
+        let turn = partition.raft_group.0 as usize % (voters.len() - 1).max(1);
+        let in_order = voters[..1].iter().chain(voters[1..].iter().cycle().skip(turn)).take(voters.len());
+        *in_order.min_by_key(rank).expect("a partition has a voter")
+    }
+}
