@@ -4,6 +4,7 @@
 use crate::backup::BackupHolds;
 use crate::catch_up::{CatchUp, RecordSource, Scrubber};
 use crate::compaction::Cleaner;
+use crate::leader_election::LeaderElection;
 use crate::retention::RetentionEnforcer;
 use crate::shard::ShardHandle;
 use crate::share_partitions::SharePartitions;
@@ -26,6 +27,8 @@ pub struct Jobs<B: IoBackend> {
     pub catch_up: Rc<CatchUp<B>>,
     /// Delivers the records of queues and share groups, and expires their locks.
     pub shares: Rc<SharePartitions<B>>,
+    /// Moves leaderships to the replicas that should have them.
+    pub leaders: Rc<LeaderElection<B>>,
 }
 
 impl<B: IoBackend> Jobs<B> {
@@ -37,6 +40,7 @@ impl<B: IoBackend> Jobs<B> {
             record_source: Rc::new(RecordSource::new(shard)),
             scrubber: Rc::new(Scrubber::new(shard)),
             catch_up: Rc::new(CatchUp::new(shard)),
+            leaders: Rc::new(LeaderElection::new(shard)),
             shares: Rc::new(SharePartitions::new(shard)),
         }
     }

@@ -22,7 +22,6 @@ mod liveness;
 mod membership;
 mod metadata_follower;
 mod min_insync;
-mod preferred_leader;
 mod read;
 mod replace;
 mod replica_report;
@@ -35,6 +34,7 @@ mod status;
 mod transactions;
 
 use crate::activity::Traffic;
+use crate::drive_monitor::DriveMonitor;
 use crate::stalls::StallRecorder;
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::RaftClock;
@@ -146,6 +146,7 @@ pub struct Shard<B: IoBackend> {
     /// Log events that wait for their summary.
     events: Rc<EventSummaries>,
     disk_health: DiskHealth,
+    drive: DriveMonitor,
     time: Rc<ShardTime<B>>,
     jobs: Jobs<B>,
     /// The largest batch that this directory's journal accepts.

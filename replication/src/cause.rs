@@ -27,6 +27,8 @@ pub enum LeaderChangeCause {
     Reassignment,
     /// The leader's node is being drained.
     Drain,
+    /// The leader's node is in maintenance.
+    Maintenance,
     /// The leader's node is shutting down.
     Shutdown,
     /// The leader's disk is full.
@@ -52,6 +54,7 @@ impl LeaderChangeCause {
             LeaderChangeCause::PreferredLeader => "preferred leader election",
             LeaderChangeCause::Reassignment => "reassignment",
             LeaderChangeCause::Drain => "node draining",
+            LeaderChangeCause::Maintenance => "node maintenance",
             LeaderChangeCause::Shutdown => "node shutdown",
             LeaderChangeCause::DiskFull => "disk full",
             LeaderChangeCause::SlowDisk => "slow disk",

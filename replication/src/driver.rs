@@ -2,6 +2,7 @@
 //! outputs. Only its own methods may change the underlying `RawNode`.
 
 mod conf;
+mod hints;
 mod input;
 mod members;
 mod output;
@@ -18,6 +19,7 @@ use crate::in_flight::InFlightWrites;
 use crate::log_view::LogView;
 use crate::ready::Write;
 use crate::state::{Restored, SnapshotPoint};
+use hints::Hints;
 pub use members::Candidacy;
 use members::Responses;
 use quiesce::Quiescence;
@@ -118,6 +120,7 @@ pub struct Driver {
     /// Snapshots in flight: the receiver and the send time.
     snapshots: Vec<(ReplicaId, u64)>,
     responses: Responses,
+    hints: Hints,
     sends_receipts: bool,
     receipts: Receipts,
     quiesce: Option<Quiescence>,
@@ -166,6 +169,7 @@ impl Driver {
             candidacy: Candidacy::default(),
             snapshots: Vec::new(),
             responses: Responses::default(),
+            hints: Hints::default(),
             sends_receipts: false,
             receipts: Receipts::default(),
             quiesce: None,

@@ -22,6 +22,10 @@ pub(crate) const QUIESCE_CONTEXT: &[u8] = b"rests";
 /// The context of an append response that is only a receipt.
 pub(crate) const RECEIPT_CONTEXT: &[u8] = b"receipt";
 
+/// A hint in a heartbeat response: the sender's drive is slower than its peers. Hints use a field that Raft and earlier
+/// releases ignore there.
+pub(crate) const HINT_SLOW: u64 = 1;
+
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
 /// driver times it out ([`crate::Driver::report_snapshot`]).
@@ -63,6 +67,18 @@ impl Message {
             self.0.context = Bytes::from_static(ABSTAIN_CONTEXT);
         }
         self
+    }
+
+    pub(crate) fn with_hints(mut self, hints: u64) -> Message {
+        if self.kind() == MessageType::MsgHeartbeatResponse {
+            self.0.reject_hint = hints;
+        }
+        self
+    }
+
+    /// `None` unless it is a heartbeat response.
+    pub(crate) fn hints(&self) -> Option<u64> {
+        (self.kind() == MessageType::MsgHeartbeatResponse).then_some(self.0.reject_hint)
     }
 
     /// Marks a heartbeat as the last one before quiescence.

@@ -1,6 +1,6 @@
-//! The counters through which the shards of one device share the pace of their background I/O.
+//! The counters through which the shards of one device share the pace of their background I/O, and its health.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The state that the shards of one device share. Times are in nanoseconds.
 #[derive(Debug, Default)]
@@ -18,4 +18,20 @@ pub struct DeviceLoad {
     /// The bytes of all background transfers that were ever queued, and of those that have ended.
     pub(crate) queued: AtomicU64,
     pub(crate) ended: AtomicU64,
+    pub(crate) slow_reports: AtomicU64,
+}
+
+impl DeviceLoad {
+    /// Adds or withdraws one shard's report that the device is slower than its peers.
+    pub fn report_slow(&self, is_slow: bool) {
+        match is_slow {
+            true => self.slow_reports.fetch_add(1, Relaxed),
+            false => self.slow_reports.fetch_sub(1, Relaxed),
+        };
+    }
+
+    /// Whether any shard reports that.
+    pub fn is_slow(&self) -> bool {
+        self.slow_reports.load(Relaxed) > 0
+    }
 }

@@ -268,6 +268,11 @@ impl<B: IoBackend> ShardLog<B> {
         self.open_files.scheduler.rate_min.set(self.spec.limits.read_bytes_per_second_min);
     }
 
+    /// The state that this shard shares with the others of its device.
+    pub fn device(&self) -> Arc<DeviceLoad> {
+        self.open_files.scheduler.device.borrow().clone()
+    }
+
     /// Changes the rate limits of deletions and reads.
     pub fn set_rate_limits(&self, limits: &Limits) {
         self.space.deletion_rate.set(Some(limits.deletion_bytes_per_second));

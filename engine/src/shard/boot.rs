@@ -10,6 +10,7 @@ use super::roles::Roles;
 use super::{Shard, ShardHandle, UNFLUSHED_BYTES_MAX};
 use crate::compaction::CompactionOrder;
 use crate::controller::Controller;
+use crate::drive_monitor::DriveMonitor;
 use crate::group_coordinator::GroupCoordinator;
 use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
@@ -34,6 +35,7 @@ use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 /// The configuration of a shard.
 #[derive(Clone, Debug)]
@@ -180,6 +182,7 @@ impl<B: IoBackend> Shard<B> {
         });
         let shard = Shard {
             settings: super::settings::LiveSettings::new(&limits),
+            drive: DriveMonitor::new(Duration::from_millis(limits.slow_drive_ms_min)),
             activity: super::activity::ActivityState::new(backend.now(), backend.wall_ms()),
             stalls: super::stalls::recorder(backend.clone(), &recovered.log, &limits),
             backend,

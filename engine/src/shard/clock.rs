@@ -5,6 +5,7 @@
 use super::Shard;
 use super::disk_health::DiskState;
 use super::liveness::{PeerLiveness, ShardAddress};
+use crate::leader_election::Ranking;
 use crate::raft_replica::RaftReplica;
 use flumen_io::local::{Notify, timeout};
 use flumen_io::{IoBackend, Mono};
@@ -110,11 +111,13 @@ impl<B: IoBackend> Shard<B> {
     /// waiting for an election timeout.
     pub fn on_node_down(&self, node: NodeId) {
         self.wake_all();
-        let now = self.now_ticks();
+        let (now, view) = (self.now_ticks(), self.view());
+        let ranking = Ranking::of(&view);
         let mut timers = self.clock.timers.take();
         for one in &mut timers {
-            if let Some(turn) =
-                self.with_replica(one.raft_group, |replica| forget_leader_on(replica, node)).flatten()
+            if let Some(turn) = self
+                .with_replica(one.raft_group, |replica| forget_leader_on(replica, node, &ranking))
+                .flatten()
             {
                 one.campaign = Some(CampaignSchedule {
                     at: now + turn * CAMPAIGN_STAGGER_TICKS,
@@ -209,6 +212,9 @@ impl<B: IoBackend> Shard<B> {
     fn tick(&self) {
         self.detect_pause();
         self.check_disk();
+        if self.drive.tick(self.backend.now(), &self.log) {
+            self.jobs.leaders.wake();
+        }
         let now_ticks = self.now_ticks();
         self.clock.awake_at.set(Some(now_ticks));
         if self.has_disk_changed() | self.liveness.expire(now_ticks) {
@@ -259,6 +265,7 @@ impl<B: IoBackend> Shard<B> {
         (timer.next_at, timer.ticked_at) = (now_ticks + IDLE_TICKS, now_ticks);
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
+            driver.set_slow(self.drive.is_slow());
             driver.set_candidacy(candidacy);
             if driver.is_quiesced() && self.stays_quiesced(replica, driver, may_quiesce, timer, now_ticks) {
                 replica.quiesced().set(true);
@@ -376,13 +383,16 @@ impl RaftTimer {
 
 /// Forgets a Raft group's leader if it is on `node`, and returns this replica's position in the campaign
 /// order, from 0.
-fn forget_leader_on<B: IoBackend>(replica: &dyn RaftReplica<B>, node: NodeId) -> Option<u64> {
+fn forget_leader_on<B: IoBackend>(
+    replica: &dyn RaftReplica<B>,
+    node: NodeId,
+    ranking: &Ranking<'_>,
+) -> Option<u64> {
     let mut driver = replica.driver().borrow_mut();
     let driver = driver.as_mut().filter(|driver| !driver.is_leader())?;
     let leader: ReplicaId = driver.leader()?;
     replica.location_of(leader).filter(|(at, _)| *at == node)?;
-    let others = driver.conf().voters.iter().filter(|voter| **voter != leader);
-    let turn = others.take_while(|voter| **voter != driver.id()).count();
+    let turn = ranking.turn(replica, driver, leader);
     driver.forget_leader();
     Some(turn as u64)
 }

@@ -144,6 +144,14 @@ impl<B: IoBackend> ShardHandle<B> {
         self.shard().mark_dirty(replica);
     }
 
+    pub(crate) fn leader_of(&self, raft_group: RaftGroupId) -> Option<NodeId> {
+        self.shard().leader_of(raft_group)
+    }
+
+    pub(crate) fn is_drive_slow(&self) -> bool {
+        self.shard().drive.is_slow()
+    }
+
     pub(crate) fn flush(&self) {
         self.shard().flush();
     }

@@ -2,6 +2,7 @@
 //! follower so that clients do not wait for an election timeout.
 
 use super::Shard;
+use crate::leader_election::Ranking;
 use crate::partition::Partition;
 use crate::partition_name::log_partition;
 use crate::raft_replica::RaftReplica;
@@ -10,6 +11,7 @@ use flumen_io::local::timeout;
 use flumen_log::segment::CorruptSegment;
 use flumen_model::RaftGroupId;
 use flumen_replication::{LeaderChangeCause, ReplicaId};
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The longest wait for followers to take over at shutdown.
@@ -54,7 +56,7 @@ impl<B: IoBackend> Shard<B> {
         self.flush();
     }
 
-    /// Transfers leadership to the most up-to-date follower; false if this replica is not the leader or no
+    /// Transfers leadership to the best ranked follower; false if this replica is not the leader or no
     /// follower can lead. The Raft group accepts no appends while the target catches up, so a lagging
     /// follower is chosen only at shutdown.
     pub(super) fn transfer_leadership(&self, replica: &dyn RaftReplica<B>, cause: LeaderChangeCause) -> bool {
@@ -64,7 +66,12 @@ impl<B: IoBackend> Shard<B> {
         let is_up_to_date = |id| driver.matched(id) >= Some(driver.commit());
         let is_candidate =
             |id: &ReplicaId| *id != driver.id() && driver.may_lead(*id) && (is_urgent || is_up_to_date(*id));
-        let Some(next) = driver.responsive().filter(is_candidate).max_by_key(|id| driver.matched(*id)) else {
+        let view = self.view.borrow();
+        let ranking = Ranking::of(&view);
+        let merit = |id: &ReplicaId| {
+            (is_up_to_date(*id), Reverse(ranking.penalty(replica, driver, *id)), driver.matched(*id))
+        };
+        let Some(next) = driver.responsive().filter(is_candidate).max_by_key(merit) else {
             return false;
         };
         driver.transfer_leader_for(next, cause);

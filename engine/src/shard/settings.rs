@@ -43,6 +43,8 @@ impl<B: IoBackend> Shard<B> {
         let new = Rc::new(self.view.borrow().settings().over(self.node, &self.configured()));
         let old = self.settings.effective.replace(new.clone());
         self.log.set_rate_limits(&new.limits);
+        self.drive.set_lag_min(Duration::from_millis(new.limits.slow_drive_ms_min));
+        self.jobs.leaders.wake();
         self.stalls.threshold.set(Duration::from_millis(new.limits.stall_threshold_ms));
         if self.controller().is_some() && self.view.borrow().identity().is_some() {
             for setting in LIVE_SETTINGS.iter().filter(|setting| setting.get(&old) != setting.get(&new)) {

@@ -152,7 +152,10 @@ fn a_leadership_transfer_logs_its_reason_on_the_old_leader() {
         assert_eq!(count(&info, STEPPED_DOWN, "node shutdown"), 1, "{info:?}");
         assert_eq!(count(&info, ELECTED, "leadership transfer"), 1, "{info:?}");
         let successor = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
-        assert_eq!(successor.elect_preferred_leaders(&[topic.partitions[0].raft_group]).await, [Ok(())]);
+        assert_eq!(
+            successor.jobs().leaders.elect_preferred(&[topic.partitions[0].raft_group]).await,
+            [Ok(())]
+        );
         let (info, _) = take_log(&cluster).await;
         assert_eq!(count(&info, STEPPED_DOWN, "preferred leader election"), 1, "{info:?}");
     });

@@ -6,8 +6,8 @@ use crate::reassignment_log::Initiator;
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::{
-    Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, ReplicationFactor, ShardAddress,
-    TopologyChange,
+    Assignment, Command, LeaderPolicy, Metadata, MetadataView, Node, NodeState, Partition, ReplicationFactor,
+    ShardAddress, TopologyChange,
 };
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, Target};
@@ -124,9 +124,10 @@ impl<B: IoBackend> ControllerService<B> {
             if let Some((_, progress)) =
                 self.progress.borrow().as_ref().filter(|(seen, _)| *seen >= view.version())
             {
+                let policy = LeaderPolicy::of(&view_now);
                 let is_not_preferred = |partition: &&Partition| {
                     let (first, leader) = (
-                        partition.replicas[0],
+                        policy.preferred(partition),
                         router.leaders().of(partition.raft_group).and_then(|known| known.leader),
                     );
                     leader.is_some_and(|leader| leader != first.place())

@@ -61,7 +61,7 @@ impl<B: IoBackend> CoreShards<B> {
                 let heartbeats =
                     (id == CONTROLLER).then(|| NodeHeartbeats::new(backend, channels, context.cores));
                 peers.connect(backend, &opened.router, &running.shard, heartbeats);
-                drop(backend.spawn(running.shard.clone().run_preferred_leader_election()));
+                running.shard.jobs().leaders.start();
                 let router = opened.router.clone();
                 drop(
                     backend.spawn(

@@ -187,7 +187,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn elect(self: Rc<Self>, request: ElectPreferred) -> Result<Vec<Result<()>>> {
-        Ok(self.shard.elect_preferred_leaders(&request.0).await)
+        Ok(self.shard.jobs().leaders.elect_preferred(&request.0).await)
     }
 
     pub(crate) async fn force_reconfigure(self: Rc<Self>, request: ForceReconfigure) -> Result<()> {

@@ -29,6 +29,11 @@ impl Driver {
         self.candidacy = candidacy;
     }
 
+    /// Changes [`Config::rank`](super::Config::rank).
+    pub fn set_rank(&mut self, rank: u32) {
+        self.config.rank = rank;
+    }
+
     /// Forgets a leader that is known to be down, so that this replica can vote for another at once.
     pub fn forget_leader(&mut self) {
         if !self.is_leader() {
@@ -157,6 +162,7 @@ impl Driver {
             _ => return,
         }
         if self.raw.raft.prs().get(m.from).is_some() {
+            self.hints.record(&message);
             self.responses.record(&message, self.config.election_ticks);
         }
         let (kind, quiesced_by) = (message.kind(), message.is_quiesce().then(|| message.from()));

@@ -116,7 +116,7 @@ impl Driver {
         let mut parts = Vec::with_capacity(messages.len());
         for message in messages {
             let message = if self.candidacy != Candidacy::Willing { message.abstaining() } else { message };
-            let message = self.mark_if_quiesced(message);
+            let message = self.mark_if_quiesced(message).with_hints(self.hints.own());
             parts.pop_if(|earlier| message.supersedes(earlier));
             message.split(self.config.message_bytes_max, &mut parts);
         }

@@ -48,12 +48,14 @@ impl Driver {
     }
 
     /// A member that declines transfers is missing something, or must keep reporting until it is healthy
-    /// again.
+    /// again. So must a slow one.
     fn is_quiet(&self) -> bool {
         let end = self.last_index();
         let has_all = |id| {
             id == self.config.id
-                || (self.responses.abstains(id) == Some(false) && self.matched(id) == Some(end))
+                || (self.responses.abstains(id) == Some(false)
+                    && !self.is_slow(id)
+                    && self.matched(id) == Some(end))
         };
         self.is_leader()
             && (self.commit(), self.applied) == (end, end)

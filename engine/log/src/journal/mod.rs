@@ -43,5 +43,5 @@ pub use report::{
 };
 pub use scan::scan;
 pub use spec::JournalSpec;
-pub use stats::{Stats, WRITE_SIZE_BUCKETS};
+pub use stats::{Stats, WRITE_SIZE_BUCKETS, WriteTimes};
 pub use writer::{Durable, Journal, Ticket};

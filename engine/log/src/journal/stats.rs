@@ -1,4 +1,4 @@
-//! The journal writer's counters, which are used only for metrics.
+//! The journal writer's counters.
 
 use flumen_model::node::latency::LatencyHistogram;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -34,6 +34,28 @@ pub struct Stats {
     pub slow_us: u64,
     /// The latency of the writes.
     pub latency: LatencyHistogram,
+}
+
+/// The latencies of some writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteTimes {
+    /// Their number.
+    pub count: u32,
+    /// Their sum.
+    pub total: Duration,
+    /// Their maximum.
+    pub longest: Duration,
+}
+
+impl WriteTimes {
+    /// Counts a write.
+    pub fn add(&mut self, took: Duration) {
+        *self = WriteTimes {
+            count: self.count.saturating_add(1),
+            total: self.total + took,
+            longest: self.longest.max(took),
+        };
+    }
 }
 
 impl Stats {

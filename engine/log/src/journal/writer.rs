@@ -22,7 +22,7 @@ use super::report::{FileSpan, ScanReport};
 use super::ring::{Ring, WriteTarget};
 use super::scan;
 use super::spec::{self, JournalSpec};
-use super::stats::Stats;
+use super::stats::{Stats, WriteTimes};
 use super::write_builder::{self, WriteBuilder};
 use crate::written_batches::{EntryKey, WrittenBatches};
 
@@ -67,6 +67,7 @@ pub(super) struct State {
     allows_large_appends: bool,
     pub(super) ring: Ring,
     pub(super) stats: Stats,
+    write_times: WriteTimes,
     /// Wakes the writer.
     waker: Option<Waker>,
     /// A write is in flight, so the writer is woken only once a full write has queued up.
@@ -135,6 +136,7 @@ impl<B: IoBackend> Journal<B> {
             allows_large_appends: false,
             ring: Ring::of_report(report, &spec),
             stats: Stats::default(),
+            write_times: WriteTimes::default(),
             waker: None,
             writing: false,
             writing_since: None,
@@ -350,6 +352,7 @@ impl<B: IoBackend> Journal<B> {
             state.writing = false;
             state.writing_since = None;
             state.stats.count_time(took);
+            state.write_times.add(took);
         }
         result.map_err(|error| scan::failed(&self.spec, target.slot, "write", &error))?;
         self.written.borrow_mut().add(bytes, &batches, || buf.freeze(&[]));
@@ -465,6 +468,18 @@ impl<B: IoBackend> Journal<B> {
     pub fn turns(&self) -> u64 {
         let state = self.state.borrow();
         (state.ring.current_seq() - 1) / state.ring.slots() as u64
+    }
+
+    /// The latencies of the writes since the last call.
+    pub fn take_write_times(&self) -> WriteTimes {
+        std::mem::take(&mut self.state.borrow_mut().write_times)
+    }
+
+    /// Makes an idle journal write another mark.
+    pub fn request_mark(&self) {
+        let mut state = self.state.borrow_mut();
+        state.unmarked = true;
+        state.wake();
     }
 
     /// The writer's counters since the journal was opened.

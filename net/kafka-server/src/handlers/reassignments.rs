@@ -6,7 +6,8 @@ use crate::context::RequestContext;
 use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
 use flumen_engine::metadata::{
-    MetadataView, Node, NodeState, Partition, ReplicationFactor, ShardAddress, Topic, TopologyChange,
+    LeaderPolicy, MetadataView, Node, NodeState, Partition, ReplicationFactor, ShardAddress, Topic,
+    TopologyChange,
 };
 use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_partition_reassignments_response::{
@@ -336,7 +337,9 @@ pub(super) async fn elect<B: IoBackend>(
     kind: i8,
 ) -> BTreeMap<RaftGroupId, StaticError> {
     let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<ShardAddress, Vec<RaftGroupId>>::new());
-    for Partition { raft_group, replicas, .. } in partitions {
+    let view = context.view();
+    let policy = LeaderPolicy::of(&view);
+    for partition @ Partition { raft_group, replicas, .. } in partitions {
         let only = || {
             Some(replicas[0].place())
                 .filter(|_| replicas.len() == 1)
@@ -344,7 +347,7 @@ pub(super) async fn elect<B: IoBackend>(
         };
         let leader = context.router().leaders().of(*raft_group).and_then(|known| known.leader).or_else(only);
         let refusal = match (kind, leader) {
-            (PREFERRED, Some(leader)) if leader.0 != replicas[0].node => {
+            (PREFERRED, Some(leader)) if leader.0 != policy.preferred(partition).node => {
                 by_leader.entry(leader).or_default().push(*raft_group);
                 NOT_PREFERRED
             }

@@ -1,0 +1,130 @@
+//! The job that moves leaderships to the replicas that should have them: at once off a slow drive or a node in
+//! maintenance, and gradually back to the preferred leaders.
+
+mod ranking;
+
+pub(crate) use ranking::Ranking;
+
+use crate::metadata::LeaderPolicy;
+use crate::raft_replica::RaftReplica;
+use crate::shard::ShardHandle;
+use flumen_io::IoBackend;
+use flumen_io::local::{Notify, timeout};
+use flumen_model::{Code, RaftGroupId, Result};
+use flumen_replication::{LeaderChangeCause, ReplicaId};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The interval between checks. Leadership returns when two consecutive checks find that it can.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval between scans while this shard should lead nothing.
+const URGENT_INTERVAL: Duration = Duration::from_millis(500);
+/// The retry interval and the number of attempts of an election that a client waits for.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const ATTEMPTS_MAX: usize = 40;
+/// The maximum number of returns per check, since each briefly interrupts its clients.
+const RETURNS_MAX: usize = 32;
+const REPLICAS_PER_YIELD: usize = 64;
+
+/// The leader elections of one shard.
+pub struct LeaderElection<B: IoBackend> {
+    shard: Rc<ShardHandle<B>>,
+    wake: Notify,
+}
+
+impl<B: IoBackend> LeaderElection<B> {
+    pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> LeaderElection<B> {
+        LeaderElection { shard: shard.clone(), wake: Notify::new() }
+    }
+
+    /// Starts the task. For cluster members only.
+    pub fn start(self: &Rc<Self>) {
+        self.shard.spawn(self.clone().run());
+    }
+
+    /// Reports that the drive's state or a setting has changed.
+    pub(crate) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    async fn run(self: Rc<Self>) {
+        let (backend, mut ready) = (&self.shard.backend, BTreeSet::new());
+        let mut check_at = backend.now().plus(CHECK_INTERVAL);
+        while !self.shard.is_closing() {
+            let is_urgent = self.shard.is_drive_slow() || self.shard.live().stored.maintenance;
+            let pause = if is_urgent { URGENT_INTERVAL } else { check_at.since(backend.now()) };
+            let _ = timeout(backend, pause, self.wake.notified()).await;
+            let (is_check, mut returns, mut now_ready) = (backend.now() >= check_at, 0, BTreeSet::new());
+            let partitions = self.shard.partitions().into_iter().map(|partition| partition.raft_group());
+            let all =
+                Vec::from_iter([RaftGroupId::METADATA, RaftGroupId::OFFSETS].into_iter().chain(partitions));
+            for some in all.chunks(REPLICAS_PER_YIELD) {
+                self.transfer(some, |raft_group| {
+                    now_ready.insert(raft_group);
+                    let is_due = is_check && ready.contains(&raft_group) && returns < RETURNS_MAX;
+                    returns += usize::from(is_due);
+                    is_due
+                });
+                backend.yield_now().await;
+            }
+            if is_check {
+                (ready, check_at) = (now_ready, backend.now().plus(CHECK_INTERVAL));
+            }
+        }
+    }
+
+    /// Starts the transfers that are urgent, and the returns that `may_return` allows.
+    fn transfer(&self, raft_groups: &[RaftGroupId], mut may_return: impl FnMut(RaftGroupId) -> bool) {
+        let view = self.shard.view();
+        let ranking = Ranking::of(&view);
+        let mut visit = |replica: &dyn RaftReplica<B>| {
+            let mut driver = replica.driver().borrow_mut();
+            let Some(driver) = driver.as_mut() else { return };
+            driver.set_slow(self.shard.is_drive_slow());
+            if !driver.is_leader() {
+                driver.set_rank(ranking.turn(replica, driver, ReplicaId::NONE) as u32);
+            } else if let Some((next, cause)) = ranking.successor(replica, driver)
+                && (cause != LeaderChangeCause::PreferredLeader || may_return(replica.log().raft_group()))
+            {
+                driver.transfer_leader_for(next, cause);
+                self.shard.mark_dirty(replica);
+            }
+        };
+        for raft_group in raft_groups {
+            self.shard.with_replica(*raft_group, &mut visit);
+        }
+        self.shard.flush();
+    }
+
+    /// Transfers partitions to their preferred leaders now, and returns for each whether that replica leads.
+    pub async fn elect_preferred(&self, raft_groups: &[RaftGroupId]) -> Vec<Result<()>> {
+        for _ in 0..ATTEMPTS_MAX {
+            let mut open = raft_groups.to_vec();
+            open.retain(|id| !self.has_preferred_leader(*id) && self.shard.partition(*id).is_ok());
+            if open.is_empty() {
+                break;
+            }
+            self.transfer(&open, |_| true);
+            self.shard.backend.sleep(RETRY_INTERVAL).await;
+        }
+        let failed = |raft_group| {
+            self.shard.partition_name(raft_group).error(
+                Code::NotReady,
+                "the preferred leader is offline, slow or not in sync; see `flumen cluster status`",
+            )
+        };
+        raft_groups
+            .iter()
+            .map(|id| self.has_preferred_leader(*id).then_some(()).ok_or_else(|| failed(*id)))
+            .collect()
+    }
+
+    fn has_preferred_leader(&self, raft_group: RaftGroupId) -> bool {
+        self.shard.with_view(|view| {
+            let preferred =
+                view.partition(raft_group).map(|(_, placed)| LeaderPolicy::of(view).preferred(placed).node);
+            preferred.is_some() && self.shard.leader_of(raft_group) == preferred
+        })
+    }
+}
