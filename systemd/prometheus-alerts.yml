@@ -169,6 +169,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Durable writes on {{ $labels.instance }} have a p99 above 50 ms: check its disk"}
+      - alert: FlumenDriveSlow
+        expr: flumen_drive_slow == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "Leaders avoid the slow drive of {{ $labels.directory }} on {{ $labels.instance }}: check the drive"}
       - alert: FlumenSlowFollowers
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_ack_stage_duration_seconds_bucket{stage="followers"}[5m]))) > 0.05
         for: 10m

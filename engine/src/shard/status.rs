@@ -2,6 +2,7 @@
 //! Raft groups, so it is for status commands and metrics only.
 
 use super::Shard;
+use super::disk_health::DiskState;
 use crate::Partition;
 use crate::catch_up::blocks_partition;
 use crate::metadata::node_of_state_replica;
@@ -33,6 +34,8 @@ pub struct ShardStatus {
     /// By node: its replicas of the Raft groups led here that are missing committed entries or are out of
     /// sync.
     pub behind: BTreeMap<NodeId, ReplicaLag>,
+    /// Whether leaders avoid the shard's drive because of its latency.
+    pub is_drive_slow: bool,
     /// Heartbeats and heartbeat responses sent since the start.
     pub heartbeats: u64,
     /// The version of the security tables that this shard has applied.
@@ -86,6 +89,7 @@ impl<B: IoBackend> Shard<B> {
         let security_version = self.with_view(|view| view.security().version());
         let mut status =
             ShardStatus { heartbeats: self.heartbeats.get(), security_version, ..ShardStatus::default() };
+        status.is_drive_slow = self.drive.is_slow() || self.disk() != DiskState::Healthy;
         self.internal_replicas().for_each(|replica| status.add_followers(replica));
         if let Some(controller) = self.controller() {
             let active = self.leader_of(RaftGroupId::METADATA);

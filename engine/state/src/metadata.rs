@@ -27,7 +27,7 @@ mod topology;
 mod view;
 
 pub use apply::topic_exists;
-pub use availability::Availability;
+pub use availability::{Availability, RackLoss};
 pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use factor::ReplicationFactor;
 pub use leader_policy::LeaderPolicy;

@@ -1,6 +1,7 @@
 //! The health check behind `flumen cluster check`, `/clusterz` and `/restartz`. It fails safe: a node that cannot be reached
 //! counts as down.
 
+pub mod hardware;
 pub mod limits;
 pub mod partitions;
 pub mod security;

@@ -3,7 +3,7 @@
 //! more node.
 
 use flumen_engine::health::PartitionStatus;
-use flumen_engine::metadata::{Address, MetadataView, Node, Topic};
+use flumen_engine::metadata::{Address, LeaderPolicy, MetadataView, Node, Topic};
 use flumen_engine::{Feature, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{NodeId, RaftGroupId};
@@ -102,6 +102,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
     let mut value = json!({
         "leads": status.leads,
         "available": status.available,
+        "drive_slow": status.is_drive_slow,
         "catching_up": status.catching_up,
         "leaderless": status.leaderless,
         "behind": behind.collect::<Vec<_>>(),
@@ -122,6 +123,7 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         Value::from_iter(counts.iter().map(|(node, count)| (node.to_string(), *count)))
     };
     let single = topics(view, |topic| topic.partitions.iter().any(|partition| partition.is_single));
+    let policy = LeaderPolicy::of(view);
     let mut held: BTreeMap<NodeId, usize> = BTreeMap::new();
     view.partitions()
         .flat_map(|partition| &partition.replicas)
@@ -134,6 +136,11 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         "partitions": view.partition_count(),
         "stopped": status.unavailable,
         "stop_with": by_node(&status.unavailable_without),
+        "rack_loss": Value::from_iter(view.rack_losses().into_iter().map(|(rack, loss)| {
+            (rack, json!({ "partitions": loss.partitions, "metadata": loss.stops_metadata }))
+        })),
+        "maintenance": Value::from_iter(view.nodes().iter().filter(|node| policy.is_in_maintenance(node.id)).map(|node| node.id.0)),
+        "unknown_leader_racks": policy.unknown_racks(),
         "lost_with": by_node(&status.lost_with),
         "voters": shard.voters().iter().map(|node| node.0).collect::<Vec<_>>(),
         "moving": view.partitions().filter(|partition| partition.reassignment.is_some()).count(),

@@ -1,10 +1,10 @@
 //! Partition availability under node failures: which partitions are unavailable now, and which would be after
 //! one more failure. A pure function of the metadata and the set of live nodes.
 
-use super::topic::{Partition, ShardAddress};
+use super::topic::{Partition, Places, ShardAddress};
 use super::view::MetadataView;
-use flumen_model::NodeId;
 use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::{NodeId, ShardId};
 use std::collections::BTreeMap;
 
 /// The availability of all partitions while some nodes may be offline.
@@ -23,7 +23,40 @@ pub struct Availability {
     pub replicas_missing: usize,
 }
 
+/// What would stop with all nodes of a rack, and works now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RackLoss {
+    /// The number of partitions.
+    pub partitions: usize,
+    /// Consumer groups, transactions and metadata changes.
+    pub stops_metadata: bool,
+}
+
 impl MetadataView {
+    /// The effect of losing each rack. Scans all partitions.
+    pub fn rack_losses(&self) -> BTreeMap<&str, RackLoss> {
+        let racks = self.nodes().iter().map(|node| node.rack.as_str()).filter(|rack| !rack.is_empty());
+        let mut losses = BTreeMap::from_iter(racks.map(|rack| (rack, RackLoss::default())));
+        if losses.is_empty() {
+            return losses;
+        }
+        let mut count = |voters: &[ShardAddress], add: fn(&mut RackLoss)| {
+            let online = voters.iter().filter(|place| !self.is_any_offline(&[**place]));
+            let mut racks =
+                Vec::from_iter(online.filter_map(|(node, _)| Some(self.node(*node)?.rack.as_str())));
+            racks.sort_unstable();
+            let Some(spare) = racks.len().checked_sub(voters.len() / 2 + 1) else { return };
+            for same in racks.chunk_by(PartialEq::eq).filter(|same| same.len() > spare) {
+                losses.get_mut(same[0]).into_iter().for_each(add);
+            }
+        };
+        let voters = self.nodes().iter().filter(|node| node.votes).map(|node| (node.id, ShardId(0)));
+        count(&Places::from_iter(voters), |loss| loss.stops_metadata = true);
+        self.partitions()
+            .for_each(|one| count(voters_among(&current_places(one)), |loss| loss.partitions += 1));
+        losses
+    }
+
     /// Computes availability for a set of live nodes. Scans all partitions; meant for status and metrics.
     pub fn availability(&self, is_alive: impl Fn(NodeId) -> bool) -> Availability {
         let alive = self.nodes().iter().map(|node| node.id).filter(|node| is_alive(*node));
@@ -42,15 +75,11 @@ impl MetadataView {
 
 impl Availability {
     fn add(&mut self, partition: &Partition, wanted: usize) {
-        // Incoming replicas do not count until the reassignment is complete.
-        let places = partition
-            .reassignment
-            .as_ref()
-            .map_or_else(|| partition.places(), |reassignment| reassignment.original.clone());
+        let places = current_places(partition);
         let is_alive = |(node, _): &&ShardAddress| self.unavailable_without.contains_key(node);
         let here = places.iter().filter(is_alive).count();
         self.replicas_missing += wanted.saturating_sub(here);
-        let voters = if places.len() == 2 { &places[..1] } else { &places[..] };
+        let voters = voters_among(&places);
         if let [(only, _)] = voters {
             *self.lost_with.entry(*only).or_default() += 1;
         }
@@ -64,4 +93,16 @@ impl Availability {
             }
         }
     }
+}
+
+/// Incoming replicas do not count until the reassignment is complete.
+fn current_places(partition: &Partition) -> Places {
+    partition
+        .reassignment
+        .as_ref()
+        .map_or_else(|| partition.places(), |reassignment| reassignment.original.clone())
+}
+
+fn voters_among(places: &[ShardAddress]) -> &[ShardAddress] {
+    if places.len() == 2 { &places[..1] } else { places }
 }

@@ -5,6 +5,7 @@ use super::{MetadataView, Partition, Replica};
 use flumen_model::node::live::{DEFAULT_LEADER_RACKS, MAINTENANCE};
 use flumen_model::node::racks;
 use flumen_model::{NodeId, RaftGroupId};
+use std::collections::BTreeSet;
 
 /// The rules in one view of the metadata.
 pub struct LeaderPolicy<'a> {
@@ -35,6 +36,14 @@ impl<'a> LeaderPolicy<'a> {
     pub fn racks(&self, raft_group: RaftGroupId) -> &'a str {
         let own = self.view.partition(raft_group).and_then(|(topic, _)| topic.settings.leader_racks());
         own.unwrap_or(self.default_racks)
+    }
+
+    /// The preferred racks that no node is in.
+    pub fn unknown_racks(&self) -> BTreeSet<&'a str> {
+        let lists =
+            self.view.topics().filter_map(|topic| topic.settings.leader_racks()).chain([self.default_racks]);
+        let listed = lists.flat_map(|list| list.split_terminator(','));
+        listed.filter(|rack| self.view.nodes().iter().all(|node| node.rack != *rack)).collect()
     }
 
     /// The position of a node's rack in such a list.

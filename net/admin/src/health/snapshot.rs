@@ -40,6 +40,11 @@ pub struct Cluster {
     /// By node: the partitions that would lose their majority if it failed now.
     #[serde(flatten, serialize_with = "json_keys::unavailable_if_node_fails")]
     pub unavailable_if_node_fails: BTreeMap<String, u64>,
+    /// By rack: how many `partitions` would stop with it, and whether the `metadata` would.
+    pub unavailable_if_rack_fails: serde_json::Map<String, Value>,
+    /// The preferred racks that no node is in.
+    #[serde(skip)]
+    pub(crate) unknown_leader_racks: Vec<String>,
     /// The first 100 topics with a replication factor of 1. They are unavailable while their node is down.
     pub topics_with_one_replica: Vec<String>,
     #[serde(skip)]
@@ -71,6 +76,8 @@ pub struct Node {
     /// Whether it is a voter in the metadata and offsets Raft groups.
     pub votes: bool,
     pub rack: String,
+    /// It leads only what no other node can.
+    pub maintenance: bool,
     pub replicas: u64,
     pub native: Option<String>,
     pub kafka: Vec<String>,
@@ -232,6 +239,7 @@ impl Cluster {
             state: node["state"].as_str().unwrap_or("active").to_owned(),
             votes: view["voters"].as_array().is_none_or(|voters| voters.contains(&node["node"])),
             rack: node["rack"].as_str().unwrap_or_default().to_owned(),
+            maintenance: items(&view["maintenance"]).any(|id| *id == node["node"]),
             replicas: number(node, "/replicas"),
             ..Node::default()
         });
@@ -245,6 +253,8 @@ impl Cluster {
             stopped: number(view, "/stopped"),
             unavailable_if_node_fails: by_node("stop_with"),
             at_risk_if_disk_fails: by_node("lost_with"),
+            unavailable_if_rack_fails: view["rack_loss"].as_object().cloned().unwrap_or_default(),
+            unknown_leader_racks: strings(&view["unknown_leader_racks"]),
             reassigning: number(view, "/moving"),
             unfinalized: strings(&view["unfinalized"]),
             topics_with_one_replica: strings(&view["topics_with_one_replica"]),

@@ -1,5 +1,6 @@
 //! Warnings: risks that come from configuration, clocks or clients. They do not make a restart unsafe, and some need one.
 
+use super::hardware;
 use super::snapshot::{Cluster, held_bytes, number, strings};
 use flumen_config::display::{bytes, counted, duration, names};
 use flumen_engine::HoldReason;
@@ -12,7 +13,8 @@ use std::time::Duration;
 impl Cluster {
     /// The warnings about the whole cluster.
     pub fn warnings(&self) -> Vec<String> {
-        of_nodes(&self.nodes.iter().map(|node| &node.shards[..]).collect::<Vec<_>>())
+        let of_nodes = of_nodes(&self.nodes.iter().map(|node| &node.shards[..]).collect::<Vec<_>>());
+        of_nodes.into_iter().chain(hardware::layout_warnings(self)).collect()
     }
 
     /// Names the topics that have one replica, if there are any.
@@ -60,6 +62,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
     security
         .chain(mismatches)
         .chain(limits)
+        .chain(hardware::slow_drives(shards()))
         .chain(clocks)
         .chain(held)
         .chain(compaction)

@@ -4,6 +4,7 @@ use super::{Family, Labels, Value};
 use flumen_engine::ReplicaLag;
 use flumen_node::{CoreReport, ShardReport, ShardStatus};
 use prometheus_client::registry::Unit;
+use std::collections::BTreeMap;
 
 pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
     let shards = || {
@@ -60,6 +61,9 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             help: "Records that replicas on this node have left to copy",
             rows: records_missing.collect(),
         },
+        by_drive(cores, "drive_slow", "1 if leaders avoid the drive because of its latency", |shard| {
+            shard.status.as_ref().map(|status| status.is_drive_slow)
+        }),
         Family {
             name: "controller",
             unit: None,
@@ -67,6 +71,24 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             rows: controls.map(|controls| (Labels::new(), Value::Gauge(controls.into()))).collect(),
         },
     ]
+}
+
+/// Whether a condition holds for any shard of each data directory.
+pub(super) fn by_drive(
+    cores: &[CoreReport],
+    name: &'static str,
+    help: &'static str,
+    holds: fn(&ShardReport) -> Option<bool>,
+) -> Family {
+    let mut drives = BTreeMap::<_, bool>::new();
+    for (shard, holds) in super::shards(cores).filter_map(|shard| Some((shard, holds(shard)?))) {
+        *drives.entry(shard.activity.directory.clone()).or_default() |= holds;
+    }
+    Family::of(
+        name,
+        help,
+        drives.into_iter().map(|(path, holds)| (vec![("directory", path)], Value::Gauge(holds.into()))),
+    )
 }
 
 /// How this node's clock and configuration compare with the other nodes'.
