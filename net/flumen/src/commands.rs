@@ -15,6 +15,7 @@ pub(crate) mod format;
 pub(crate) mod group;
 pub(crate) mod lines;
 mod live_settings;
+mod maintenance;
 mod oldest_unread;
 mod produce;
 mod queue;

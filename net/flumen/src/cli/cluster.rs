@@ -31,6 +31,14 @@ Examples:
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Move all leaderships off a node, but no data. Its replicas stay in sync. The mode survives restarts.
+    Maintenance {
+        #[command(flatten)]
+        of: NodeArgs,
+        /// End the maintenance. The leaderships return gradually.
+        #[arg(long)]
+        end: bool,
+    },
     /// Reassign all replicas of a node that other nodes can take. The node stays in the cluster.
     Drain(NodeArgs),
     /// Cancel a drain or an unfinished removal.

@@ -2,7 +2,7 @@
 //! watches its progress. The cluster stores the operation, and continues it if this program or the contacted
 //! node stops.
 
-use super::{cluster, recover};
+use super::{cluster, maintenance, recover};
 use crate::cli::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat, label, progress, units};
@@ -37,6 +37,9 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
     let (operation, wait) = match command {
         ClusterCommand::Status => return cluster::run(servers, output).map(|()| Exit::Ok),
         ClusterCommand::Check(args) => return cluster::check(*args, servers, output),
+        ClusterCommand::Maintenance { of, end } => {
+            return maintenance::run(*of, *end, servers, output).map(|()| Exit::Ok);
+        }
         ClusterCommand::Recover { lost, accept_loss } => {
             return recover::run(servers, lost, *accept_loss, output).map(|()| Exit::Ok);
         }

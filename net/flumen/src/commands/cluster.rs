@@ -24,13 +24,16 @@ struct Status {
 
 /// `flumen cluster status`
 pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
-    let Some(cluster) = Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?, &connect) else {
+    output.print(&Status::of(gather(servers)?), Status::text);
+    Ok(())
+}
+
+pub(super) fn gather(servers: &Servers) -> Result<Cluster> {
+    Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?, &connect).ok_or_else(|| {
         let message = "this is a standalone node; use `flumen status`, or create a cluster by starting it with \
              --peer and other nodes with --join";
-        return Err(Error::new(Code::InvalidRequest, message));
-    };
-    output.print(&Status::of(cluster), Status::text);
-    Ok(())
+        Error::new(Code::InvalidRequest, message)
+    })
 }
 
 /// `flumen cluster check`
@@ -113,7 +116,7 @@ fn table(cluster: &Cluster) -> Table {
                 liveness(node).to_owned()
             } else {
                 format!("{},{}", liveness(node), node.state)
-            },
+            } + if node.maintenance { ",maintenance" } else { "" },
             node.native.clone().unwrap_or("-".to_owned()),
             node.kafka.join(","),
             node.leads.map_or(units::UNKNOWN.to_owned(), units::count),
