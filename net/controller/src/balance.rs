@@ -18,7 +18,7 @@ mod tests;
 
 use crate::drive_reports::DriveReports;
 use even::Level;
-use flumen_engine::metadata::{MetadataView, Node, NodeState, Places};
+use flumen_engine::metadata::{LeaderPolicy, MetadataView, Node, NodeState, Places};
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{NodeId, RaftGroupId};
 use layout::Layout;
@@ -138,11 +138,13 @@ pub(crate) fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId
     let mut able: Vec<&Node> =
         view.nodes().iter().filter(|node| node.votes || (node.is_eligible() && !node.offline)).collect();
     let count = if view.size().min(able.len()) >= REPLICAS_MAX { REPLICAS_MAX } else { 1 };
+    let policy = LeaderPolicy::of(view);
+    let racks = policy.racks(RaftGroupId::METADATA);
     let mut chosen: Vec<&Node> = Vec::new();
     while chosen.len() < count {
         let rank = |node: &Node| {
             let in_same_rack = chosen.iter().filter(|other| node.shares_rack(other)).count();
-            (objection(node, dead), in_same_rack, !node.votes, node.offline)
+            (objection(node, dead), in_same_rack, policy.rack_rank(racks, node.id), !node.votes, node.offline)
         };
         let Some(best) = (0..able.len()).min_by_key(|at| rank(able[*at])) else { break };
         chosen.push(able.remove(best));

@@ -103,7 +103,9 @@ impl Balancer<'_, '_> {
         match self.level {
             Level::Cores(_) if !layout.view.is_low_on_space(to) && has_space(to) => places[at] = to,
             Level::Leaders if places.len() == REPLICAS_MAX => places.swap(0, index(to.0)?),
-            Level::Replicas if !part.is_on(to.0) => {
+            Level::Replicas
+                if !part.is_on(to.0) && layout.rack_rank(part, to.0) <= layout.rack_rank(part, from.0) =>
+            {
                 let in_same_rack = |node| layout.in_same_rack(&part.places, at, layout.node(node));
                 places[at] = layout
                     .place_on(part, layout.node(to.0), has_space)

@@ -2,7 +2,9 @@
 
 use super::drives::Drives;
 use super::{PlanInput, Reassignment, Weight, for_each_partition};
-use flumen_engine::metadata::{MetadataView, Node, Partition, Places, ReplicationFactor, ShardAddress};
+use flumen_engine::metadata::{
+    LeaderPolicy, MetadataView, Node, Partition, Places, ReplicationFactor, ShardAddress,
+};
 use flumen_model::{NodeId, ShardId};
 use std::collections::BTreeMap;
 
@@ -61,6 +63,7 @@ impl<K: Ord> Counts<K> {
 pub(super) struct Layout<'a> {
     pub(super) view: &'a MetadataView,
     pub(super) input: &'a PlanInput,
+    policy: LeaderPolicy<'a>,
     pub(super) parts: Vec<PlannedPartition<'a>>,
     pub(super) by_node: Counts<NodeId>,
     pub(super) by_core: Counts<ShardAddress>,
@@ -91,6 +94,7 @@ impl<'a> Layout<'a> {
         let mut layout = Layout {
             view,
             input,
+            policy: LeaderPolicy::of(view),
             parts: Vec::new(),
             by_node,
             by_core,
@@ -152,6 +156,11 @@ impl<'a> Layout<'a> {
             .map(|place| (self.by_core.of(place).replicas, place))
             .min()?;
         ((held as usize) < self.input.per_shard_max).then_some(place)
+    }
+
+    /// The position of a node's rack among the partition's preferred racks.
+    pub(super) fn rack_rank(&self, part: &PlannedPartition<'_>, node: NodeId) -> usize {
+        self.policy.rack_rank(self.policy.racks(part.partition.raft_group), node)
     }
 
     /// The number of `places`, other than the one at `except`, that are in the node's rack.

@@ -60,6 +60,7 @@ impl Layout<'_> {
         {
             places.push(more);
         }
+        self.favor_leader_racks(part, &mut places);
         if places.len() == 2 {
             // Keep all voters on one node, or the loss of either node would make some partitions unavailable.
             places.sort_by_key(|(node, _)| !self.node(*node).votes);
@@ -72,6 +73,24 @@ impl Layout<'_> {
             }
         }
         places
+    }
+
+    /// Moves replicas into the preferred racks, as far as they stay spread as widely. An ack needs a majority, so a leader
+    /// alone in its rack would still wait for another one.
+    fn favor_leader_racks(&self, part: &PlannedPartition<'_>, places: &mut Places) {
+        for at in 0..places.len() {
+            let crowd = |node| self.in_same_rack(places, at, self.node(node));
+            let (old, rank) = (places[at], self.rack_rank(part, places[at].0));
+            if rank > 0
+                && let Some(new) = self.best_place(part, places, at)
+                && self.input.is_eligible(self.node(new.0))
+                && self.rack_rank(part, new.0) < rank
+                && crowd(new.0) <= crowd(old.0)
+                && self.drives.allows(part.bytes(), old, new)
+            {
+                places[at] = new;
+            }
+        }
     }
 
     /// The best alternative node for the replica at an index.
@@ -90,6 +109,7 @@ impl Layout<'_> {
             (
                 !self.input.is_eligible(node),
                 self.in_same_rack(places, at, node),
+                self.rack_rank(part, node.id),
                 part.partition.on(node.id).is_none(),
                 all.replicas,
                 own.replicas,
