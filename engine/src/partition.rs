@@ -8,6 +8,7 @@ mod conditional;
 mod early_acks;
 mod errors;
 mod expiry;
+mod follower_reads;
 mod health;
 mod invariants;
 mod load;
@@ -25,6 +26,7 @@ mod waiters;
 pub(crate) use command::{PartitionCommand, move_log_start_command};
 pub(crate) use early_acks::EarlyAcks;
 pub(crate) use expiry::StateExpiry;
+pub use follower_reads::ReadFrom;
 pub use reading::TailRead;
 pub(crate) use share_groups::unknown_share_group;
 pub(crate) use state::PartitionState;
@@ -75,6 +77,7 @@ pub struct Partition<B: IoBackend> {
     /// `None` while acknowledged data is missing; the replica then neither leads nor votes.
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
+    follower_reads: follower_reads::FollowerReads,
     shares: ShareState,
     pub(crate) scans: scan_results::ScanResults,
     transactions: RefCell<TransactionState>,
@@ -133,6 +136,7 @@ impl<B: IoBackend> Partition<B> {
             name: OnceCell::new(),
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
+            follower_reads: Default::default(),
             scans: Default::default(),
             shares: ShareState::new(machine.shares),
             transactions: RefCell::new(machine.transactions),

@@ -292,7 +292,7 @@ impl Driver {
     }
 
     /// Whether a snapshot is not durable yet. Nothing may advance until it is.
-    fn is_installing(&self) -> bool {
+    pub fn is_installing(&self) -> bool {
         self.raw.snap().is_some() || self.in_flight.has_point()
     }
 

@@ -25,6 +25,8 @@ pub(crate) const RECEIPT_CONTEXT: &[u8] = b"receipt";
 /// A hint in a heartbeat response: the sender's drive is slower than its peers. Hints use a field that Raft and earlier
 /// releases ignore there.
 pub(crate) const HINT_SLOW: u64 = 1;
+/// A hint: consumers read from the sender, so it needs each new commit index at once.
+pub(crate) const HINT_READERS: u64 = 2;
 
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the

@@ -1,6 +1,6 @@
 //! Read checks of a partition, and reads that are served from memory without waiting.
 
-use super::Partition;
+use super::{Partition, ReadFrom};
 use crate::raft_replica::{Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -27,8 +27,16 @@ impl<B: IoBackend> Partition<B> {
     /// [`Code::NotLeader`] if another replica leads, because this one may be behind.
     /// [`Code::OffsetOutOfRange`] below the log start offset or above the high watermark, [`Code::Corrupt`]
     /// at corrupt records, and [`Code::UnknownTopic`] if the topic was deleted.
-    pub fn check_readable(&self, from: Offset) -> Result<()> {
+    pub fn check_readable(&self, from: Offset, replica: ReadFrom) -> Result<()> {
         self.check_open()?;
+        if replica == ReadFrom::AnyReplica && self.is_follower() {
+            self.end_for(replica)?;
+            return if self.effective_start(from) < self.log_start() {
+                Err(self.not_leader())
+            } else {
+                Ok(())
+            };
+        }
         let (start, end) = (self.log_start(), self.high_watermark());
         // A consumer that had read past the corruption before it was found gets this error too, not an offset
         // reset.
@@ -128,8 +136,14 @@ impl<B: IoBackend> Partition<B> {
     ///
     /// # Errors
     /// As [`Partition::check_readable`].
-    pub fn read_tail(&self, from: Offset, bytes_max: usize, out: &mut Vec<Bytes>) -> Result<TailRead> {
-        self.check_readable(from)?;
+    pub fn read_tail(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        out: &mut Vec<Bytes>,
+        replica: ReadFrom,
+    ) -> Result<TailRead> {
+        self.check_readable(from, replica)?;
         let (from, end) = (self.effective_start(from), self.high_watermark());
         if from >= end {
             return Ok(TailRead::AtEnd);

@@ -193,6 +193,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         *self.transactions.borrow_mut() = prepared.transactions;
         let start = self.log.state().start.index;
         self.producers_index.set(start);
+        self.follower_reads.snapshots.update(|count| count.wrapping_add(1));
         self.proposed.take();
         *self.recent.borrow_mut() = RecentEntries::new(start, Vec::new());
     }

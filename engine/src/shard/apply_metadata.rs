@@ -306,7 +306,7 @@ impl<B: IoBackend> Shard<B> {
             message_bytes_max: MESSAGE_BYTES_MAX,
             messages_in_flight_max: MESSAGES_IN_FLIGHT_MAX,
             kept_bytes_max: KEPT_BYTES_MAX,
-            // Only a partition's leader serves reads, so followers need not learn of commits at once.
+            // A partition's follower needs commits at once only while it has readers, and says so.
             broadcasts_commit: raft_group.is_state(),
             ..Config::new(replica, self.seed ^ raft_group.0)
         };

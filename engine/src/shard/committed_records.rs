@@ -2,6 +2,7 @@
 
 use super::Shard;
 use crate::Partition;
+use crate::ReadFrom;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::Batches;
@@ -108,7 +109,11 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
     }
 
     async fn read(&self, from: Offset, bytes_max: usize) -> Result<Vec<Bytes>> {
-        let read = async || self.shard.read(self.partition, from, bytes_max).await;
-        Ok(self.shard.read_stable(self.partition, from, Isolation::Filtered, read).await?.runs)
+        let read = async || self.shard.read(self.partition, from, bytes_max, ReadFrom::Leader).await;
+        Ok(self
+            .shard
+            .read_stable(self.partition, from, Isolation::Filtered, read, ReadFrom::Leader)
+            .await?
+            .runs)
     }
 }

@@ -2,6 +2,7 @@
 //! only grow along the log, so no index is needed.
 
 use super::Shard;
+use crate::ReadFrom;
 use crate::partition::Partition;
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, Batches};
@@ -29,7 +30,7 @@ impl<B: IoBackend> Shard<B> {
         while epoch < newest
             && let Some(middle) = search.middle()
         {
-            let run = match self.read(partition, middle, 1).await {
+            let run = match self.read(partition, middle, 1, ReadFrom::Leader).await {
                 // The log start offset has moved past it in the meantime.
                 Err(error) if error.code == Code::OffsetOutOfRange && partition.log_start() > middle => {
                     search.low = partition.log_start();
@@ -58,7 +59,7 @@ impl<B: IoBackend> Shard<B> {
         if let Some((_, epoch)) = partition.start_epoch.get().filter(|(start, _)| *start == offset) {
             return Ok(Some(epoch));
         }
-        let run = self.read(partition, offset, 1).await?;
+        let run = self.read(partition, offset, 1, ReadFrom::Leader).await?;
         let epoch =
             run.first().and_then(|run| Batches::new(run).next()).map(|batch| BatchEpoch::of(&batch).epoch);
         if offset == partition.log_start() {

@@ -5,6 +5,7 @@ use super::event_summary::EventSummaries;
 use super::read::OffsetAndTimestamp;
 use super::{CommittedRecords, Shard, StableRead};
 use crate::PartitionName;
+use crate::ReadFrom;
 use crate::compaction::CleanerPause;
 use crate::metadata::MetadataView;
 use crate::partition::Partition;
@@ -115,7 +116,13 @@ impl<B: IoBackend> ShardHandle<B> {
     ) -> Result<StableRead> {
         let shard = self.shard();
         shard
-            .read_stable(partition, from, isolation, async || shard.read(partition, from, bytes_max).await)
+            .read_stable(
+                partition,
+                from,
+                isolation,
+                async || shard.read(partition, from, bytes_max, ReadFrom::Leader).await,
+                ReadFrom::Leader,
+            )
             .await
     }
 

@@ -3,7 +3,7 @@
 //! read-only and ends there.
 
 use super::Shard;
-use crate::partition::{Partition, TailRead};
+use crate::partition::{Partition, ReadFrom, TailRead};
 use crate::partition_name::log_partition;
 use crate::raft_replica::is_sole_replica;
 use crate::stored_offsets::first_record;
@@ -45,9 +45,10 @@ impl<B: IoBackend> Shard<B> {
         partition: &Rc<Partition<B>>,
         from: Offset,
         bytes_max: usize,
+        replica: ReadFrom,
     ) -> Result<Vec<Bytes>> {
         let mut out = Vec::new();
-        match partition.read_tail(from, bytes_max, &mut out)? {
+        match partition.read_tail(from, bytes_max, &mut out, replica)? {
             TailRead::Hit | TailRead::AtEnd => {}
             TailRead::OnDisk => {
                 let mut collect = async |runs: &mut Vec<Bytes>| {
@@ -55,7 +56,7 @@ impl<B: IoBackend> Shard<B> {
                     true
                 };
                 // Boxed because the future is large and most reads are served from memory.
-                Box::pin(self.read_stored(partition, from, bytes_max, &mut collect)).await?;
+                Box::pin(self.read_stored(partition, from, bytes_max, &mut collect, replica)).await?;
             }
         }
         Ok(out)
@@ -72,6 +73,7 @@ impl<B: IoBackend> Shard<B> {
         from: Offset,
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
+        replica: ReadFrom,
     ) -> Result<()> {
         let segments = partition.log.segments().expect("records are stored in segments");
         let mut first = partition.effective_start(from);
@@ -87,7 +89,7 @@ impl<B: IoBackend> Shard<B> {
             first = partition.effective_start(from);
         };
         // Retention may have deleted the records during the read: report that instead of the I/O error.
-        partition.check_readable(from)?;
+        partition.check_readable(from, replica)?;
         self.check_read(partition, read).await
     }
 
@@ -235,7 +237,7 @@ impl<B: IoBackend> Shard<B> {
         offset: Offset,
         time: UnixMillis,
     ) -> Result<ControlFlow<OffsetAndTimestamp, Offset>> {
-        let run = self.read(partition, offset, 1).await?;
+        let run = self.read(partition, offset, 1, ReadFrom::Leader).await?;
         let Some(view) = run.first().and_then(|run| Batches::new(run).next()) else {
             return Ok(ControlFlow::Continue(offset.plus(1)));
         };

@@ -2,7 +2,7 @@
 
 use super::{Shard, shutting_down};
 use crate::open_transactions::OpenTransaction;
-use crate::partition::Partition;
+use crate::partition::{Partition, ReadFrom};
 use crate::stored_offsets::end_of_exhausted_batch;
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -80,6 +80,7 @@ impl<B: IoBackend> Shard<B> {
         from: Offset,
         isolation: Isolation,
         read: impl AsyncFn() -> Result<Vec<Bytes>>,
+        replica: ReadFrom,
     ) -> Result<StableRead> {
         let is_isolated =
             || partition.has_transactions() && partition.isolation(isolation) != Isolation::Uncommitted;
@@ -87,10 +88,10 @@ impl<B: IoBackend> Shard<B> {
             if is_isolated()
                 && let Some(gap) = partition.deleted_gap(from, isolation)
             {
-                return Box::pin(self.read_gap(partition, gap)).await;
+                return Box::pin(self.read_gap(partition, gap, replica)).await;
             }
             if is_isolated() && partition.effective_start(from) >= partition.last_stable_offset() {
-                return partition.check_readable(from).map(|()| StableRead::default());
+                return partition.check_readable(from, replica).map(|()| StableRead::default());
             }
             let replacements = partition.segment_replacements();
             let runs = read().await?;
@@ -99,7 +100,7 @@ impl<B: IoBackend> Shard<B> {
             }
             // Boxed because the future is large, and most partitions have no transactions.
             if let Some(stable) =
-                Box::pin(self.isolate(partition, from, isolation, runs, replacements)).await?
+                Box::pin(self.isolate(partition, from, isolation, runs, replacements, replica)).await?
             {
                 return Ok(stable);
             }
@@ -111,14 +112,27 @@ impl<B: IoBackend> Shard<B> {
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
         gap: Range<Offset>,
+        replica: ReadFrom,
     ) -> Result<StableRead> {
-        partition.check_readable(gap.start)?;
+        partition.check_readable(gap.start, replica)?;
         if gap.is_empty() {
             return Ok(StableRead::default());
         }
         // Clients commit this epoch. A lower one than the next batch's could look like a truncation, and after a
         // higher one their later offsets would look stale.
-        let epoch = self.epoch_at(partition, gap.end).await?.unwrap_or(partition.leader_epoch().0);
+        let epoch = match replica == ReadFrom::Leader || partition.is_serving() {
+            true => self.epoch_at(partition, gap.end).await?,
+            // A follower does not know the epoch of a batch that it has yet to apply.
+            false => {
+                let runs = self.read(partition, gap.end, 1, replica).await?;
+                let next = runs
+                    .first()
+                    .and_then(|run| Batches::new(run).next())
+                    .map(|batch| batch.leader_epoch() as u32);
+                next.or(partition.log.state().epochs.last().map(|(term, _)| term.0))
+            }
+        };
+        let epoch = epoch.unwrap_or(partition.leader_epoch().0);
         Ok(StableRead {
             runs: vec![gap_placeholder(Offset(gap.end.0 - 1), epoch).freeze()],
             aborted: Vec::new(),
@@ -133,14 +147,15 @@ impl<B: IoBackend> Shard<B> {
         isolation: Isolation,
         mut runs: Vec<Bytes>,
         replacements: u64,
+        replica: ReadFrom,
     ) -> Result<Option<StableRead>> {
         let (start, end) = (partition.effective_start(from), partition.last_stable_offset());
         truncate_at(&mut runs, end);
         let Some(first) = runs.first().and_then(|run| Batches::new(run).next()) else {
-            return self.read_gap(partition, start..end).await.map(Some);
+            return self.read_gap(partition, start..end, replica).await.map(Some);
         };
         if let Some(end) = end_of_exhausted_batch(self.backend(), &runs, from).await {
-            return self.read_gap(partition, from..end).await.map(Some);
+            return self.read_gap(partition, from..end, replica).await.map(Some);
         }
         let segments = partition.log.segments().expect("records are stored in segments");
         let aborted = segments.aborted_in(&self.backend, self.log.budget(), &runs).await;
@@ -150,7 +165,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(None);
         }
         // A replica that has started to install a snapshot may lack markers.
-        partition.readable_end()?;
+        partition.end_for(replica)?;
         let aborted = self.check_read(partition, aborted).await?;
         Ok(Some(match partition.isolation(isolation) {
             Isolation::Filtered if !aborted.is_empty() => {

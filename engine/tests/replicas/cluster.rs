@@ -5,6 +5,7 @@ use crate::node::{Node, directory, id};
 use crate::producer::{Producer, Written};
 use crate::verify;
 use bytes::BytesMut;
+use flumen_engine::ReadFrom;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Command, CreateTopic, Init, Member, Outcome, ReplicationFactor, Topic};
 use flumen_io::mem::{MemBackend, MemCluster};
@@ -202,7 +203,7 @@ impl Cluster {
                 let node = rng.draw(|rng| rng as usize % NODES);
                 let Some(shard) = network.shard(node) else { continue };
                 let read = match shard.partition(raft_group) {
-                    Ok(partition) => shard.read(&partition, reached.get(), 1 << 20).await,
+                    Ok(partition) => shard.read(&partition, reached.get(), 1 << 20, ReadFrom::Leader).await,
                     Err(error) => Err(error),
                 };
                 match read {

@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, NODES};
 use crate::some;
+use flumen_engine::ReadFrom;
 use flumen_engine::metadata::Topic;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemBackend;
@@ -60,7 +61,7 @@ async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
     while next < end {
         for shard in cluster.network.shards() {
             let Ok(partition) = shard.partition(raft_group) else { continue };
-            let runs = shard.read(&partition, next, 100_000).await.unwrap_or_default();
+            let runs = shard.read(&partition, next, 100_000, ReadFrom::Leader).await.unwrap_or_default();
             let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
             next = last.unwrap_or(next);
         }

@@ -23,6 +23,8 @@ pub(crate) struct PartitionResponse {
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// The current leader, if that is another broker.
     pub(crate) leader: Option<CurrentLeader>,
+    /// The broker that the consumer should fetch from instead.
+    pub(crate) read_replica: Option<i32>,
     /// Nothing has changed since the session's last response, so the partition is omitted.
     pub(crate) is_unchanged: bool,
 }
@@ -142,7 +144,8 @@ impl FetchSession {
                 let Some(known) = parts.as_mut().and_then(|parts| parts.get_mut(&part.number)) else {
                     continue;
                 };
-                let now = (found.error == codes::NONE).then_some((found.high_watermark, found.log_start));
+                let now = (found.error == codes::NONE && found.read_replica.is_none())
+                    .then_some((found.high_watermark, found.log_start));
                 found.is_unchanged = found.records.is_empty() && now.is_some() && now == known.sent;
                 known.sent = now;
                 if !found.records.is_empty() {
@@ -185,6 +188,7 @@ mod tests {
             partitions: vec![part(*number, *offset)],
         });
         FetchRequest {
+            rack: String::new(),
             isolation: Default::default(),
             wait_ms: 0,
             bytes_min: 0,

@@ -15,6 +15,7 @@ mod handlers;
 mod isolation;
 mod login;
 mod protocol;
+mod replica_selector;
 mod server;
 mod sessions;
 mod setup;

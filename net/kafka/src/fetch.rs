@@ -38,6 +38,8 @@ pub struct FetchRequest {
     pub topics: Vec<FetchTopic>,
     /// The partitions to remove from the session.
     pub forgotten: Vec<(TopicRef, Vec<i32>)>,
+    /// The consumer's `client.rack`; empty if it has none.
+    pub rack: String,
 }
 
 /// A request's use of fetch sessions (KIP-227).
@@ -104,11 +106,9 @@ impl FetchRequest {
         topics.iter_mut().try_for_each(|topic| topic.read_over(&mut reader, version))?;
         let name = |reader: &mut Reader<'_>| TopicRef::read(reader, version >= IDS_FROM);
         let forgotten = if version >= 7 { read_forgotten(&mut reader, name)? } else { Vec::new() };
-        if version >= 11 {
-            let _rack = reader.text()?;
-        }
+        let rack = if version >= 11 { reader.text()? } else { None }.unwrap_or_default().to_owned();
         reader.skip_tags()?;
-        Ok(FetchRequest { wait_ms, bytes_min, bytes_max, isolation, session, topics, forgotten })
+        Ok(FetchRequest { wait_ms, bytes_min, bytes_max, isolation, session, topics, forgotten, rack })
     }
 
     /// An upper bound on the size of a response for all partitions, without records.
@@ -197,6 +197,8 @@ pub struct FetchPartitionResult {
     pub log_start: i64,
     /// The current leader, if that is another broker.
     pub leader: Option<CurrentLeader>,
+    /// The broker that the consumer should fetch from instead (KIP-392).
+    pub read_replica: Option<i32>,
 }
 
 /// An incremental encoder for a Fetch response: a topic, then its partitions and their records.
@@ -256,8 +258,7 @@ impl FetchReply {
             self.writer.no_tags();
         }
         if version >= 11 {
-            // No preferred read replica.
-            self.writer.out.put_i32(-1);
+            self.writer.out.put_i32(fetched.read_replica.unwrap_or(-1));
         }
         self.writer.length(records.iter().map(Bytes::len).sum());
         for run in records {
@@ -299,6 +300,7 @@ mod tests {
             let part = FetchPartition { number: 0, leader_epoch: -1, offset: 0, bytes_max: 1 };
             let requested = FetchTopic { topic: topic.clone(), partitions: vec![part; 200] };
             let request = FetchRequest {
+                rack: String::new(),
                 wait_ms: 0,
                 bytes_min: 0,
                 bytes_max: 0,
@@ -314,6 +316,7 @@ mod tests {
                 last_stable: 9,
                 log_start: 0,
                 leader: None,
+                read_replica: None,
             };
             let moved = FetchPartitionResult {
                 error: 6,

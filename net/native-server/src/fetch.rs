@@ -2,6 +2,7 @@
 
 use crate::connection::Connection;
 use bytes::{Bytes, BytesMut};
+use flumen_engine::ReadFrom;
 use flumen_engine::activity::Traffic;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
@@ -39,9 +40,14 @@ impl<B: IoBackend> Connection<B> {
         let watch = partition.watch(waker.clone(), 0);
         let result = loop {
             let moved = waker.0.notified();
-            let read = async || self.context.shard.read(&partition, request.offset, bytes_max).await;
-            let read =
-                self.context.shard.read_stable(&partition, request.offset, Isolation::Filtered, read).await;
+            let read = async || {
+                self.context.shard.read(&partition, request.offset, bytes_max, ReadFrom::Leader).await
+            };
+            let read = self
+                .context
+                .shard
+                .read_stable(&partition, request.offset, Isolation::Filtered, read, ReadFrom::Leader)
+                .await;
             let batches = match self
                 .context
                 .authorize_read(request.group)

@@ -10,7 +10,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Code, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_rpc::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
+use flumen_rpc::{Append, FetchBounds, FetchPart, FetchSource, FetchedPart, Request, single_result};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -67,7 +67,8 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<FetchedPart> {
         let bounds =
             FetchBounds { bytes_max, bytes_min, wait, was_refused: false, isolation: Isolation::Filtered };
-        let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
+        let part =
+            FetchPart { raft_group, leader_epoch: None, offset, bytes_max, source: FetchSource::Leader };
         let interruption = self.interruption(|| self.context.authorize_read(raft_group));
         // A task of its own, because a fetch from this core's shard must run to its end to unregister itself.
         let router = self.context.router.clone();

@@ -9,7 +9,7 @@ use crate::forward::ShardAddress;
 use crate::routes::leader_hint;
 use bytes::Bytes;
 use flumen_engine::activity::Traffic;
-use flumen_engine::{Partition, TailRead, Watch};
+use flumen_engine::{Partition, ReadFrom, TailRead, Watch};
 use flumen_io::local::{select2, timeout};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
@@ -119,7 +119,7 @@ impl<B: IoBackend> Connection<B> {
         };
         // A remote leader validates the offset in the first round.
         if let Some(partition) = local.as_ref().filter(|_| !is_remote) {
-            partition.check_readable(request.offset)?;
+            partition.check_readable(request.offset, ReadFrom::Leader)?;
         }
         let credit = request.credit_bytes.min(limits.credit_bytes_max);
         let mut subscriptions = self.subscriptions.borrow_mut();
@@ -290,7 +290,7 @@ impl<B: IoBackend> Connection<B> {
             // The shard's own fetch leaves out open and aborted transactions.
             return self.push_from_leader(round, Ok((self.context.shard.node(), self.context.shard.id())));
         }
-        match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices) {
+        match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices, ReadFrom::Leader) {
             Ok(TailRead::Hit) => {
                 self.push(&round, (partition.high_watermark(), partition.log_start()), slices);
                 self.requeue(round.handle);
@@ -377,8 +377,11 @@ impl<B: IoBackend> Connection<B> {
                 // The first transaction may have begun since the round started.
                 !this.is_closed() && !partition.has_transactions() && this.push(&round, ends, runs)
             };
-            let read =
-                this.context.shard.read_stored(&partition, round.from, round.bytes_max, &mut sink).await;
+            let read = this
+                .context
+                .shard
+                .read_stored(&partition, round.from, round.bytes_max, &mut sink, ReadFrom::Leader)
+                .await;
             this.pushing_bytes.set(this.pushing_bytes.get() - ahead);
             this.transport.drained.notify_all();
             if let Some(one) = this.subscriptions.borrow_mut().get_mut(&round) {

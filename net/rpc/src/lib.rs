@@ -43,9 +43,9 @@ pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, 
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CommittedEnds,
     CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes,
-    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs,
-    MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers,
-    READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request, TransferLeadership,
+    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords,
+    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
+    Producers, READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request, TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};

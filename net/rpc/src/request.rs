@@ -19,14 +19,14 @@ use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::{Acks, Appended, CompactedChunk, Records, groups};
+use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
 use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::topic::Change;
 use flumen_model::node::transaction_report::{TransactionReport, TransactionSummary};
 use flumen_model::node::transactions::{AbortedTransaction, Isolation, ProducerEpoch, TransactionNumber};
-use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
+use flumen_model::{NodeId, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::with::Skip;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::time::Duration;
@@ -90,6 +90,28 @@ pub struct FetchPart {
     pub offset: Offset,
     /// The maximum size for this partition; the first batch of the fetch may exceed it.
     pub bytes_max: usize,
+    /// Only Kafka fetches choose it, so it is not sent between nodes.
+    #[rkyv(with = Skip)]
+    pub source: FetchSource,
+}
+
+/// The replica from which a consumer gets its records (KIP-392).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FetchSource {
+    /// This one, which must lead.
+    #[default]
+    Leader,
+    /// This one, also if it follows.
+    AnyReplica,
+    /// The follower on that node. The leader only validates the offset, unless that is above the high watermark.
+    Redirect(NodeId),
+}
+
+impl FetchSource {
+    /// The replicas that may handle the request.
+    pub fn replica(self) -> ReadFrom {
+        if self == FetchSource::AnyReplica { ReadFrom::AnyReplica } else { ReadFrom::Leader }
+    }
 }
 
 /// The fetch result of one partition.

@@ -2,7 +2,7 @@
 //! and reports its next change once. So a fetch waits on the client's core, and calls only the shards that have something new.
 
 use crate::fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline};
-use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
+use crate::request::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart};
 use crate::router::Router;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
@@ -128,6 +128,8 @@ impl<B: IoBackend> WatchedFetches<B> {
             let watched = self.partitions.entry(part.raft_group).or_default();
             watched.position = (self.requests, index, number);
             let Watched { valid_for, high_watermark, log_start, last_stable, .. } = *watched;
+            // A follower does not report the loss of its leader as a change.
+            let may_skip = may_skip && part.source == FetchSource::Leader;
             if !may_skip || valid_for != Some((shard, part.leader_epoch)) || part.offset != high_watermark {
                 unread.insert(number);
             }

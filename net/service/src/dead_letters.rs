@@ -5,7 +5,7 @@
 use crate::ShardService;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::DeadLetterReason;
-use flumen_engine::{Acks, DeadLetterRange};
+use flumen_engine::{Acks, DeadLetterRange, ReadFrom};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -84,7 +84,7 @@ impl<B: IoBackend> ShardService<B> {
 
     async fn write_dead_letters(&self, dead: &DeadLetterRange<B>) -> std::result::Result<(), WriteFailure> {
         let router = self.router()?;
-        let runs = self.shard.read(&dead.partition, dead.range.start, 1).await?;
+        let runs = self.shard.read(&dead.partition, dead.range.start, 1, ReadFrom::Leader).await?;
         let Some(batch) = runs.first().and_then(|run| Batches::new(run).next()) else {
             return Ok(self.shard.jobs().shares.skip_lost_dead_letters(dead).await?);
         };

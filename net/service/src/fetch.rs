@@ -10,7 +10,7 @@ use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Offset, Result};
-use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchedPart, REFUSED_WAIT, fetch_deadline};
+use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart, REFUSED_WAIT, fetch_deadline};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
@@ -201,11 +201,17 @@ impl<B: IoBackend> ShardService<B> {
             }
         };
         let isolation = state.request.isolation;
-        let mut found = match bytes_max == 0 && !is_first {
-            true => partition.check_readable(part.offset).map(|()| StableRead::default())?,
-            false => self.shard.read_stable(&partition, part.offset, isolation, read).await?,
+        let (replica, snapshots) = (part.source.replica(), partition.snapshots_installed());
+        if part.source == FetchSource::AnyReplica {
+            partition.admit_reader(part.offset, self.shard.backend().now())?;
+        }
+        let is_redirected =
+            matches!(part.source, FetchSource::Redirect(_)) && part.offset <= partition.high_watermark();
+        let mut found = match is_redirected || (bytes_max == 0 && !is_first) {
+            true => partition.check_readable(part.offset, replica).map(|()| StableRead::default())?,
+            false => self.shard.read_stable(&partition, part.offset, isolation, read, replica).await?,
         };
-        if !is_first && bytes_of(&found.runs) > bytes_max {
+        if (!is_first && bytes_of(&found.runs) > bytes_max) || partition.snapshots_installed() != snapshots {
             found = StableRead::default();
         }
         let StableRead { runs: records, aborted } = found;
@@ -217,8 +223,9 @@ impl<B: IoBackend> ShardService<B> {
         };
         // A new leader does not know the previous high watermark yet, and a client must never see it
         // decrease.
-        let high_watermark = partition.readable_end()?;
-        let is_truncated = next.is_some_and(|next| next < partition.visible_end(isolation, high_watermark));
+        let high_watermark = partition.end_for(replica)?;
+        let is_truncated =
+            is_redirected || next.is_some_and(|next| next < partition.visible_end(isolation, high_watermark));
         let last_stable = partition.visible_end(Isolation::Committed, high_watermark);
         Ok(FetchedPart {
             high_watermark,
@@ -241,7 +248,9 @@ impl<B: IoBackend> ShardService<B> {
         capacity: usize,
     ) -> Result<Vec<Bytes>> {
         let mut records = Vec::new();
-        if partition.read_tail(part.offset, part.bytes_max, &mut records)? != TailRead::OnDisk {
+        if partition.read_tail(part.offset, part.bytes_max, &mut records, part.source.replica())?
+            != TailRead::OnDisk
+        {
             return Ok(records);
         }
         // Boxed, or its state would be moved with every fetch.
@@ -265,7 +274,7 @@ impl<B: IoBackend> ShardService<B> {
         let replacements = partition.segment_replacements();
         let records = match self.read_ahead.take(&part, replacements) {
             Some(reading) => reading.await?,
-            None => self.shard.read(partition, part.offset, part.bytes_max).await?,
+            None => self.shard.read(partition, part.offset, part.bytes_max, part.source.replica()).await?,
         };
         if bytes_of(&records) > capacity {
             self.read_ahead.cache(&self.shard, part, replacements, &records);

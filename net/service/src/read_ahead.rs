@@ -49,11 +49,16 @@ impl ReadAhead {
         part: FetchPart,
     ) {
         let FetchPart { offset: from, bytes_max, .. } = part;
-        let is_on_disk = matches!(partition.read_tail(from, 1, &mut Vec::new()), Ok(TailRead::OnDisk));
+        let is_on_disk = matches!(
+            partition.read_tail(from, 1, &mut Vec::new(), part.source.replica()),
+            Ok(TailRead::OnDisk)
+        );
         if is_on_disk && !self.contains(&part) && self.make_space(shard, bytes_max) {
             let replacements = partition.segment_replacements();
             let (reader, partition) = (shard.clone(), partition.clone());
-            let read = shard.backend().spawn(async move { reader.read(&partition, from, bytes_max).await });
+            let read = shard
+                .backend()
+                .spawn(async move { reader.read(&partition, from, bytes_max, part.source.replica()).await });
             self.insert(shard, part, replacements, bytes_max, Box::pin(read));
         }
     }

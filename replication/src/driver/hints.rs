@@ -1,19 +1,29 @@
 //! Hints, which a follower sends with its heartbeat responses. They affect latency, and never safety or the ISR.
 
 use super::Driver;
-use crate::ids::ReplicaId;
-use crate::message::{HINT_SLOW, Message};
+use crate::ids::{Index, ReplicaId};
+use crate::message::{HINT_READERS, HINT_SLOW, Message};
+
+/// A follower has readers until this many ticks after the last read.
+const READER_TICKS: u32 = 6_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Hints {
     is_slow: bool,
+    reader_ticks_left: u32,
+    /// The commit index that the followers with readers were last sent.
+    announced: Index,
     /// The members whose last response had any.
     received: Vec<(ReplicaId, u64)>,
 }
 
 impl Hints {
     pub(super) fn own(&self) -> u64 {
-        if self.is_slow { HINT_SLOW } else { 0 }
+        (u64::from(self.is_slow) * HINT_SLOW) | (u64::from(self.reader_ticks_left > 0) * HINT_READERS)
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.reader_ticks_left = self.reader_ticks_left.saturating_sub(1);
     }
 
     pub(super) fn record(&mut self, message: &Message) {
@@ -25,6 +35,24 @@ impl Hints {
 }
 
 impl Driver {
+    /// Reports that a consumer reads from this follower.
+    pub fn note_reader(&mut self) {
+        self.hints.reader_ticks_left = READER_TICKS;
+    }
+
+    /// Sends a new commit index to the followers with readers. The others learn it with the next message.
+    pub(super) fn announce_commit(&mut self) {
+        if self.hints.received.is_empty() || !self.is_leader() || self.hints.announced == self.commit() {
+            return;
+        }
+        self.hints.announced = self.commit();
+        for (id, hints) in &self.hints.received {
+            if hints & HINT_READERS != 0 && self.raw.raft.prs().get(id.0).is_some() {
+                self.raw.raft.send_append(id.0);
+            }
+        }
+    }
+
     /// Sets whether this replica's drive is slower than its peers.
     pub fn set_slow(&mut self, is_slow: bool) {
         self.hints.is_slow = is_slow;

@@ -116,6 +116,7 @@ impl Driver {
         self.responses.advance(1, self.config.election_ticks, self.commit());
         self.expire_lost_snapshots();
         self.trim();
+        self.hints.tick();
     }
 
     /// Handles a message from another replica. It drops messages for other replicas, proposals (which are

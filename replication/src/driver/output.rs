@@ -47,6 +47,7 @@ impl Driver {
             if std::mem::take(&mut self.broadcast) && self.is_leader() && !self.is_alone() {
                 self.raw.raft.bcast_append();
             }
+            self.announce_commit();
             if !self.raw.has_ready() {
                 return;
             }

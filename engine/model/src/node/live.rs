@@ -12,6 +12,8 @@ pub const LOG_LEVEL: &str = "log_level";
 pub const DEFAULT_LEADER_RACKS: &str = "leader_racks";
 /// The key that keeps leaders off a node.
 pub const MAINTENANCE: &str = "maintenance";
+/// The key that lets consumers fetch from a follower in their rack.
+pub const FOLLOWER_FETCH: &str = "follower_fetch";
 /// The longest value of a live setting.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -33,6 +35,8 @@ pub struct StoredSettings {
     pub leader_racks: String,
     /// This node leads only what no other node can.
     pub maintenance: bool,
+    /// Kafka consumers fetch from a replica in their rack (KIP-392).
+    pub follower_fetch: bool,
 }
 
 impl NodeSettings {
@@ -112,7 +116,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 16] = [
+pub static LIVE_SETTINGS: [LiveSetting; 17] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -131,6 +135,8 @@ pub static LIVE_SETTINGS: [LiveSetting; 16] = [
     live!(transaction_timeout_ms_max, LiveType::Millis(1_000)).in_kafka("transaction.max.timeout.ms"),
     live!(slow_drive_ms_min, LiveType::Millis(1)).or_off(),
     live!(DEFAULT_LEADER_RACKS, LiveType::Racks, stored.leader_racks)
+        .stored(LiveScope::Cluster, Feature::LeaderPlacement),
+    live!(FOLLOWER_FETCH, LiveType::Switch, stored.follower_fetch)
         .stored(LiveScope::Cluster, Feature::LeaderPlacement),
     live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
         .stored(LiveScope::Node, Feature::LeaderPlacement),

@@ -7,6 +7,7 @@ use crate::context::RequestContext;
 use crate::fetch_session::{FetchSession, PartitionResponse};
 use crate::handlers::{known_epoch, partition, signed};
 use crate::kafka_code;
+use crate::replica_selector::ReplicaSelector;
 use crate::sessions::Sessions;
 use bytes::Bytes;
 use flumen_engine::activity::Traffic;
@@ -15,7 +16,7 @@ use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, FetchT
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Offset, Result, ShardId};
-use flumen_rpc::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT, WatchedFetches};
+use flumen_rpc::{FetchBounds, FetchPart, FetchSource, FetchedPart, REFUSED_WAIT, WatchedFetches};
 use smallvec::{SmallVec, smallvec};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,9 @@ pub(crate) async fn fetch<B: IoBackend>(
     }
     let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
     sessions.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
+    if !plan.request.rack.is_empty() {
+        redirect_to_leaders(context, &plan.request, &mut fetched);
+    }
     context.record_owners(routes.iter().map(|(shard, ..)| *shard), bytes);
     if let Some((session, _)) = &mut *sessions.fetch.borrow_mut() {
         session.record_response(topics, &mut fetched);
@@ -127,7 +131,7 @@ fn group_by_shard<B: IoBackend>(
     fetched: &mut [PartitionResponse],
 ) -> SmallVec<[Route; 1]> {
     let mut routes = SmallVec::<[Route; 1]>::with_capacity(fetched.len());
-    let mut indexes = 0..;
+    let (mut indexes, selector) = (0.., ReplicaSelector::new(context, &plan.request.rack));
     for requested in &plan.request.topics {
         let topic = context.authorized_topic(Api::Fetch, &requested.topic);
         for (part, index) in requested.partitions.iter().zip(&mut indexes) {
@@ -142,6 +146,7 @@ fn group_by_shard<B: IoBackend>(
                         leader_epoch: known_epoch(part.leader_epoch),
                         offset: Offset(offset),
                         bytes_max: usize::try_from(part.bytes_max).unwrap_or(0),
+                        source: selector.as_ref().map_or(FetchSource::Leader, |one| one.source(raft_group)),
                     };
                     routes.push((shard, index, part));
                 }
@@ -200,12 +205,15 @@ async fn fetch_from_shards<B: IoBackend>(
         context.router().fetch_from(shard, bounds, parts).await
     };
     let brokers = OnceCell::new();
-    for ((_, index, FetchPart { raft_group, .. }), part) in routes.iter().zip(found) {
+    for ((_, index, FetchPart { raft_group, offset, source, .. }), part) in routes.iter().zip(found) {
         let mut response = partition_response(context, part);
         if response.error != codes::NONE {
             context.traffic.sent(context.shard(), *raft_group, Traffic::ERROR);
             let brokers = brokers.get_or_init(|| context.brokers());
             response.leader = brokers.new_leader(*raft_group, response.error);
+        } else if let FetchSource::Redirect(node) = source {
+            let is_redirected = response.records.is_empty() && *offset <= response.high_watermark;
+            response.read_replica = is_redirected.then_some(node.0 as i32);
         }
         fetched[*index] = response;
     }
@@ -236,6 +244,30 @@ async fn fetch_watched<B: IoBackend>(
         sessions.watched_fetches.set(Some((watched, memory)));
     }
     found
+}
+
+/// Replaces a follower's refusals with redirects.
+fn redirect_to_leaders<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: &FetchRequest,
+    fetched: &mut [PartitionResponse],
+) {
+    let requested = request
+        .topics
+        .iter()
+        .flat_map(|one| one.partitions.iter().map(move |part| (&one.topic, part.number)));
+    let selector = OnceCell::new();
+    for ((topic, number), part) in
+        requested.zip(fetched).filter(|(_, part)| part.error == codes::NOT_LEADER_OR_FOLLOWER)
+    {
+        if let Some(selector) = selector.get_or_init(|| ReplicaSelector::new(context, &request.rack))
+            && let Ok(topic) = context.authorized_topic(Api::Fetch, topic)
+            && let Ok(partition) = partition(&topic, number)
+        {
+            part.read_replica = selector.way_back(partition.raft_group);
+            part.leader = part.leader.filter(|_| part.read_replica.is_none());
+        }
+    }
 }
 
 /// Replaces the results of the topics whose right was revoked while the fetch waited.
@@ -332,7 +364,8 @@ fn reply(
             let offset = |offset: Offset| if part.error == codes::NONE { signed(offset.0) } else { -1 };
             let head = FetchPartitionResult {
                 number: requested.number,
-                error: part.error,
+                error: if part.read_replica.is_some() { codes::NONE } else { part.error },
+                read_replica: part.read_replica,
                 high_watermark: offset(part.high_watermark),
                 last_stable: offset(part.last_stable),
                 log_start: offset(part.log_start),

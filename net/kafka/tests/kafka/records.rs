@@ -123,6 +123,7 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
             last_stable: 80,
             log_start: 2,
             leader: None,
+            read_replica: None,
         };
         let aborted =
             AbortedTransaction { producer: ProducerId(7), first_offset: Offset(5), marker_offset: Offset(9) };

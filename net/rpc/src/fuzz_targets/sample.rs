@@ -13,8 +13,9 @@ use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueu
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
-    FetchPart, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion,
-    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
+    FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs,
+    MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers,
+    TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -156,7 +157,7 @@ structs! {
     Acquired { first end deliveries }
     Appended { base_offset append_time log_start }
     Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused isolation }
-    FetchPart { raft_group leader_epoch offset bytes_max }
+    FetchPart { raft_group leader_epoch offset bytes_max source }
     ProducerEpoch { id epoch }
     OpenTransaction { producer number first_offset }
     InitTransactions { id timeout_ms current }
@@ -287,6 +288,12 @@ impl Sample for () {
 impl Sample for Isolation {
     fn draw(_: &mut Rng) -> Isolation {
         Isolation::default()
+    }
+}
+
+impl Sample for FetchSource {
+    fn draw(_: &mut Rng) -> FetchSource {
+        FetchSource::default()
     }
 }
 

@@ -13,7 +13,8 @@ use flumen_io::mem::{CoreFaults, Faults, MemWorld, Rate};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Code, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_rpc::{
-    Append, CONTROLLER, CreateTopic, FetchBounds, FetchPart, FetchedPart, LeaderEpochs, OffsetsByTime,
+    Append, CONTROLLER, CreateTopic, FetchBounds, FetchPart, FetchSource, FetchedPart, LeaderEpochs,
+    OffsetsByTime,
 };
 use node::{CoreMessage, Node, run};
 use std::future::Future;
@@ -88,8 +89,13 @@ async fn fetch(
     wait: Duration,
     homes: &[(ShardId, RaftGroupId)],
 ) -> Vec<Result<FetchedPart>> {
-    let part =
-        |raft_group| FetchPart { raft_group, leader_epoch: None, offset: Offset(0), bytes_max: 1 << 20 };
+    let part = |raft_group| FetchPart {
+        raft_group,
+        leader_epoch: None,
+        offset: Offset(0),
+        bytes_max: 1 << 20,
+        source: FetchSource::Leader,
+    };
     let bounds = FetchBounds {
         bytes_max: 1 << 20,
         bytes_min,
