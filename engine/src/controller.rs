@@ -224,6 +224,9 @@ impl<B: IoBackend> Controller<B> {
         self.metadata.check_serving()?;
         // Most invalid commands can be rejected before anything is written.
         self.metadata.with(|metadata| metadata.validate(command))?;
+        if command.has_over_three_replicas() && !Feature::FiveReplicas.is_in(self.view().features()) {
+            Box::pin(self.finalize(Feature::FiveReplicas.bit())).await?;
+        }
         let receiver = self.metadata.propose(command.encode())?;
         self.shard().mark_dirty(&self.metadata);
         self.shard().flush();

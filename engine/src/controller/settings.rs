@@ -21,6 +21,9 @@ impl<B: IoBackend> Controller<B> {
         if self.metadata.read(|metadata| metadata.validate(&command))?? == Outcome::Unchanged {
             return Ok(());
         }
+        if features.contains(&Feature::FiveReplicas) {
+            self.enable_reassignments(false).await?;
+        }
         for feature in features.into_iter().chain([Feature::LiveSettings]) {
             match self.view().is_cluster() {
                 // The first change is often made during an outage.

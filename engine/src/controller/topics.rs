@@ -62,7 +62,7 @@ impl<B: IoBackend> Controller<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Command> {
         let (shard, name) = (self.shard(), TopicName::new(name)?);
-        let replicas = if (replicas, shard.limits.default_replicas) == (-1, 1) { 1 } else { replicas };
+        let replicas = self.view().factor_or_default(replicas, shard.limits.default_replicas);
         let settings = normalize(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {
             name,

@@ -3,7 +3,7 @@
 use super::Config;
 use super::units::{AddressOrOff, ValueType, invalid_value, quoted};
 use flumen_model::NodeId;
-use flumen_model::node::limits::{NAME_BYTES_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{FAILOVER_REPLICAS, NAME_BYTES_MAX, REPLICAS_MAX};
 use flumen_node::{Address, Advertised};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -158,8 +158,8 @@ impl Config {
                 ),
             ),
             (
-                [1, REPLICAS_MAX].contains(&self.limits.default_replicas),
-                "default_replicas must be 1 or 3: with two replicas, the failure of either stops the \
+                [1, FAILOVER_REPLICAS, REPLICAS_MAX].contains(&self.limits.default_replicas),
+                "default_replicas must be 1, 3 or 5: with two replicas, the failure of either stops the \
                  partition"
                     .to_owned(),
             ),

@@ -203,7 +203,8 @@ fn node() -> Vec<Key> {
             "This node's rack or zone. The replicas of a partition are placed in different racks."),
         key!("" "default_replicas", Count, limits.default_replicas,
             "Default replication factor for new topics. With 3, a topic has one replica per node, up \
-             to three, and gains replicas as the cluster grows; with 1 it keeps one. Give this key and \
+             to three, and gains replicas as the cluster grows; with 1 it keeps one. \
+             5 applies while the cluster has at least five nodes. Give this key and \
              the keys replace_after_ms and auto_balance the same value on all nodes."),
         key!("" "replace_after_ms", Duration, limits.replace_after_ms,
             "When a node has been offline for this long, its replicas are rebuilt on other nodes, if \

@@ -11,7 +11,7 @@ use flumen_engine::metadata::{
 };
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, Target};
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use flumen_rpc::Reassign;
 use std::collections::BTreeMap;
@@ -94,11 +94,22 @@ impl<B: IoBackend> ControllerService<B> {
             }
             AdminOperation::Remove(node, false)
                 if view.node(node).is_some_and(Node::is_eligible)
-                    && (2..=REPLICAS_MAX).contains(&view.size()) =>
+                    && (2..=FAILOVER_REPLICAS).contains(&view.size()) =>
             {
                 return Err(invalid(format!(
                     "removing node {node} would leave acks on a single disk, whose loss would stop the \
                      cluster; add another node first, or pass --shrink"
+                )));
+            }
+            AdminOperation::Remove(node, false)
+                if view.node(node).is_some_and(Node::is_eligible)
+                    && view.size() == REPLICAS_MAX
+                    && (view.voters_wanted() == REPLICAS_MAX
+                        || view.topics().any(|one| one.replication.is_above_three())) =>
+            {
+                return Err(invalid(format!(
+                    "removing node {node} would leave too few nodes for five replicas; add another node first, or \
+                     pass --shrink"
                 )));
             }
             AdminOperation::Remove(node, _) => vec![set(node, NodeState::Leaving)],
@@ -195,11 +206,17 @@ impl ReplicaPlacer<'_> {
             ([], Some(current)) => {
                 Assignment { places: current.original.clone(), is_single: Some(current.was_single) }
             }
-            ([_, _], _) if view.size() >= REPLICAS_MAX => {
+            ([_, _], _) if view.size() >= FAILOVER_REPLICAS => {
                 return Err(Error::new(
                     Code::InvalidReplication,
                     "a partition with two voters becomes unavailable when either fails; name one node, \
                      or three",
+                ));
+            }
+            ([_, _, _, _], _) if view.size() >= REPLICAS_MAX => {
+                return Err(Error::new(
+                    Code::InvalidReplication,
+                    "four replicas survive no more failures than three; name three nodes, or five",
                 ));
             }
             ([(first, _), (second, _)], _)

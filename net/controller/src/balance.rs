@@ -19,7 +19,7 @@ mod tests;
 use crate::drive_reports::DriveReports;
 use even::Level;
 use flumen_engine::metadata::{LeaderPolicy, MetadataView, Node, NodeState, Places};
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{NodeId, RaftGroupId};
 use layout::Layout;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,12 +132,14 @@ fn objection(node: &Node, dead: &BTreeSet<NodeId>) -> Objection {
     }
 }
 
-/// The voters of the internal Raft groups, sorted by node id: three in a cluster of three or more nodes, in
-/// different racks if possible; otherwise one.
+/// The voters of the internal Raft groups, sorted by node id: `metadata_voters` of them, or three or one in a smaller
+/// cluster. They are in different racks if possible.
 pub(crate) fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut able: Vec<&Node> =
         view.nodes().iter().filter(|node| node.votes || (node.is_eligible() && !node.offline)).collect();
-    let count = if view.size().min(able.len()) >= REPLICAS_MAX { REPLICAS_MAX } else { 1 };
+    let possible = view.size().min(able.len());
+    let count =
+        [view.voters_wanted(), FAILOVER_REPLICAS].into_iter().find(|count| *count <= possible).unwrap_or(1);
     let policy = LeaderPolicy::of(view);
     let racks = policy.racks(RaftGroupId::METADATA);
     let mut chosen: Vec<&Node> = Vec::new();

@@ -2,7 +2,7 @@
 //! as one broker, or as one per core. In a cluster, each online node is one broker.
 
 use crate::setup::{Broker, Setup};
-use flumen_engine::metadata::{MetadataView, Partition, ReplicationFactor, Topic};
+use flumen_engine::metadata::{MetadataView, Partition, Topic};
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};
 use flumen_model::{NodeId, RaftGroupId, ShardId};
@@ -147,15 +147,16 @@ impl<'a> Brokers<'a> {
 
     /// A partition as Metadata lists it. A topic with replication factor 2 has three replicas, but tools
     /// compare the list with the factor that they requested. The list therefore shows the first two, with the
-    /// leader in second place if it is the third replica.
+    /// leader in second place if it is the third replica. A factor of 4 is treated alike.
     pub(crate) fn listed(&self, topic: &Topic, partition: &Partition) -> PartitionPlacement {
         let mut placement = self.placement(partition);
-        if topic.replication == ReplicationFactor::Fixed(2) {
-            if let Some(at) = placement.replicas.iter().skip(2).position(|broker| *broker == placement.leader)
+        if let Some(count) = topic.replication.even() {
+            if let Some(at) =
+                placement.replicas.iter().skip(count).position(|broker| *broker == placement.leader)
             {
-                placement.replicas.swap(1, 2 + at);
+                placement.replicas.swap(count - 1, count + at);
             }
-            placement.replicas.truncate(2);
+            placement.replicas.truncate(count);
             placement.in_sync.retain(|broker| placement.replicas.contains(broker));
             placement.offline.retain(|broker| placement.replicas.contains(broker));
         }

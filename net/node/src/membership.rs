@@ -15,7 +15,7 @@ use flumen_io::local::LocalQueue;
 use flumen_log::superblock::{
     FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature, Superblock,
 };
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
 use flumen_peers::{PeerListener, Roster};
 use flumen_rpc::{ChangeMetadata, Router};
@@ -315,7 +315,7 @@ async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard
             return;
         }
         let known = view.nodes().iter().filter(|node| roster.features_of(node.id).is_some());
-        if known.filter(|node| node.id != shard.node()).count() + 1 >= REPLICAS_MAX {
+        if known.filter(|node| node.id != shard.node()).count() + 1 >= FAILOVER_REPLICAS {
             let features = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
             // The controller may be another node by now.
             if let Some(controller) = shard.controller() {

@@ -176,13 +176,14 @@ impl<B: IoBackend> ShardService<B> {
         let known = || self.shard.view().topic(&name).cloned();
         if known().is_none() {
             let settings = missing(&TopicSettings::default());
-            let create = CreateTopic {
-                name: name.clone(),
-                partitions: 1,
-                replicas: -1,
-                settings,
-                validate_only: false,
-            };
+            // Dead letters survive as many failures as their jobs.
+            let view = self.shard.view();
+            let of_jobs = view.topic_by_id(dead.partition.topic()).map(|topic| topic.replication);
+            let replicas = of_jobs
+                .filter(|factor| factor.is_above_three())
+                .map_or(-1, |factor| factor.replicas(view.size()) as i16);
+            let create =
+                CreateTopic { name: name.clone(), partitions: 1, replicas, settings, validate_only: false };
             match router.call_controller(create).await {
                 Err(error) if error.code != Code::TopicExists => return Err(error),
                 _ => {}

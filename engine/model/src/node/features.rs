@@ -82,6 +82,8 @@ features! {
     QuotasWithoutSecurity = 131072, Cluster, "quotas without security";
     /// Preferred racks, maintenance mode and fetching from followers, which work only if all nodes follow them.
     LeaderPlacement = 262144, Cluster, "leader racks, maintenance and follower fetching";
+    /// Partitions with more than three replicas, and five metadata voters.
+    FiveReplicas = 524288, Cluster, "five replicas";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

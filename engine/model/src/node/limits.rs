@@ -184,7 +184,7 @@ pub struct Limits {
     /// The replicas of a node that has been offline for this many milliseconds are rebuilt on other nodes. 0
     /// disables this.
     pub replace_after_ms: u64,
-    /// The default replication factor, 1 or 3. It is capped at the number of nodes.
+    /// The default replication factor: 1, 3 or 5. It is capped at the number of nodes.
     pub default_replicas: usize,
     /// The default number of partitions of a topic.
     pub default_partitions: u32,
@@ -252,7 +252,7 @@ impl Limits {
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
-            default_replicas: REPLICAS_MAX,
+            default_replicas: FAILOVER_REPLICAS,
             default_partitions: 1,
             auto_balance: true,
             disk_warn_bytes: 8 << 30,

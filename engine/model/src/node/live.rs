@@ -2,7 +2,7 @@
 //! cluster, which overrides the node's own configuration.
 
 use super::features::Feature;
-use super::limits::Limits;
+use super::limits::{FAILOVER_REPLICAS, Limits};
 use super::racks;
 use crate::{Code, Error, Result, units};
 
@@ -14,6 +14,8 @@ pub const DEFAULT_LEADER_RACKS: &str = "leader_racks";
 pub const MAINTENANCE: &str = "maintenance";
 /// The key that lets consumers fetch from a follower in their rack.
 pub const FOLLOWER_FETCH: &str = "follower_fetch";
+/// The key of the number of metadata voters.
+pub const METADATA_VOTERS: &str = "metadata_voters";
 /// The longest value of a live setting.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -35,6 +37,8 @@ pub struct StoredSettings {
     pub leader_racks: String,
     /// This node leads only what no other node can.
     pub maintenance: bool,
+    /// The voters of the metadata and the committed offsets, if the cluster has that many nodes.
+    pub metadata_voters: usize,
     /// Kafka consumers fetch from a replica in their rack (KIP-392).
     pub follower_fetch: bool,
 }
@@ -42,7 +46,11 @@ pub struct StoredSettings {
 impl NodeSettings {
     /// The settings with these limits, and defaults for the rest.
     pub fn of(limits: Limits) -> NodeSettings {
-        NodeSettings { log_level: "info".to_owned(), limits, stored: StoredSettings::default() }
+        NodeSettings {
+            log_level: "info".to_owned(),
+            limits,
+            stored: StoredSettings { metadata_voters: FAILOVER_REPLICAS, ..StoredSettings::default() },
+        }
     }
 }
 
@@ -66,6 +74,8 @@ pub enum LiveType {
     Switch,
     /// A list of racks.
     Racks,
+    /// 3 or 5.
+    Voters,
     /// Bytes.
     Size(u64),
     /// Milliseconds.
@@ -116,7 +126,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 17] = [
+pub static LIVE_SETTINGS: [LiveSetting; 18] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -138,6 +148,8 @@ pub static LIVE_SETTINGS: [LiveSetting; 17] = [
         .stored(LiveScope::Cluster, Feature::LeaderPlacement),
     live!(FOLLOWER_FETCH, LiveType::Switch, stored.follower_fetch)
         .stored(LiveScope::Cluster, Feature::LeaderPlacement),
+    live!(METADATA_VOTERS, LiveType::Voters, stored.metadata_voters)
+        .stored(LiveScope::Cluster, Feature::FiveReplicas),
     live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
         .stored(LiveScope::Node, Feature::LeaderPlacement),
 ];
@@ -201,6 +213,9 @@ impl LiveSetting {
             }),
             LiveType::Switch => {
                 text.to_lowercase().parse().map(|on: bool| on.to_string()).map_err(|_| "true or false".into())
+            }
+            LiveType::Voters => {
+                matches!(text, "3" | "5").then(|| text.to_owned()).ok_or_else(|| "3 or 5".into())
             }
             LiveType::Racks => racks::parse(text),
             LiveType::Size(min) => number(units::bytes(text), min, 1 << 50, " bytes, such as 64MiB"),

@@ -3,7 +3,6 @@
 
 use super::topic::{Partition, Places, ShardAddress};
 use super::view::MetadataView;
-use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{NodeId, ShardId};
 use std::collections::BTreeMap;
 
@@ -64,8 +63,11 @@ impl MetadataView {
             unavailable_without: alive.map(|node| (node, 0)).collect(),
             ..Availability::default()
         };
-        let most = self.size().min(REPLICAS_MAX);
-        for partition in self.partitions() {
+        let size = self.size();
+        for (topic, partition) in
+            self.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))
+        {
+            let most = topic.replication.replicas_unless_single(size);
             availability.add(partition, if partition.is_single { 1 } else { most });
             availability.single_replica += usize::from(partition.is_single);
         }

@@ -11,7 +11,7 @@ use super::topology::TopologyChange;
 use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::features::Feature;
-use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::limits::{FAILOVER_REPLICAS, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, NodeId, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -235,6 +235,21 @@ impl Command {
             Command::CreateTopic(create) => Some(&create.settings),
             Command::AlterTopic(alter) => Some(&alter.set),
             _ => None,
+        }
+    }
+
+    /// Whether it needs [`Feature::FiveReplicas`]. An earlier release would reject it, and so diverge.
+    pub fn has_over_three_replicas(&self) -> bool {
+        match self {
+            Command::CreateTopic(CreateTopic { replication, .. })
+            | Command::Topology(TopologyChange::SetReplication(_, replication)) => {
+                replication.is_above_three()
+            }
+            Command::Topology(TopologyChange::SetVoters(voters)) => voters.len() > FAILOVER_REPLICAS,
+            Command::Topology(TopologyChange::Assign(all)) => {
+                all.iter().any(|(_, one)| one.places.len() > FAILOVER_REPLICAS)
+            }
+            _ => false,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The replication factor of a topic: valid values, and the replica count that each gives for a cluster size.
 
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
 use flumen_model::{Code, Error, Result};
 use std::fmt::Display;
 
@@ -46,9 +46,24 @@ impl ReplicationFactor {
     }
 
     /// The replica count in a cluster of `nodes` nodes. A factor of 2 becomes 3 if there is a third node,
-    /// because two voters lose quorum when either fails.
+    /// because two voters lose quorum when either fails. Likewise, 4 becomes 5.
     pub fn replicas(self, nodes: usize) -> usize {
-        if self.is_single() { 1 } else { nodes.min(REPLICAS_MAX) }
+        if self.is_single() { 1 } else { self.replicas_unless_single(nodes) }
+    }
+
+    /// The same for a replicated partition. One can have been reassigned in a topic with a factor of 1.
+    pub fn replicas_unless_single(self, nodes: usize) -> usize {
+        nodes.min(if self.is_above_three() { REPLICAS_MAX } else { FAILOVER_REPLICAS })
+    }
+
+    /// Whether the factor is 4 or 5.
+    pub fn is_above_three(self) -> bool {
+        usize::from(self.number()) > FAILOVER_REPLICAS
+    }
+
+    /// The factor if it is 2 or 4. Kafka clients see only that many replicas.
+    pub fn even(self) -> Option<usize> {
+        matches!(self.number(), 2 | 4).then_some(self.number().into())
     }
 
     /// The stored value; 0 follows the cluster.

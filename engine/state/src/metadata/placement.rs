@@ -5,7 +5,7 @@
 
 use super::node::{Node, NodeState};
 use super::topic::{Partition, Places, Replica};
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -98,7 +98,7 @@ impl Loads {
             format!("node {id} holds {held} and allows {per_shard_max} on each of {shards} shards")
         });
         // A few nodes are enough: deleting topics there also frees capacity on the others.
-        let full = full.take(REPLICAS_MAX).collect::<Vec<_>>().join(", ");
+        let full = full.take(FAILOVER_REPLICAS).collect::<Vec<_>>().join(", ");
         let message = format!(
             "no capacity for {partitions} more partitions: {full}, including deleted ones that are not \
              purged yet; delete topics or raise the limit"
@@ -127,7 +127,7 @@ fn place_one(
         let is_first = places.is_empty();
         // In a two-node cluster each partition has one voter and a non-voting copy. All voters go to the same
         // node; otherwise the failure of either node would make some partitions unavailable.
-        let choice = if is_first && candidates.len() < REPLICAS_MAX { 1 } else { candidates.len() };
+        let choice = if is_first && candidates.len() < FAILOVER_REPLICAS { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
             candidate.has_capacity() && places.iter().all(|(node, _)| *node != candidate.node.id)
         });

@@ -2,7 +2,7 @@
 //! values.
 
 use super::factor::ReplicationFactor;
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, PartitionNumber, RaftGroupId, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -30,7 +30,7 @@ impl Replica {
 pub type ShardAddress = (NodeId, ShardId);
 
 /// The locations of a partition's replicas, with the preferred leader first.
-pub type Places = SmallVec<[ShardAddress; REPLICAS_MAX]>;
+pub type Places = SmallVec<[ShardAddress; FAILOVER_REPLICAS]>;
 
 /// A reassignment in progress. All replicas stay until the target replicas have caught up.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,8 @@ use super::settings::SettingOverrides;
 use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
 use crate::security::SecurityTables;
 use flumen_model::node::features::Feature;
+use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
+use flumen_model::node::live::METADATA_VOTERS;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::collections::BTreeSet;
@@ -205,6 +207,20 @@ impl MetadataView {
     pub fn replication_factor(&self, requested: i16) -> Result<ReplicationFactor> {
         let factor = ReplicationFactor::new(requested, self.size())?;
         Ok(if self.size() > 1 { factor } else { ReplicationFactor::Cluster })
+    }
+
+    /// Replaces a factor of −1 with `default_replicas`, unless the topic is to grow with the cluster.
+    pub fn factor_or_default(&self, requested: i16, default: usize) -> i16 {
+        if requested == -1 && default != FAILOVER_REPLICAS && default <= self.size() {
+            default as i16
+        } else {
+            requested
+        }
+    }
+
+    /// The setting `metadata_voters`.
+    pub fn voters_wanted(&self) -> usize {
+        if self.settings().get(None, METADATA_VOTERS) == Some("5") { REPLICAS_MAX } else { FAILOVER_REPLICAS }
     }
 
     /// Looks up a topic by name.

@@ -4,7 +4,7 @@
 use super::for_each_partition;
 use super::layout::{Count, Layout};
 use flumen_engine::metadata::{Places, ShardAddress};
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{NodeId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -102,7 +102,7 @@ impl Balancer<'_, '_> {
         let has_space = |to| layout.drives.allows(part.bytes(), part.places[at], to);
         match self.level {
             Level::Cores(_) if !layout.view.is_low_on_space(to) && has_space(to) => places[at] = to,
-            Level::Leaders if places.len() == REPLICAS_MAX => places.swap(0, index(to.0)?),
+            Level::Leaders if places.len() >= FAILOVER_REPLICAS => places.swap(0, index(to.0)?),
             Level::Replicas
                 if !part.is_on(to.0) && layout.rack_rank(part, to.0) <= layout.rack_rank(part, from.0) =>
             {

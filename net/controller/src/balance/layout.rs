@@ -13,8 +13,7 @@ pub(super) struct PlannedPartition<'a> {
     pub(super) partition: &'a Partition,
     /// An index that identifies the topic.
     pub(super) topic: usize,
-    /// The topic uses the default replication factor.
-    pub(super) is_default: bool,
+    pub(super) factor: ReplicationFactor,
     /// `None` if the partition cannot move.
     pub(super) weight: Option<Weight>,
     pub(super) places: Places,
@@ -82,7 +81,7 @@ impl<'a> Layout<'a> {
             topic.partitions.iter().map(move |partition| PlannedPartition {
                 partition,
                 topic: number,
-                is_default: topic.replication == ReplicationFactor::Cluster,
+                factor: topic.replication,
                 weight: input
                     .led
                     .as_ref()

@@ -3,15 +3,14 @@
 
 use super::layout::{Layout, PlannedPartition};
 use super::{Objection, for_each_partition, objection};
-use flumen_engine::metadata::{Node, PartitionReassignment, Places, ShardAddress};
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_engine::metadata::{Node, PartitionReassignment, Places, ReplicationFactor, ShardAddress};
 
 impl Layout<'_> {
     pub(super) async fn repair(&mut self, pause: &impl AsyncFn()) {
-        let most = self.view.size().min(REPLICAS_MAX);
+        let size = self.view.size();
         for_each_partition(self.parts.len(), pause, |at| {
             if self.parts[at].weight.is_some() {
-                self.set(at, self.repaired(&self.parts[at], most));
+                self.set(at, self.repaired(&self.parts[at], size));
             }
         })
         .await;
@@ -38,13 +37,26 @@ impl Layout<'_> {
         }
     }
 
-    fn repaired(&self, part: &PlannedPartition<'_>, most: usize) -> Places {
+    fn repaired(&self, part: &PlannedPartition<'_>, size: usize) -> Places {
         let mut places = part.places.clone();
-        let stays_alone = part.is_default && !self.input.grows && places.len() == 1;
-        let wanted = if part.partition.is_single || stays_alone { 1 } else { most };
+        let stays_alone = part.factor == ReplicationFactor::Cluster && !self.input.grows && places.len() == 1;
+        let wanted = if part.partition.is_single || stays_alone {
+            1
+        } else {
+            part.factor.replicas_unless_single(size)
+        };
         if places.len() > wanted {
-            places.sort_by_key(|place| (self.objection(*place), self.node(place.0).offline));
-            places.truncate(wanted);
+            // The remaining replicas stay in as many racks as possible.
+            let mut others = std::mem::take(&mut places);
+            while places.len() < wanted {
+                let rank = |place: ShardAddress| {
+                    let node = self.node(place.0);
+                    (self.objection(place), node.offline, self.in_same_rack(&places, wanted, node))
+                };
+                let best =
+                    (0..others.len()).min_by_key(|at| rank(others[*at])).expect("there are more than wanted");
+                places.push(others.remove(best));
+            }
         }
         for at in 0..places.len() {
             let objection_level = self.objection_in(part, places[at]);

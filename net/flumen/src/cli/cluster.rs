@@ -49,6 +49,7 @@ Examples:
         #[command(flatten)]
         of: NodeArgs,
         /// Allow fewer than three nodes to remain. An acknowledged record may then be on only one disk.
+        /// Also allows fewer than five where topics or the metadata have five replicas.
         #[arg(long)]
         shrink: bool,
     },

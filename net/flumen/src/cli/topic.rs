@@ -74,7 +74,7 @@ pub(crate) struct CreateTopic {
     /// node's default_partitions].
     #[arg(short, long, value_name = "N")]
     pub(crate) partitions: Option<u32>,
-    /// Replication factor: 1, 3, or -1 to grow with the cluster [default: the node's default_replicas].
+    /// Replication factor: 1, 3, 5, or -1 to grow with the cluster [default: the node's default_replicas].
     #[arg(short, long, alias = "replication-factor", value_name = "N", allow_negative_numbers = true)]
     pub(crate) replicas: Option<i16>,
     /// Create a queue, whose records are deleted once workers acknowledge them. Same as --set queue=true

@@ -23,7 +23,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::cluster::Target;
-use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
 use flumen_model::{Code, Kind, NodeId, RaftGroupId, Result};
 use flumen_rpc::{ChangeMetadata, ElectPreferred, Reassign};
 use std::cmp::Reverse;
@@ -47,7 +47,7 @@ const NOT_UNCLEAN: StaticError = (
 const NOT_NEEDED: StaticError = (84, "the partition already has the requested leader");
 const NO_REASSIGNMENT: StaticError = (85, "no reassignment is in progress for the partition");
 const NO_BROKERS: StaticError =
-    (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
+    (codes::INVALID_REPLICA_ASSIGNMENT, "name one to five brokers of the cluster");
 const ALONE: StaticError = (
     codes::INVALID_REPLICA_ASSIGNMENT,
     "this node is standalone; restart it with --peer, and add nodes with --join",
@@ -57,9 +57,6 @@ const OTHER_FACTOR: StaticError = (
     "this would change the replication factor, which the request forbids",
 );
 
-/// The replication factor that is stored with three replicas and listed with two.
-const TWO: ReplicationFactor = ReplicationFactor::Fixed(2);
-
 type Checked<T> = std::result::Result<T, StaticError>;
 
 fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Checked<&'a Partition> {
@@ -68,14 +65,15 @@ fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Checked<&
 
 /// The number of replicas that Kafka clients see for a partition that is not being reassigned.
 pub(super) fn listed_count(topic: &Topic, partition: &Partition) -> usize {
-    partition.target_replicas().len().min(if topic.replication == TWO { 2 } else { REPLICAS_MAX })
+    partition.target_replicas().len().min(topic.replication.even().unwrap_or(REPLICAS_MAX))
 }
 
 /// The target nodes for a client's broker list. A list of two gets a third node if there is one, because two
-/// voters lose their quorum when either fails. A node that already has a replica is preferred.
+/// voters lose their quorum when either fails. A list of four gets a fifth.
+/// A node that already has a replica is preferred.
 fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -> Vec<Target> {
     let mut nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.0 as u32)).collect();
-    if let ([_, _], Some((_, partition))) = (brokers, view.partition(raft_group)) {
+    if let ([_, _] | [_, _, _, _], Some((_, partition))) = (brokers, view.partition(raft_group)) {
         let rank = |node: &&Node| {
             let is_in_one_rack =
                 nodes.iter().all(|id| view.node(*id).is_some_and(|named| named.shares_rack(node)));
@@ -83,21 +81,21 @@ fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -
             let turn = (raft_group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
             (node.offline, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
         };
-        let third = view
+        let extra = view
             .nodes()
             .iter()
             .filter(|node| node.is_eligible() && !nodes.contains(&node.id))
             .min_by_key(rank);
-        nodes.extend(third.map(|node| node.id));
+        nodes.extend(extra.map(|node| node.id));
     }
     nodes.into_iter().map(|node| (node, None)).collect()
 }
 
-/// The topics whose replication factor changes between 2 and 3, given each reassigned partition's broker
+/// The topics whose replication factor changes to or from 2 or 4, given each reassigned partition's broker
 /// count. The factor belongs to the topic and setting it replicates every partition, so the change is
-/// deferred until no partition has a single replica.
+/// deferred until no partition has a single replica, or would lose replicas.
 fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) -> Vec<TopologyChange> {
-    let replicated = counts.iter().filter(|(_, count)| **count > 1 && view.size() >= REPLICAS_MAX);
+    let replicated = counts.iter().filter(|(_, count)| **count > 1 && view.size() >= FAILOVER_REPLICAS);
     let by_topic: BTreeMap<_, _> = replicated
         .filter_map(|(raft_group, count)| Some((view.partition_ref(*raft_group)?.topic, *count)))
         .collect();
@@ -106,7 +104,13 @@ fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) ->
     };
     let changes = by_topic.into_iter().filter_map(|(id, count)| {
         let topic = view.topic_by_id(id)?;
-        let is_due = (topic.replication == TWO) != (count == 2) && !topic.partitions.iter().any(is_single);
+        let loses_replicas = |partition: &Partition| {
+            count <= FAILOVER_REPLICAS
+                && counts.get(&partition.raft_group).copied().unwrap_or(partition.target_replicas().len())
+                    > FAILOVER_REPLICAS
+        };
+        let is_due = topic.replication.even() != ReplicationFactor::Fixed(count as u16).even()
+            && !topic.partitions.iter().any(|partition| is_single(partition) || loses_replicas(partition));
         is_due.then_some(TopologyChange::SetReplication(id, ReplicationFactor::Fixed(count as u16)))
     });
     changes.collect()

@@ -2,8 +2,10 @@
 
 /// The most nodes in a cluster.
 pub const NODES_MAX: usize = 128;
-/// The most replicas of a partition. A smaller cluster has fewer. More than three voters are not tested.
-pub const REPLICAS_MAX: usize = 3;
+/// The most replicas of a partition, and the most metadata voters. They survive two failures.
+pub const REPLICAS_MAX: usize = 5;
+/// The fewest replicas that survive a failure, which is the default. A smaller cluster has fewer.
+pub const FAILOVER_REPLICAS: usize = 3;
 /// The longest host name, as in DNS.
 pub const HOST_BYTES_MAX: usize = 255;
 /// The most Kafka listeners that a node registers.

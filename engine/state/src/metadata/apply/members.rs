@@ -4,7 +4,7 @@
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::node::Node;
 use crate::metadata::topology::{JoinNode, TopologyChange};
-use flumen_model::node::limits::{NODE_NUMBER_MAX, NODES_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{FAILOVER_REPLICAS, NODE_NUMBER_MAX, NODES_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::sync::Arc;
 
@@ -133,9 +133,9 @@ impl Metadata {
     fn set_voters(&mut self, voters: &[NodeId]) -> Result<Outcome> {
         let nodes = &self.tables.nodes;
         let known = nodes.iter().filter(|node| voters.contains(&node.id)).count();
-        if known != voters.len() || ![1, REPLICAS_MAX].contains(&known) {
+        if known != voters.len() || ![1, FAILOVER_REPLICAS, REPLICAS_MAX].contains(&known) {
             return Err(invalid(
-                "the voters must be one or three nodes of the cluster; two would lose quorum when \
+                "the voters must be one, three or five nodes of the cluster; two would lose quorum when \
                  either fails",
             ));
         }

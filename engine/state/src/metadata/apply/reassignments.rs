@@ -8,7 +8,7 @@ use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::topic::{Partition, PartitionReassignment, Replica, Replicas, ShardAddress, Topic};
 use crate::metadata::topology::Assignment;
 use crate::metadata::view::MetadataView;
-use flumen_model::node::limits::{REASSIGNMENT_REPLICAS_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{FAILOVER_REPLICAS, REASSIGNMENT_REPLICAS_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, RaftGroupId, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeMap;
@@ -99,7 +99,8 @@ impl Metadata {
             // Kafka's tools change a topic's replication factor one partition at a time.
             let was_single = old.replication.is_single();
             if new.partitions.iter().all(|partition| partition.is_single != was_single) {
-                new.replication = ReplicationFactor::Fixed(if was_single { REPLICAS_MAX as u16 } else { 1 });
+                new.replication =
+                    ReplicationFactor::Fixed(if was_single { FAILOVER_REPLICAS as u16 } else { 1 });
             }
             self.tables_mut().put(Arc::new(new));
             outcome = Outcome::TopologyChanged;
@@ -109,12 +110,36 @@ impl Metadata {
 
     pub(super) fn assign(&mut self, assignments: &[(RaftGroupId, Assignment)]) -> Result<Outcome> {
         let view = self.view();
-        self.edit(assignments, |partition, Assignment { places, is_single }, ids| {
+        let outcome = self.edit(assignments, |partition, Assignment { places, is_single }, ids| {
             view.check_places(partition, places)?;
             set_target(partition, places, ids)?;
             partition.is_single = is_single.unwrap_or(partition.is_single);
             Ok(())
-        })
+        })?;
+        let requested = assignments.iter().filter(|(_, one)| one.is_single.is_some());
+        let mut longest = BTreeMap::<TopicId, usize>::new();
+        for (home, one) in requested.filter_map(|(id, one)| Some((view.partition_ref(*id)?, one))) {
+            let known = longest.entry(home.topic).or_default();
+            *known = one.places.len().max(*known);
+        }
+        for (topic, replicas) in longest {
+            self.follow_replica_count(topic, replicas)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Changes a topic's factor when an operator gives its first partition more than three replicas, or takes them from
+    /// its last. The controller would otherwise undo the reassignment.
+    fn follow_replica_count(&mut self, id: TopicId, requested: usize) -> Result<()> {
+        let topic = self.topic(id)?.clone();
+        let has_few = |partition: &Partition| partition.target_replicas().len() <= FAILOVER_REPLICAS;
+        let factor = match topic.replication.is_above_three() {
+            false if requested > FAILOVER_REPLICAS => requested,
+            true if topic.partitions.iter().all(has_few) => FAILOVER_REPLICAS,
+            _ => return Ok(()),
+        };
+        self.put(Topic { replication: ReplicationFactor::Fixed(factor as u16), ..Topic::clone(&topic) });
+        Ok(())
     }
 
     pub(super) fn finish_reassignments(&mut self, done: &[(RaftGroupId, u64)]) -> Result<Outcome> {
@@ -161,7 +186,7 @@ fn set_target(partition: &mut Partition, places: &[ShardAddress], ids: &mut IdAl
     let old = partition.places();
     let is_same = old.len() == places.len()
         && places.iter().all(|place| old.contains(place))
-        && (places.len() == REPLICAS_MAX || places[0] == old[0]);
+        && (places.len() >= FAILOVER_REPLICAS || places[0] == old[0]);
     let replica =
         |place: &ShardAddress| partition.at(*place).map_or_else(|| ids.replica(*place), |known| Ok(*known));
     let mut replicas: Replicas = places.iter().map(replica).collect::<Result<_>>()?;

@@ -65,7 +65,11 @@ pub(super) fn settings(
             let name = name_of(setting.key)?;
             Some(ConfigEntry { name, read_only: true, ..ConfigEntry::of_topic(setting) })
         });
-    let replicas = ReplicationFactor::default().replicas(nodes).min(limits.default_replicas);
+    let replicas = if limits.default_replicas <= nodes {
+        limits.default_replicas
+    } else {
+        ReplicationFactor::default().replicas(nodes)
+    };
     Ok(topic_defaults.chain(broker_settings(id, setup, replicas, defaults, limits)).collect())
 }
 

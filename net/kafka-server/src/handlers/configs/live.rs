@@ -27,7 +27,7 @@ pub(super) fn live_settings<B: IoBackend>(
         let setting_type = match setting.value_type {
             LiveType::Level | LiveType::Racks => SettingType::String,
             LiveType::Switch => SettingType::Boolean,
-            LiveType::Count(_) => SettingType::Int,
+            LiveType::Count(_) | LiveType::Voters => SettingType::Int,
             LiveType::Size(_) | LiveType::Millis(_) => SettingType::Long,
         };
         let mut entry = broker::entry(
