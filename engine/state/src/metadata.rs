@@ -9,6 +9,7 @@
 mod apply;
 mod availability;
 mod command;
+mod drives;
 mod factor;
 pub(crate) mod flat;
 mod leader_policy;
@@ -29,6 +30,7 @@ mod view;
 pub use apply::topic_exists;
 pub use availability::{Availability, RackLoss};
 pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
+pub use drives::{DriveChange, DriveState};
 pub use factor::ReplicationFactor;
 pub use leader_policy::LeaderPolicy;
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};

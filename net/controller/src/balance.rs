@@ -18,7 +18,7 @@ mod tests;
 
 use crate::drive_reports::DriveReports;
 use even::Level;
-use flumen_engine::metadata::{LeaderPolicy, MetadataView, Node, NodeState, Places};
+use flumen_engine::metadata::{LeaderPolicy, MetadataView, Node, NodeState, Places, ShardAddress};
 use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{NodeId, RaftGroupId};
 use layout::Layout;
@@ -41,6 +41,8 @@ pub(crate) struct PlanInput {
     pub(crate) led: Option<BTreeMap<RaftGroupId, Weight>>,
     /// Nodes that have been offline for too long.
     pub(crate) dead: BTreeSet<NodeId>,
+    /// Shards whose drive failed too long ago.
+    pub(crate) dead_shards: BTreeSet<ShardAddress>,
     /// Nodes whose disks are full.
     pub(crate) full: BTreeSet<NodeId>,
     /// The free space behind each shard.

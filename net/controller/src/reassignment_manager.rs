@@ -12,7 +12,7 @@ use crate::reassignment_log::Initiator;
 use crate::replica_reports::ReplicaReports;
 use budget::Budget;
 use flumen_engine::metadata::{
-    Assignment, MetadataView, Node, NodeState, Partition, PartitionReassignment, TopologyChange,
+    Assignment, MetadataView, Node, NodeState, Partition, PartitionReassignment, ShardAddress, TopologyChange,
 };
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{ReassignmentProgress, ReplicaReportScope};
@@ -35,6 +35,7 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 struct ClusterShape {
     nodes: Vec<Node>,
     dead: BTreeSet<NodeId>,
+    dead_shards: BTreeSet<ShardAddress>,
     balance: Option<u64>,
 }
 
@@ -53,6 +54,7 @@ impl ClusterShape {
 #[derive(Default)]
 struct PlanState {
     offline_since: BTreeMap<NodeId, Mono>,
+    failed_since: BTreeMap<ShardAddress, Mono>,
     shape: ClusterShape,
     since: Mono,
     steps: VecDeque<Reassignment>,
@@ -185,8 +187,20 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let dead =
             state.offline_since.iter().filter(|(node, since)| is_timed_out(**since) || is_replaced(**node));
         let dead: BTreeSet<NodeId> = dead.map(|(node, _)| *node).collect();
+        state.failed_since = view
+            .failed_shards()
+            .map(|shard| (shard, state.failed_since.get(&shard).copied().unwrap_or(now)))
+            .collect();
+        let dead_shards = state
+            .failed_since
+            .iter()
+            .filter(|(_, since)| is_timed_out(**since))
+            .map(|(shard, _)| *shard)
+            .collect();
         let old = &state.shape;
-        if (&old.nodes[..], &old.dead, old.balance) == (view.nodes(), &dead, view.balance_ticket()) {
+        if (&old.nodes[..], &old.dead, old.balance) == (view.nodes(), &dead, view.balance_ticket())
+            && old.dead_shards == dead_shards
+        {
             return Ok(());
         }
         for node in dead.difference(&old.dead) {
@@ -202,9 +216,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
             .nodes
             .iter()
             .any(|was| was.offline && was.is_eligible() && is_online(was.id) && was_emptied(was.id));
-        let shape = ClusterShape { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
+        let is_back = is_back || old.dead_shards.iter().any(|shard| !view.is_any_offline(&[*shard]));
+        let shape =
+            ClusterShape { nodes: view.nodes().to_vec(), dead, dead_shards, balance: view.balance_ticket() };
         *state = PlanState {
             offline_since: std::mem::take(&mut state.offline_since),
+            failed_since: std::mem::take(&mut state.failed_since),
             unrelieved: std::mem::take(&mut state.unrelieved),
             shape,
             since: now,
@@ -227,6 +244,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let mut input = PlanInput {
             led: None,
             dead: state.shape.dead.clone(),
+            dead_shards: state.shape.dead_shards.clone(),
             full: state.full.clone(),
             drives: DriveReports::new(),
             grows: limits.default_replicas > 1,

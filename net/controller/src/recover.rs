@@ -85,15 +85,28 @@ async fn plan_losses<B: IoBackend>(
         }
         None => {}
     }
+    if let Some((node, _)) =
+        view.failed_shards().find(|(node, _)| !lost.contains(node) && nodes().any(|one| one.id == *node))
+        && loss_of(view, RaftGroupId::METADATA, &reports).is_none()
+    {
+        return reject(format!(
+            "a failed drive of node {node} may have newer records; first run `flumen drive retry` or \
+             `flumen drive replace` there"
+        ));
+    }
     let state = [RaftGroupId::METADATA, RaftGroupId::OFFSETS].into_iter();
     let is_lost = |node| {
         lost.contains(&node)
             || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
     };
     // A partition that was being reassigned away from a lost disk no longer lists that replica.
-    let affected = view
-        .partitions()
-        .filter(|one| one.reassignment.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node)));
+    let affected = view.partitions().filter(|one| {
+        one.reassignment.is_some()
+            || one
+                .replicas
+                .iter()
+                .any(|replica| is_lost(replica.node) || view.drive(replica.place()).generation > 0)
+    });
     Ok(state
         .chain(affected.map(|partition| partition.raft_group))
         .filter_map(|raft_group| loss_of(view, raft_group, &reports))

@@ -101,8 +101,13 @@ impl<'a> Brokers<'a> {
         let each = partition.replicas.iter().filter(|replica| partition.on(replica.node) == Some(replica));
         let replicas: Vec<BrokerId> =
             each.map(|replica| BrokerId(self.id_at(replica.node, replica.shard))).collect();
+        let has_failed = |broker: &BrokerId| {
+            partition
+                .on(NodeId(broker.0 as u32))
+                .is_some_and(|replica| self.view.drive(replica.place()).has_failed)
+        };
         let (mut in_sync, offline): (Vec<_>, Vec<_>) =
-            replicas.iter().partition(|replica| self.find(replica.0).is_some());
+            replicas.iter().partition(|replica| self.find(replica.0).is_some() && !has_failed(replica));
         // Guess the leader in two cases. A standalone node will soon lead every partition. A node without a
         // replica may receive no leadership updates, and the replica that it names will redirect the client.
         let is_guessed = self.setup.listener.is_none() || partition.on(self.setup.node).is_none();

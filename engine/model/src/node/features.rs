@@ -84,6 +84,9 @@ features! {
     LeaderPlacement = 262144, Cluster, "leader racks, maintenance and follower fetching";
     /// Partitions with more than three replicas, and five metadata voters.
     FiveReplicas = 524288, Cluster, "five replicas";
+    /// Failed and replaced drives in the metadata.
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    DriveFailures = 1048576, Cluster, "failed and replaced drives";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -52,6 +52,7 @@ impl Metadata {
             Command::Security(change) => self.change_security(change),
             Command::Settings(change) => self.change_settings(change),
             Command::Shards(change) => self.change_shards(change),
+            Command::Drive(change) => self.change_drive(change),
         }
     }
 
@@ -159,6 +160,7 @@ impl Metadata {
             old,
             per_shard_max,
             is_rack_aware: self.tables.has_reassignments(),
+            failed: &self.view().failed_shards().collect(),
             low_on_space: &self.tables.low_on_space,
         };
         let places = self.loads.place(&self.tables.nodes, &wanted)?;

@@ -51,8 +51,7 @@ impl MetadataView {
         };
         let voters = self.nodes().iter().filter(|node| node.votes).map(|node| (node.id, ShardId(0)));
         count(&Places::from_iter(voters), |loss| loss.stops_metadata = true);
-        self.partitions()
-            .for_each(|one| count(voters_among(&current_places(one)), |loss| loss.partitions += 1));
+        self.partitions().for_each(|one| count(&one.current_voters(), |loss| loss.partitions += 1));
         losses
     }
 
@@ -68,7 +67,7 @@ impl MetadataView {
             self.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))
         {
             let most = topic.replication.replicas_unless_single(size);
-            availability.add(partition, if partition.is_single { 1 } else { most });
+            availability.add(self, partition, if partition.is_single { 1 } else { most });
             availability.single_replica += usize::from(partition.is_single);
         }
         availability
@@ -76,12 +75,14 @@ impl MetadataView {
 }
 
 impl Availability {
-    fn add(&mut self, partition: &Partition, wanted: usize) {
-        let places = current_places(partition);
-        let is_alive = |(node, _): &&ShardAddress| self.unavailable_without.contains_key(node);
+    fn add(&mut self, view: &MetadataView, partition: &Partition, wanted: usize) {
+        let places = partition.current_places();
+        let is_alive = |place: &&ShardAddress| {
+            self.unavailable_without.contains_key(&place.0) && !view.drive(**place).has_failed
+        };
         let here = places.iter().filter(is_alive).count();
         self.replicas_missing += wanted.saturating_sub(here);
-        let voters = voters_among(&places);
+        let voters = &partition.current_voters()[..];
         if let [(only, _)] = voters {
             *self.lost_with.entry(*only).or_default() += 1;
         }
@@ -95,16 +96,4 @@ impl Availability {
             }
         }
     }
-}
-
-/// Incoming replicas do not count until the reassignment is complete.
-fn current_places(partition: &Partition) -> Places {
-    partition
-        .reassignment
-        .as_ref()
-        .map_or_else(|| partition.places(), |reassignment| reassignment.original.clone())
-}
-
-fn voters_among(places: &[ShardAddress]) -> &[ShardAddress] {
-    if places.len() == 2 { &places[..1] } else { places }
 }

@@ -2,6 +2,7 @@
 //! and the proposing leader's limits, so that all replicas apply it identically. The crate's `FORMAT.md` has
 //! the layouts.
 
+use super::drives::DriveChange;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_member};
@@ -105,6 +106,8 @@ pub enum Command {
     Settings(SettingsChange),
     /// Records a node's added shards, and those that are low on space.
     Shards(ShardsChange),
+    /// Records that a drive has failed, works again, or was replaced. Idempotent.
+    Drive(DriveChange),
 }
 
 /// The initialization of the metadata.
@@ -289,6 +292,7 @@ impl Command {
             Command::Security(change) => change.put(&mut out),
             Command::Settings(change) => change.put(&mut out),
             Command::Shards(change) => change.put(&mut out),
+            Command::Drive(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -341,6 +345,7 @@ impl Command {
             },
             (34, 1) => Command::Settings(SettingsChange::read(&mut reader)?),
             (35, 1) => Command::Shards(ShardsChange::read(&mut reader)?),
+            (36, 1) => Command::Drive(DriveChange::read(&mut reader)?),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)
             }
@@ -386,6 +391,7 @@ impl Command {
             Command::Security(change) => change.kind(),
             Command::Settings(_) => 34,
             Command::Shards(_) => 35,
+            Command::Drive(_) => 36,
         }
     }
 }

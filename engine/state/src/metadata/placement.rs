@@ -24,6 +24,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) per_shard_max: u32,
     /// Whether to consider racks. Releases without reassignments ignore them.
     pub(super) is_rack_aware: bool,
+    /// The shards that get no replicas.
+    pub(super) failed: &'a BTreeSet<(NodeId, ShardId)>,
     /// The shards that a node uses last.
     pub(super) low_on_space: &'a BTreeSet<(NodeId, ShardId)>,
 }
@@ -170,6 +172,7 @@ impl<'a> Candidate<'a> {
         let (id, topic) = (node.id, request.old);
         let shards = (0..node.shards)
             .map(ShardId)
+            .filter(|shard| !request.failed.contains(&(id, *shard)))
             .map(|shard| (request.low_on_space.contains(&(id, shard)), loads.of(id, shard), shard));
         let is_here = |replica: &Replica| replica.node == id;
         Candidate {

@@ -4,6 +4,7 @@
 mod restore;
 mod rows;
 
+use super::drives::DriveState;
 use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
 use super::{Metadata, SettingOverrides};
@@ -19,8 +20,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The version that is written once the security tables are used: one of the earlier versions, which the features
 /// select, followed by the security tables.
 const WITH_SECURITY: u16 = 4;
-/// The version that is written while a live setting is overridden or a shard is low on space. Both lists precede
-/// the optional security tables.
+/// The version that is written while a live setting is overridden, a shard is low on space, or a drive has failed or
+/// was replaced. These lists precede the optional security tables.
 const VERSION: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
@@ -84,6 +85,14 @@ impl Metadata {
                     out.put_u16_le(shard.0);
                 }
             }
+            if Feature::DriveFailures.is_in(tables.features) {
+                put_count(&mut out, tables.drives.len());
+                for ((node, shard), drive) in tables.drives.iter() {
+                    out.put_u32_le(node.0);
+                    out.put_u16_le(shard.0);
+                    drive.put(&mut out);
+                }
+            }
             out.put_u8((tables.security.feature() != 0).into());
         }
         tables.security.put(&mut out);
@@ -135,6 +144,12 @@ impl Metadata {
                     )?,
                 );
             }
+            if Feature::DriveFailures.is_in(head.features.get()) {
+                restoring.drives(reader.sorted(
+                    |reader| Ok(((NodeId(reader.u32()?), ShardId(reader.u16()?)), DriveState::read(reader)?)),
+                    |row| &row.0,
+                )?);
+            }
         }
         if format == WITH_SECURITY || (format == VERSION && reader.flag()?) {
             let security = SecurityTables::read(&mut reader)?;
@@ -150,6 +165,7 @@ impl Metadata {
     fn format(&self) -> u16 {
         match self.tables.security.feature() {
             _ if !self.tables.settings.is_empty() || !self.tables.low_on_space.is_empty() => VERSION,
+            _ if !self.tables.drives.is_empty() => VERSION,
             1.. => WITH_SECURITY,
             0 => layout(self.tables.features),
         }

@@ -129,6 +129,18 @@ impl Partition {
         self.target_replicas().iter().map(Replica::place).collect()
     }
 
+    /// The locations of the replicas, without the effect of a reassignment in progress.
+    pub(super) fn current_places(&self) -> Places {
+        self.reassignment.as_ref().map_or_else(|| self.places(), |reassignment| reassignment.original.clone())
+    }
+
+    /// Those of them that vote.
+    pub(super) fn current_voters(&self) -> Places {
+        let mut places = self.current_places();
+        places.truncate(if places.len() == 2 { 1 } else { places.len() });
+        places
+    }
+
     /// Whether a replica is being added by a reassignment in progress, and so cannot be relied on yet.
     pub fn is_adding(&self, replica: &Replica) -> bool {
         self.reassignment

@@ -1,6 +1,7 @@
 //! The immutable view of the metadata that other cores read. It costs one pointer to share and never changes;
 //! a newer view has a higher version.
 
+use super::drives::DriveState;
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
@@ -12,7 +13,7 @@ use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
 use flumen_model::node::live::METADATA_VOTERS;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -46,6 +47,8 @@ pub(super) struct Tables {
     pub(super) security: Arc<SecurityTables>,
     pub(super) settings: Arc<SettingOverrides>,
     pub(super) low_on_space: Arc<BTreeSet<ShardAddress>>,
+    /// Only the shards whose drive has failed or was replaced.
+    pub(super) drives: Arc<BTreeMap<ShardAddress, DriveState>>,
 }
 
 impl Tables {
@@ -128,9 +131,9 @@ impl MetadataView {
         &self.tables.security
     }
 
-    /// Whether a shard's drive is nearly full while another drive of its node is not.
+    /// Whether a shard's drive is nearly full while another drive of its node is not. A failed drive has no space.
     pub fn is_low_on_space(&self, shard: ShardAddress) -> bool {
-        self.tables.low_on_space.contains(&shard)
+        self.tables.low_on_space.contains(&shard) || self.drive(shard).has_failed
     }
 
     /// The overrides of live settings.
@@ -154,9 +157,11 @@ impl MetadataView {
         self.tables.size()
     }
 
-    /// Whether any of these locations is on an offline or unknown node.
+    /// Whether any of these locations is on an offline or unknown node, or on a failed drive.
     pub fn is_any_offline(&self, places: &[ShardAddress]) -> bool {
-        places.iter().any(|(node, _)| self.node(*node).is_none_or(|node| node.offline))
+        places
+            .iter()
+            .any(|place| self.node(place.0).is_none_or(|node| node.offline) || self.drive(*place).has_failed)
     }
 
     /// Whether any node is being removed.
@@ -250,7 +255,10 @@ impl MetadataView {
     pub fn first_place(&self, raft_group: RaftGroupId) -> Option<Option<(NodeId, ShardId)>> {
         let is_offline = |node| self.node(node).is_some_and(|node| node.offline);
         let (_, partition) = self.partition(raft_group)?;
-        let there = partition.replicas.iter().filter(|replica| !is_offline(replica.node));
+        let there = partition
+            .replicas
+            .iter()
+            .filter(|replica| !is_offline(replica.node) && !self.drive(replica.place()).has_failed);
         Some(there.min_by_key(|replica| partition.is_adding(replica)).map(Replica::place))
     }
 

@@ -86,6 +86,11 @@ impl<'a> Drives<'a> {
         self.of(to).is_none_or(|target| target.holds(target.incoming + bytes))
     }
 
+    /// Whether the shard's drive would still be far from low on space with a new replica.
+    pub(super) fn has_spare(&self, bytes: i128, to: ShardAddress) -> bool {
+        self.fits(bytes, to) && self.of(to).is_none_or(|target| target.free - bytes >= target.goal())
+    }
+
     /// Whether there is enough space for a move that only evens out counts or load.
     pub(super) fn allows(&self, bytes: i128, from: ShardAddress, to: ShardAddress) -> bool {
         match (self.of(from), self.of(to)) {

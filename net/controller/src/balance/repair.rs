@@ -16,8 +16,11 @@ impl Layout<'_> {
         .await;
     }
 
-    fn objection(&self, (node, _): ShardAddress) -> Objection {
-        objection(self.node(node), &self.input.dead)
+    fn objection(&self, place: ShardAddress) -> Objection {
+        match self.input.dead_shards.contains(&place) {
+            true => Objection::Dead,
+            false => objection(self.node(place.0), &self.input.dead),
+        }
     }
 
     /// A required new replica on a full node counts as dead. One that an operator or a rebalance placed there
@@ -51,7 +54,11 @@ impl Layout<'_> {
             while places.len() < wanted {
                 let rank = |place: ShardAddress| {
                     let node = self.node(place.0);
-                    (self.objection(place), node.offline, self.in_same_rack(&places, wanted, node))
+                    (
+                        self.objection(place),
+                        self.view.is_any_offline(&[place]),
+                        self.in_same_rack(&places, wanted, node),
+                    )
                 };
                 let best =
                     (0..others.len()).min_by_key(|at| rank(others[*at])).expect("there are more than wanted");
@@ -61,8 +68,10 @@ impl Layout<'_> {
         for at in 0..places.len() {
             let objection_level = self.objection_in(part, places[at]);
             if objection_level > Objection::None
-                && let Some(better) =
-                    self.best_place(part, &places, at).filter(|new| self.objection(*new) < objection_level)
+                && let Some(better) = self
+                    .other_drive(part, places[at])
+                    .or_else(|| self.best_place(part, &places, at))
+                    .filter(|new| self.objection(*new) < objection_level)
             {
                 places[at] = better;
             }
@@ -85,6 +94,13 @@ impl Layout<'_> {
             }
         }
         places
+    }
+
+    /// A working drive of the same node for a replica on a dead one, if it has ample space. The racks stay as they are.
+    fn other_drive(&self, part: &PlannedPartition<'_>, place: ShardAddress) -> Option<ShardAddress> {
+        let node = Some(self.node(place.0))
+            .filter(|node| self.input.is_eligible(node) && self.input.dead_shards.contains(&place))?;
+        self.emptiest_shard(node, |to| self.drives.has_spare(part.bytes(), to))
     }
 
     /// Moves replicas into the preferred racks, as far as they stay spread as widely. An ack needs a majority, so a leader

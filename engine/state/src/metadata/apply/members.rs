@@ -122,7 +122,7 @@ impl Metadata {
             partition.retired.retain(|replica| replica.node != id);
             Ok(())
         })?;
-        self.forget_purges(id);
+        self.forget_disks(id);
         let tables = self.tables_mut();
         Arc::make_mut(&mut tables.nodes).retain(|node| node.id != id);
         let removed = Arc::make_mut(&mut tables.removed);

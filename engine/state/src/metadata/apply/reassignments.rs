@@ -56,6 +56,11 @@ impl MetadataView {
                     node.shards - 1
                 ));
             }
+            if self.drive((id, shard)).has_failed && partition.at((id, shard)).is_none() {
+                return refused(format!(
+                    "the drive of shard {shard} on node {id} has failed; choose another shard"
+                ));
+            }
             if node.is_joining() {
                 return refused(format!(
                     "node {id} has not been contacted by the cluster yet; check that the other nodes \

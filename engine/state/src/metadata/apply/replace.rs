@@ -1,11 +1,13 @@
 //! Replacement of a lost disk: a new data directory takes over a node's number. Every replica on that node
 //! gets a new replica id, so the lost replicas are never consulted again and the new ones catch up from the
-//! other nodes. A single replica with a corrupt log is replaced in the same way.
+//! other nodes. The replicas of one drive, and a single replica with a corrupt log, are replaced in the same way.
 
 use super::reassignments::IdAllocator;
 use super::{Metadata, Outcome, ids_exhausted, invalid};
+use crate::metadata::drives::{DriveChange, DriveState};
 use crate::metadata::node::{Member, Node};
-use crate::metadata::topic::{InitialReplicas, Partition, Topic};
+use crate::metadata::topic::{InitialReplicas, Partition, ShardAddress, Topic};
+use flumen_model::node::features::Feature;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
@@ -23,8 +25,10 @@ impl Metadata {
         }
         self.check_new_directory(&old, new)?;
         let lost = self.stored_on(new.id);
-        self.edit(&lost, |partition, (), ids| replace_replica(partition, new, ids))?;
-        self.forget_purges(new.id);
+        self.edit(&lost, |partition, (), ids| {
+            replace_replica(partition, |(node, _)| node == new.id, new.shards, ids)
+        })?;
+        self.forget_disks(new.id);
         let Member { directory, shards, batch_bytes_max, .. } = *new;
         Ok(self.put_node(Node {
             directory,
@@ -34,6 +38,37 @@ impl Metadata {
             is_rebuilding: true,
             ..old
         }))
+    }
+
+    pub(super) fn change_drive(&mut self, change: &DriveChange) -> Result<Outcome> {
+        let (view, DriveChange { node, directory, shards, state, accepts_loss }) = (self.view(), change);
+        let count =
+            view.node(*node).filter(|known| known.directory == *directory).map_or(0, |known| known.shards);
+        let places = Vec::from_iter(shards.iter().map(|shard| (*node, *shard)));
+        if places
+            .iter()
+            .any(|place| !(1..count).contains(&place.1.0) || view.drive(*place).generation > state.generation)
+        {
+            return Err(invalid(format!(
+                "node {node} is registered with other shards, or with a newer drive for them"
+            )));
+        }
+        if places.iter().all(|place| view.drive(*place) == *state) {
+            return Ok(Outcome::Unchanged);
+        }
+        let is_lost = |place| places.contains(&place) && view.drive(place).generation < state.generation;
+        if !accepts_loss {
+            view.check_no_loss(is_lost)?;
+        }
+        let lost = view.partitions().filter(|one| one.stored().any(|replica| is_lost(replica.place())));
+        let lost = Vec::from_iter(lost.map(|partition| (partition.raft_group, ())));
+        self.edit(&lost, |partition, (), ids| replace_replica(partition, is_lost, count, ids))?;
+        let tables = self.tables_mut();
+        tables.features |= Feature::DriveFailures.bit();
+        let drives = Arc::make_mut(&mut tables.drives);
+        drives.extend(places.iter().map(|place| (*place, *state)));
+        drives.retain(|_, drive| *drive != DriveState::default());
+        Ok(Outcome::Node)
     }
 
     pub(super) fn node_rebuilt(&mut self, id: NodeId, directory: Uuid) -> Result<Outcome> {
@@ -122,8 +157,9 @@ impl Metadata {
         there.map(|partition| (partition.raft_group, ())).collect()
     }
 
-    /// Marks a node's pending purges as done, because the data is gone with its disk.
-    pub(super) fn forget_purges(&mut self, node: NodeId) {
+    /// Forgets a node's drives, and marks its pending purges as done, because the data is gone with them.
+    pub(super) fn forget_disks(&mut self, node: NodeId) {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.tables).drives).retain(|(of, _), _| *of != node);
         let unpurged = self.tables.tombstones.iter().flat_map(|(topic, tombstone)| {
             let there = tombstone.replicas.iter().filter(move |replica| replica.node == node);
             there.map(|replica| (*topic, replica.shard))
@@ -136,16 +172,21 @@ impl Metadata {
 }
 
 /// Replaces the lost replica with a new one if it is among the partition's target replicas.
-fn replace_replica(partition: &mut Partition, new: &Member, ids: &mut IdAllocator) -> Result<()> {
-    partition.retired.retain(|replica| replica.node != new.id);
+fn replace_replica(
+    partition: &mut Partition,
+    is_lost: impl Fn(ShardAddress) -> bool,
+    shards: u16,
+    ids: &mut IdAllocator,
+) -> Result<()> {
+    partition.retired.retain(|replica| !is_lost(replica.place()));
     let wanted = partition.places();
-    partition.replicas.retain(|replica| replica.node != new.id || wanted.contains(&replica.place()));
+    partition.replicas.retain(|replica| !is_lost(replica.place()) || wanted.contains(&replica.place()));
     let is_only = partition.replicas.len() == 1;
     partition.reassignment.iter_mut().for_each(|reassignment| reassignment.ticket = ids.ticket);
-    let Some(replica) = partition.replicas.iter_mut().find(|replica| replica.node == new.id) else {
+    let Some(replica) = partition.replicas.iter_mut().find(|replica| is_lost(replica.place())) else {
         return Ok(());
     };
-    *replica = ids.replica((new.id, ShardId(replica.shard.0 % new.shards)))?;
+    *replica = ids.replica((replica.node, ShardId(replica.shard.0 % shards)))?;
     if is_only {
         recreate_empty(partition);
     }

@@ -5,7 +5,7 @@ use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
-use crate::metadata::{Metadata, SettingOverrides};
+use crate::metadata::{DriveState, Metadata, SettingOverrides};
 use crate::security::SecurityTables;
 use flumen_model::node::features::Feature;
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
@@ -170,6 +170,10 @@ impl Restorer {
 
     pub(super) fn low_on_space(&mut self, shards: Vec<(NodeId, ShardId)>) {
         self.tables.low_on_space = Arc::new(shards.into_iter().collect());
+    }
+
+    pub(super) fn drives(&mut self, drives: Vec<((NodeId, ShardId), DriveState)>) {
+        self.tables.drives = Arc::new(drives.into_iter().collect());
     }
 
     pub(super) fn finish(self) -> Checked<Metadata> {

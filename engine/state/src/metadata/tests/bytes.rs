@@ -112,7 +112,7 @@ fn another_version_or_kind_is_refused_cleanly() {
         bytes[2] = 3;
         assert_eq!(Command::decode(&bytes).expect_err("version 3").code, Code::Unsupported);
     }
-    assert_eq!(Command::decode(&[36, 0, 1, 0]).expect_err("kind 36").code, Code::Unsupported);
+    assert_eq!(Command::decode(&[37, 0, 1, 0]).expect_err("kind 37").code, Code::Unsupported);
 }
 
 #[test]
@@ -277,4 +277,19 @@ proptest! {
         }
         let _ = Fixture::standalone(2).machine.apply(2, &bytes);
     }
+}
+
+#[test]
+fn a_drives_state_survives_a_snapshot_and_its_generation_never_falls() {
+    use crate::metadata::{DriveChange, DriveState};
+    let (mut fixture, node, shard) = (Fixture::cluster(3, 2), NodeId(1), ShardId(1));
+    let directory = fixture.machine.view().node(node).unwrap().directory;
+    let change = |state| {
+        Command::Drive(DriveChange { node, directory, shards: vec![shard], state, accepts_loss: false })
+    };
+    let state = DriveState { generation: 2, has_failed: true };
+    fixture.run(change(state));
+    let restored = Metadata::restore(&fixture.machine.snapshot()).unwrap();
+    assert_eq!(restored.view().drive((node, shard)), state);
+    assert!(restored.validate(&change(DriveState { generation: 1, ..state })).is_err());
 }
