@@ -169,6 +169,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Durable writes on {{ $labels.instance }} have a p99 above 50 ms: check its disk"}
+      - alert: FlumenDriveFailed
+        expr: flumen_drive_failed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} runs without the drive of {{ $labels.directory }}: flumen status"}
       - alert: FlumenDriveSlow
         expr: flumen_drive_slow == 1
         for: 2m

@@ -53,7 +53,7 @@ use crate::ack::{Ack, Acks};
 use crate::controller::MetadataUpdate;
 use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
-use crate::metadata::{MetadataView, Topic};
+use crate::metadata::{DriveState, MetadataView, Topic};
 use crate::metrics::ConnectionMetrics;
 use crate::partition::{EarlyAcks, Partition, move_log_start_command};
 use crate::raft_replica::{Peers, is_sole_replica};
@@ -147,6 +147,7 @@ pub struct Shard<B: IoBackend> {
     events: Rc<EventSummaries>,
     disk_health: DiskHealth,
     drive: DriveMonitor,
+    drive_state: DriveState,
     time: Rc<ShardTime<B>>,
     jobs: Jobs<B>,
     /// The largest batch that this directory's journal accepts.
@@ -214,6 +215,18 @@ impl<B: IoBackend> Shard<B> {
         access(&self.view.borrow())
     }
 
+    /// The state of its drive, as the node has recorded it.
+    pub fn drive_state(&self) -> DriveState {
+        self.drive_state
+    }
+
+    /// Whether the shard has no replicas, whatever this view places on it. Its drive has failed, or is a replacement that
+    /// the view does not know: empty replicas must never vote under the ids of the lost ones.
+    pub fn is_offline(&self, view: &MetadataView) -> bool {
+        self.drive_state.has_failed
+            || view.drive((self.node, self.id)).generation != self.drive_state.generation
+    }
+
     /// Looks up a partition on this shard.
     ///
     /// # Errors
@@ -245,6 +258,12 @@ impl<B: IoBackend> Shard<B> {
             Some(shard) if shard != self.id => (
                 Code::WrongShard,
                 format!("partition {topic}/{number} is on shard {shard}; connect to that shard"),
+            ),
+            Some(_) if self.is_offline(&view) => (
+                Code::NotLeader,
+                format!(
+                    "this node's replica of partition {topic}/{number} is on a failed drive; see `flumen status`"
+                ),
             ),
             Some(_) => (Code::NotReady, format!("partition {topic}/{number} is being created; retry")),
         };

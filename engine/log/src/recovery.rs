@@ -145,6 +145,17 @@ pub async fn recover<B: IoBackend>(
     Ok(Recovered { log, raft_groups, unread, orphans, report })
 }
 
+/// The empty log of a shard whose drive has failed. It must get no Raft group.
+pub fn offline<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Recovered<B> {
+    let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
+    let budget =
+        Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
+    let journal = Rc::new(Journal::offline(backend, spec.journal_spec()));
+    let (logs, by_file, raft_groups, unread, orphans, report) = Default::default();
+    let log = ShardLog::assemble(backend.clone(), spec, journal, logs, by_file, budget, open_files);
+    Recovered { log, raft_groups, unread, orphans, report }
+}
+
 /// Recovers a shard of a backup, and continues in a new [staged](journal::staged) journal. The caller must checkpoint
 /// every Raft group that it wants to keep.
 ///

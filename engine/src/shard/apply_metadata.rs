@@ -76,6 +76,12 @@ impl<B: IoBackend> Shard<B> {
     /// and ids would be reused.
     pub async fn apply_metadata(self: &Rc<Self>, view: MetadataView) -> Result<()> {
         self.enable_finalized_features(&view).await?;
+        if self.is_offline(&view) {
+            // The view that ends this has changed every topic with a replica here.
+            *self.view.borrow_mut() = view;
+            self.apply_settings();
+            return Ok(());
+        }
         // Visit only changed topics, or creating many topics would take quadratic time.
         let (before, mut wanted, mut fresh) = (self.view(), BTreeSet::new(), Vec::new());
         view.topics_changed_from(&before).for_each(|topic| self.apply_topic(topic, &mut wanted, &mut fresh));

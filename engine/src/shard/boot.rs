@@ -14,7 +14,7 @@ use crate::drive_monitor::DriveMonitor;
 use crate::group_coordinator::GroupCoordinator;
 use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
-use crate::metadata::{Metadata, MetadataView, state_replica};
+use crate::metadata::{DriveState, Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
 use crate::partition::{EarlyAcks, Partition, PartitionCommand, PartitionState};
@@ -47,6 +47,8 @@ pub struct ShardConfig {
     pub members: Vec<NodeId>,
     /// The log's location and limits.
     pub log: ShardLogSpec,
+    /// The state of its drive, as the node has recorded it.
+    pub drive: DriveState,
     /// The default topic settings.
     pub topic_defaults: TopicSettings,
     /// Seeds the election jitter.
@@ -163,7 +165,10 @@ impl<B: IoBackend> Shard<B> {
         let joined_later = config.members.is_empty();
         let own = state_replica(config.node, joined_later.then_some(config.log.directory_id));
         let mut machines = StateMachines::new(&limits);
-        let recovered = recovery::recover(&backend, config.log, &mut machines).await?;
+        let recovered = match config.drive.has_failed {
+            true => recovery::offline(&backend, config.log),
+            false => recovery::recover(&backend, config.log, &mut machines).await?,
+        };
         if config.members != [config.node] || recovered.log.is_member() {
             // A follower must accept whatever its leader accepted. Releases without large batches reject a
             // member's directory anyway.
@@ -195,6 +200,7 @@ impl<B: IoBackend> Shard<B> {
             missing_batches: RefCell::new(recovered.unread),
             has_view: Cell::new(false),
             unknown_partitions: RefCell::default(),
+            drive_state: config.drive,
             seed: config.seed,
             partitions: RefCell::new(RaftGroupTable::default()),
             roles: None,

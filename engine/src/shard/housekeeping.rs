@@ -61,7 +61,7 @@ impl<B: IoBackend> Shard<B> {
     /// A failed check is harmless; the next one may succeed.
     async fn watch_space(&self) {
         let (mut is_failing, mut next_stall_log) = (false, self.backend.now());
-        while !self.closing.get() {
+        while !self.closing.get() && !self.drive_state.has_failed {
             let seen = self.log.check_disk_space().await;
             seen.iter().for_each(|free| self.record_free_space(*free));
             self.update_free_space();
@@ -208,6 +208,10 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// An I/O error.
     pub async fn purge(&self, topic: TopicId) -> Result<()> {
+        if self.drive_state.has_failed {
+            // If the drive returns, the cleanup after that start deletes them.
+            return Ok(());
+        }
         // Stop all writes to the files first, since a checkpoint may still be running. The logs stay listed
         // until the end, because this may be called again meanwhile.
         let retiring = self.retiring.borrow().get(&topic).cloned().unwrap_or_default();

@@ -37,7 +37,7 @@ impl<B: IoBackend> Shard<B> {
             self.take_discarded()
                 .into_iter()
                 .for_each(|discarded| report(ShardReport::Proposal(Box::new(discarded))));
-            if !std::mem::replace(&mut cleaned, true) {
+            if self.has_view.get() && !std::mem::replace(&mut cleaned, true) {
                 let this = self.clone();
                 drop(self.backend.spawn(async move { this.clean_up().await }));
                 let send_report = report.clone();

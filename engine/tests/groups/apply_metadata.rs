@@ -66,6 +66,7 @@ impl TestMetadata {
 
 async fn open(backend: &MemBackend) -> Rc<Shard<MemBackend>> {
     let config = ShardConfig {
+        drive: Default::default(),
         node: NodeId::FIRST,
         members: vec![NodeId::FIRST],
         log: spec(0),

@@ -29,6 +29,7 @@ fn old_records_are_kept_until_the_shard_knows_their_topics_retention() {
     });
     run(MemMachine::new(world, 2), |backend| async move {
         let config = ShardConfig {
+            drive: Default::default(),
             node: NodeId::FIRST,
             members: vec![NodeId::FIRST],
             log: spec(0),

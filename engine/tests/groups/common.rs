@@ -62,6 +62,7 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
     let (mut inboxes, reports) = (Vec::new(), LocalQueue::unbounded());
     for id in 0..2 {
         let config = ShardConfig {
+            drive: Default::default(),
             node: NodeId::FIRST,
             members: vec![NodeId::FIRST],
             log: ShardLogSpec { limits: limits.clone(), ..spec(id) },

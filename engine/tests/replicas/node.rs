@@ -63,6 +63,7 @@ async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64
         format(&backend, &spec).await;
     }
     let config = ShardConfig {
+        drive: Default::default(),
         node: id(number),
         members: (0..NODES).map(id).collect(),
         log: spec,

@@ -230,7 +230,11 @@ impl Node {
             self.full.then(|| format!("has {}", full_disk(&self.shards))),
             (corrupt > 0).then(|| format!("has {}: see its log", counted(corrupt, "corrupt replica"))),
         ];
-        problems.into_iter().flatten().chain(strings(&self.shards[0]["security"]["problems"])).collect()
+        let drives = hardware::failed_drives(&self.shards).into_iter().map(|drive| format!("has {drive}"));
+        drives
+            .chain(problems.into_iter().flatten())
+            .chain(strings(&self.shards[0]["security"]["problems"]))
+            .collect()
     }
 }
 

@@ -151,6 +151,7 @@ mod tests {
         let (topic, number) = (TopicId::INTERNAL, PartitionNumber(0));
         let (log_start, high_watermark) = (Offset(log_start), Offset(high_watermark));
         let shard = flumen_node::ShardReport {
+            is_offline: false,
             stalls: Default::default(),
             activity: Default::default(),
             topics: Vec::new(),

@@ -19,6 +19,9 @@ const PARTITIONS_NAMED_MAX: usize = 5;
 pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router: &Router<B>) {
     let view = shard.view();
     status["node_id"] = shard.node().0.into();
+    if shard.is_offline(&view) {
+        status["offline"] = if shard.drive_state().has_failed { "failed" } else { "replaced" }.into();
+    }
     status["partitions_damaged"] =
         shard.partitions().iter().filter(|one| one.corruption().is_some()).count().into();
     let retention = shard.jobs().retention.status();

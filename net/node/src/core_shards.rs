@@ -3,6 +3,7 @@
 use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
+use crate::directory::drive_records::{DriveRecords, record_failure};
 use crate::directory::shard_spec;
 use crate::heartbeats::NodeHeartbeats;
 use crate::kafka::KafkaFrontend;
@@ -173,7 +174,14 @@ async fn open_shard<B: IoBackend>(
     router: &Rc<Router<B>>,
     channels: &Channels<B>,
 ) -> Result<RunningShard<B>> {
+    let (data, index) = (context.config.data.clone(), superblock.layout.directory_of(id));
+    let drive = DriveRecords::read(backend, data.all()).await?.state(index);
+    if drive.has_failed {
+        tracing::error!(shard = id.0, directory = %data.all()[index].display(),
+            "the shard is offline because its drive has failed; see `flumen drive --help`");
+    }
     let config = ShardConfig {
+        drive,
         node: superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node),
         members: match &superblock.member {
             None => vec![NodeId::FIRST],
@@ -185,7 +193,10 @@ async fn open_shard<B: IoBackend>(
         seed: backend.entropy(),
     };
     let began = backend.now();
-    let (shard, scan) = Shard::open(backend.clone(), config).await?;
+    let (shard, scan) = match Shard::open(backend.clone(), config).await {
+        Ok(opened) => opened,
+        Err(error) => return Err(record_failure(backend, data.all(), index, error).await),
+    };
     tracing::info!(
         shard = id.0,
         ms = backend.now().since(began).as_millis() as u64,
@@ -198,10 +209,17 @@ async fn open_shard<B: IoBackend>(
     let observer = context.observer.clone();
     let recovered = context.recovered.fetch_add(1, Ordering::Relaxed) + 1;
     observer.recovering(recovered, superblock.shards.into());
-    shard.log().share_device(&context.devices[superblock.layout.directory_of(id)]);
+    shard.log().share_device(&context.devices[index]);
     context.handle.exchange_settings(&shard);
     shard.jobs().cleaner.enable(context.cleaner_slots.clone());
-    shard.start(move |error| observer.failed(error));
+    let core = backend.clone();
+    shard.start(move |error| match index {
+        0 => observer.failed(error),
+        _ => drop(
+            core.clone()
+                .spawn(async move { observer.failed(record_failure(&core, data.all(), index, error).await) }),
+        ),
+    });
     let status = ServerStatus {
         node: cluster_id(superblock),
         shards: superblock.shards,

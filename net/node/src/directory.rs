@@ -1,12 +1,16 @@
 //! The data directory: locking it, and formatting it when it is new. Only one node can use it at a time. A
 //! directory with a newer format or with foreign files is rejected and never modified.
 
+pub(crate) mod drive_records;
 pub(crate) mod drives;
 mod expand;
 mod paths;
+mod replace_drive;
 
+pub use drive_records::DriveRecords;
 pub use expand::{Expansion, expand};
 pub use paths::DataPaths;
+pub use replace_drive::{replace_drive, retry_drive};
 
 use crate::NodeConfig;
 use crate::backup::label;
@@ -203,6 +207,14 @@ pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock>
     })
 }
 
+/// Locks the first directory of a stopped node, and loads its superblock.
+async fn lock_node<B: IoBackend>(backend: &B, data: &Path) -> Result<(Lock, Superblock)> {
+    // Checked before locking, which would leave a lock file in a foreign directory.
+    Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
+    let lock = lock(backend, data).await?;
+    Ok((lock, Superblock::load(backend, data).await?.ok_or_else(|| holds_no_node(data))?))
+}
+
 /// The error of an offline tool for a directory that is not a data directory.
 pub(crate) fn holds_no_node(data: &Path) -> Error {
     Error::new(
@@ -241,11 +253,8 @@ where
 /// The directory is in use by a running node or holds no node, or the disk fails.
 pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
     on_one_core(machine, |backend| async move {
-        // Checked before locking, which would leave a lock file in a foreign directory.
-        Superblock::read(&backend, &data).await?.ok_or_else(|| holds_no_node(&data))?;
-        let _lock = lock(&backend, &data).await?;
-        let had =
-            Superblock::load(&backend, &data).await?.is_some_and(|block| block.has(Feature::JournalBypass));
+        let (_lock, superblock) = lock_node(&backend, &data).await?;
+        let had = superblock.has(Feature::JournalBypass);
         Superblock::enable_feature(&backend, &data, Feature::JournalBypass).await.map(|()| !had)
     })
 }

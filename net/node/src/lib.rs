@@ -31,8 +31,8 @@ pub use addresses::Names;
 pub use assembly::{Main, mains, run};
 pub use cluster::ClusterConfig;
 pub use directory::{
-    DataDirectory, DataPaths, Expansion, code_of, expand, finalize, on_one_core, open_directory, shard_dir,
-    shard_spec,
+    DataDirectory, DataPaths, DriveRecords, Expansion, code_of, expand, finalize, on_one_core,
+    open_directory, replace_drive, retry_drive, shard_dir, shard_spec,
 };
 pub use flumen_engine::ShardStatus;
 pub use flumen_engine::metadata::Address;

@@ -75,6 +75,7 @@ pub async fn accept<B: IoBackend>(
     // during the repair.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;
     let config = ShardConfig {
+        drive: Default::default(),
         node,
         members: vec![node],
         log: spec(shard_id),

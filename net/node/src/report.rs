@@ -51,6 +51,8 @@ pub struct CoreReport {
 pub struct ShardReport {
     /// Its number.
     pub shard: ShardId,
+    /// It has no replicas, because its drive has failed.
+    pub is_offline: bool,
     /// The offsets of its partitions.
     pub partitions: Vec<PartitionEnd>,
     /// The number of partitions whose local replica is known to be corrupt.
@@ -157,6 +159,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
     ShardReport {
         shard: shard.id(),
         partitions,
+        is_offline: shard.is_offline(&shard.view()),
         partitions_corrupt,
         producer_states,
         records_missing: status.records_missing,

@@ -1,9 +1,10 @@
-//! The task that keeps the metadata's record of this node's shards current: their number after `flumen expand`, and which
-//! of them are low on space.
+//! The task that keeps the metadata's record of this node's shards current: their number after `flumen expand`, which
+//! of them are low on space, and which drives have failed or were replaced.
 
+use crate::DriveRecords;
 use crate::assembly::NodeContext;
 use flumen_engine::Shard;
-use flumen_engine::metadata::{Command, ShardsChange};
+use flumen_engine::metadata::{Command, DriveChange, ShardsChange};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_log::superblock::Superblock;
@@ -49,14 +50,36 @@ impl<B: IoBackend> ShardReporter<B> {
             let result = self.report().await;
             is_current = result.is_ok();
             if let Some(error) = result.err().filter(|error| error.message != last_logged) {
-                tracing::warn!(%error, "failed to report this node's shards, which needs the controller and 0.1.1 on all nodes; retrying");
+                tracing::warn!(%error, "failed to report this node's shards, which needs the controller and upgraded nodes; retrying");
                 last_logged = error.message;
             }
         }
     }
 
     async fn report(&self) -> Result<()> {
-        let low_on_space = self.low_on_space().await;
+        let records = DriveRecords::read(self.router.backend(), self.context.config.data.all()).await?;
+        let mut result = self.report_shards(&records).await;
+        for index in 1..self.superblock.layout.directories() {
+            result = result.and(self.report_drive(&records, index).await);
+        }
+        result
+    }
+
+    async fn report_drive(&self, records: &DriveRecords, index: usize) -> Result<()> {
+        let (view, node, state) = (self.shard.view(), self.shard.node(), records.state(index));
+        let shards = Vec::from_iter(self.superblock.shards_in(index));
+        // A standalone node keeps its format until a drive is replaced. Its failed shards count as low on space.
+        let is_needed = view.is_cluster() || state.generation > 0;
+        if !is_needed || shards.iter().all(|shard| view.drive((node, *shard)) == state) {
+            return Ok(());
+        }
+        let (directory, accepts_loss) = (self.superblock.directory_id, records.accepts_loss(index));
+        let change = DriveChange { node, directory, shards, state, accepts_loss };
+        self.router.call_controller(ChangeMetadata(Box::new(Command::Drive(change)))).await
+    }
+
+    async fn report_shards(&self, records: &DriveRecords) -> Result<()> {
+        let low_on_space = self.low_on_space(records).await;
         let (view, node) = (self.shard.view(), self.shard.node());
         let Superblock { directory_id: directory, shards, .. } = self.superblock;
         let known = view.node(node).filter(|known| known.directory == directory);
@@ -74,19 +97,23 @@ impl<B: IoBackend> ShardReporter<B> {
     }
 
     /// A drive is avoided only while another has more than twice its free space, so one drive always remains.
-    async fn low_on_space(&self) -> Vec<ShardId> {
+    async fn low_on_space(&self, records: &DriveRecords) -> Vec<ShardId> {
         let (config, mut spaces) = (&self.context.config, Vec::new());
         if config.data.all().len() == 1 {
             return Vec::new();
         }
-        for path in config.data.all() {
-            spaces.push(self.router.backend().space(path).await.ok());
+        for (index, path) in config.data.all().iter().enumerate() {
+            let has_failed = records.state(index).has_failed;
+            spaces.push(if has_failed { None } else { self.router.backend().space(path).await.ok() });
         }
         let most = spaces.iter().flatten().map(|space| space.free).max().unwrap_or(0);
         let is_low = |shard: &ShardId| {
-            spaces[self.superblock.layout.directory_of(*shard)].is_some_and(|space| {
-                space.free < DriveReport::low_bytes(space.total, config.limits.disk_warn_bytes).min(most / 2)
-            })
+            let index = self.superblock.layout.directory_of(*shard);
+            records.state(index).has_failed
+                || spaces[index].is_some_and(|space| {
+                    space.free
+                        < DriveReport::low_bytes(space.total, config.limits.disk_warn_bytes).min(most / 2)
+                })
         };
         (0..self.superblock.shards).map(ShardId).filter(is_low).collect()
     }

@@ -10,6 +10,12 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn describe_drive(self: Rc<Self>, _: DescribeDrive) -> Result<DriveReport> {
         let (log, limits) = (self.shard.log(), self.shard.limits());
         let directory = log.data_dir().display().to_string();
+        if self.shard.drive_state().has_failed {
+            return Err(Error::new(
+                Code::ReadFailed,
+                format!("the drive of {directory} has failed; replace it"),
+            ));
+        }
         let space = self.shard.backend().space(log.data_dir()).await.map_err(|error| {
             Error::new(
                 Code::NotReady,

@@ -78,7 +78,7 @@ pub struct FileInfo {
 }
 
 /// The result of a scan.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanReport {
     /// The end of the last intact write, or of the corruption after it.
     pub end: Lsn,

@@ -88,6 +88,15 @@ impl Ring {
         ring
     }
 
+    /// A ring whose files are all free.
+    pub(crate) fn unused(spec: &JournalSpec) -> Ring {
+        Ring {
+            free: (0..spec.files).collect(),
+            slots: spec.files,
+            ..Ring::of_report(&ScanReport::default(), spec)
+        }
+    }
+
     /// Prepares to continue after the newest file, or to reuse that file if it holds only marks.
     fn follow(&mut self, newest: &FileInfo, spec: &JournalSpec) {
         self.next_seq = newest.span.seq + 1;

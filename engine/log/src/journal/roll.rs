@@ -64,7 +64,7 @@ impl<B: IoBackend> Journal<B> {
         }
     }
 
-    fn header_of(&self, start: &NextFile) -> FileHeader {
+    pub(super) fn header_of(&self, start: &NextFile) -> FileHeader {
         let mut nonce = [0; 16];
         nonce[..8].copy_from_slice(&self.backend.entropy().to_le_bytes());
         nonce[8..].copy_from_slice(&self.backend.entropy().to_le_bytes());

@@ -128,13 +128,28 @@ impl<B: IoBackend> Journal<B> {
             files.resize_with(files.len().max(slot + 1), || None);
             files[slot] = Some(file);
         }
+        let journal = Journal::new(backend, Ring::of_report(report, &spec), spec, files);
+        journal.begin_file().await?;
+        Ok(journal)
+    }
+
+    /// An empty journal without files, for a shard whose drive has failed. Nothing may be appended.
+    pub(crate) fn offline(backend: &B, spec: JournalSpec) -> Journal<B> {
+        let journal = Journal::new(backend, Ring::unused(&spec), spec, Vec::new());
+        let start = journal.state.borrow_mut().ring.start();
+        let header = journal.header_of(&start);
+        journal.state.borrow_mut().ring.started(start, header);
+        journal
+    }
+
+    fn new(backend: &B, ring: Ring, spec: JournalSpec, files: Vec<Option<B::File>>) -> Journal<B> {
         let ordinary = ORDINARY_BATCH_BYTES_MAX + WRITE_GROUP_BYTES_MAX / 2;
         let append_bytes_max = spec.append_bytes_max.min(ordinary);
         let state = State {
             queue: Queue::default(),
             shape: JournalSpec { append_bytes_max, ..spec.clone() },
             allows_large_appends: false,
-            ring: Ring::of_report(report, &spec),
+            ring,
             stats: Stats::default(),
             write_times: WriteTimes::default(),
             waker: None,
@@ -146,16 +161,14 @@ impl<B: IoBackend> Journal<B> {
             closing: false,
             failed: None,
         };
-        let journal = Journal {
+        Journal {
             backend: backend.clone(),
             spec,
             files: RefCell::new(files),
             state: RefCell::new(state),
             file_started: Notify::new(),
             written: RefCell::default(),
-        };
-        journal.begin_file().await?;
-        Ok(journal)
+        }
     }
 
     /// Queues one atomic append and wakes the writer, without doing I/O. If the journal is closed or has

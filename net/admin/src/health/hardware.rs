@@ -5,6 +5,20 @@ use flumen_config::display::{counted, names};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
+/// One problem for each drive of a node whose shards are offline.
+pub fn failed_drives(shards: &[Value]) -> BTreeSet<String> {
+    let problem = |shard: &Value| {
+        let directory = shard["directory"].as_str()?;
+        Some(match shard["offline"].as_str()? {
+            "failed" => format!("a failed drive at {directory}: see `flumen drive --help`"),
+            _ => {
+                format!("a new drive at {directory} that the controller has not accepted: see the node's log")
+            }
+        })
+    };
+    shards.iter().filter_map(problem).collect()
+}
+
 /// One warning for each slow drive.
 pub(super) fn slow_drives<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
     let warning = |shard: &Value| {

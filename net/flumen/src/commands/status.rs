@@ -72,6 +72,7 @@ fn problems(shards: &[Value]) -> Vec<String> {
     let full = shards.iter().any(|shard| shard["full"] == true).then(|| health::full_disk(shards));
     controller
         .into_iter()
+        .chain(health::hardware::failed_drives(shards))
         .chain(counts)
         .chain(shards.iter().flat_map(limits::problems))
         .chain(shards.iter().flat_map(health::security::problems))
@@ -115,7 +116,13 @@ impl Status {
                 bytes(shard, "/journal/bytes"),
                 bytes(shard, "/spread_bytes"),
                 bytes(shard, "/cached_bytes"),
-                full.map_or(units::UNKNOWN, |full| if full { "FULL" } else { "free" }).to_owned(),
+                match full {
+                    _ if shard["offline"].is_string() => "OFFLINE",
+                    Some(true) => "FULL",
+                    Some(false) => "free",
+                    None => units::UNKNOWN,
+                }
+                .to_owned(),
             ]);
         }
         let name = match snapshot::view(&self.shards).is_null() {

@@ -3,7 +3,7 @@
 
 use flumen_config::{Config, comma_warning};
 use flumen_model::{Code, Error, Result};
-use flumen_node::{DataPaths, code_of};
+use flumen_node::{DataPaths, DriveRecords, code_of};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -19,7 +19,13 @@ pub(crate) fn prepare_other_drives(config: &Config) -> Result<Vec<String>> {
     let device = |path: &Path| {
         std::path::absolute(path).ok()?.ancestors().find_map(|dir| Some(dir.metadata().ok()?.dev()))
     };
-    for (index, path) in all.iter().enumerate().skip(1) {
+    let names = fs::read_dir(&all[0])
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let records = DriveRecords(names.collect());
+    for (index, path) in all.iter().enumerate().skip(1).filter(|(index, _)| !records.state(*index).has_failed)
+    {
         if !is_empty(path) {
             prepare_data_directory(config, path, true)?;
         } else if config.security.is_some() {

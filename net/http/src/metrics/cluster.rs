@@ -1,4 +1,4 @@
-//! Cluster metrics: leaderships, replica lag, clock skew. A standalone node has none of them.
+//! Cluster metrics: leaderships, replica lag, clock skew. Of these, a standalone node has only its failed drives.
 
 use super::{Family, Labels, Value};
 use flumen_engine::ReplicaLag;
@@ -61,6 +61,9 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             help: "Records that replicas on this node have left to copy",
             rows: records_missing.collect(),
         },
+        by_drive(cores, "drive_failed", "1 if the node runs without the drive", |shard| {
+            Some(shard.is_offline)
+        }),
         by_drive(cores, "drive_slow", "1 if leaders avoid the drive because of its latency", |shard| {
             shard.status.as_ref().map(|status| status.is_drive_slow)
         }),
@@ -74,7 +77,7 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
 }
 
 /// Whether a condition holds for any shard of each data directory.
-pub(super) fn by_drive(
+fn by_drive(
     cores: &[CoreReport],
     name: &'static str,
     help: &'static str,

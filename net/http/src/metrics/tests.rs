@@ -46,6 +46,7 @@ fn shard(number: u16) -> ShardReport {
     };
     let disk = Some(DiskSpace { total_bytes: 41, free_bytes: 40, full_in_seconds: Some(39) });
     ShardReport {
+        is_offline: false,
         shard: ShardId(number),
         activity: ShardActivity {
             cpu_us: Some(1_500_000),

@@ -21,7 +21,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::{Api, EncodedList, Header, codes};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_rpc::transactions::OpenTransactions;
-use flumen_rpc::{DeleteRecords, DiskBytes, Producers};
+use flumen_rpc::{DeleteRecords, DescribeDrive, DiskBytes, Producers};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The special offset that deletes all records below the high watermark.
@@ -90,6 +90,17 @@ pub(super) async fn describe_log_dirs<B: IoBackend>(
     let is_wanted = |raft_group| wanted.as_ref().is_none_or(|wanted| wanted.contains(&raft_group));
     let mut results = Vec::new();
     for (path, shards) in &context.setup.data {
+        if let Some(shard) = shards.first()
+            && let Err(flumen_model::Error { code: code @ flumen_model::Code::ReadFailed, .. }) =
+                context.router().call(*shard, DescribeDrive).await
+        {
+            results.push(
+                DescribeLogDirsResult::default()
+                    .with_log_dir(text(path.as_str()))
+                    .with_error_code(code.kafka()),
+            );
+            continue;
+        }
         let topics =
             stored_topics(context, |shard, raft_group| shards.contains(&shard) && is_wanted(raft_group))
                 .await;

@@ -1,7 +1,9 @@
 //! `flumen expand`: adds shards and data directories to a stopped node. The superblock is written last, so an interrupted
 //! run leaves the node as it was, and the next run starts over.
 
-use super::{DataPaths, discard_extra_shards, drives, failed, holds_no_node, journal_specs, lock, sync_dir};
+use super::{
+    DataPaths, DriveRecords, discard_extra_shards, drives, failed, journal_specs, lock_node, sync_dir,
+};
 use crate::backup::label::Label;
 use flumen_io::{IoBackend, Lock};
 use flumen_log::journal;
@@ -29,10 +31,13 @@ pub async fn expand<B: IoBackend>(
     limits: &Limits,
     progress: impl FnMut(u64, u64),
 ) -> Result<Expansion> {
-    // Checked before locking, which would leave a lock file in a foreign directory.
-    Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
-    let _lock = lock(backend, data).await?;
-    let old = Superblock::load(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
+    let (_lock, old) = lock_node(backend, data).await?;
+    let records = DriveRecords::read(backend, data.all()).await?;
+    if let Some((_, path)) = data.all().iter().enumerate().find(|(index, _)| records.state(*index).has_failed)
+    {
+        let message = format!("the drive of {} has failed; run `flumen drive replace` first", path.display());
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
     if Label::of(&old).is_some() {
         return Err(Error::new(
             Code::InvalidRequest,

@@ -66,6 +66,7 @@ impl Node {
         backend.create_dir_all(&log.dir).await.unwrap();
         journal::format(&backend, &log.journal_spec(), |_, _| {}).await.unwrap();
         let config = ShardConfig {
+            drive: Default::default(),
             node: NodeId::FIRST,
             members: vec![NodeId::FIRST],
             log,

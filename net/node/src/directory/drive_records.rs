@@ -1,0 +1,90 @@
+//! The node's record of its failed and replaced drives: empty files in the first data directory, named
+//! `KIND.POSITION.GENERATION`.
+
+use super::{failed, list, sync_dir};
+use flumen_engine::metadata::DriveState;
+use flumen_io::local::timeout;
+use flumen_io::{Access, IoBackend};
+use flumen_log::superblock::{Feature, Superblock};
+use flumen_model::{Code, Error, Result};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub(super) const FAILED: &str = "failed-drive";
+pub(super) const REPLACED: &str = "replaced-drive";
+pub(super) const ACCEPTED_LOSS: &str = "accepted-loss";
+
+/// Linux's errors of a broken device or filesystem: EIO, ENXIO, ENODEV, EROFS, ENODATA, ENOLINK, EBADMSG, EUCLEAN and
+/// EREMOTEIO. A lack of space, descriptors or permissions is none.
+const DEVICE_ERRORS: [i32; 9] = [5, 6, 19, 30, 61, 67, 74, 117, 121];
+/// The node must exit even if its first drive hangs too.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The records among the names in a first data directory.
+#[derive(Clone, Debug)]
+pub struct DriveRecords(pub Vec<String>);
+
+pub(super) fn record_name(kind: &str, index: usize, generation: u32) -> String {
+    format!("{kind}.{}.{generation}", index + 1)
+}
+
+/// Creates an empty file durably.
+pub(super) async fn create<B: IoBackend>(backend: &B, dir: &Path, name: &str) -> Result<()> {
+    backend
+        .open(&dir.join(name), Access::WRITE)
+        .await
+        .map_err(|error| failed("failed to write to", dir, &error))?;
+    sync_dir(backend, dir).await
+}
+
+impl DriveRecords {
+    pub(crate) async fn read<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<DriveRecords> {
+        Ok(DriveRecords(if paths.len() > 1 { list(backend, &paths[0]).await? } else { Vec::new() }))
+    }
+
+    /// The state of the data directory at an index.
+    pub fn state(&self, index: usize) -> DriveState {
+        let generation = (1..).take_while(|next| self.has(REPLACED, index, *next)).last().unwrap_or(0);
+        DriveState { generation, has_failed: self.has(FAILED, index, generation) }
+    }
+
+    pub(crate) fn accepts_loss(&self, index: usize) -> bool {
+        self.has(ACCEPTED_LOSS, index, self.state(index).generation)
+    }
+
+    fn has(&self, kind: &str, index: usize, generation: u32) -> bool {
+        index > 0 && self.0.contains(&record_name(kind, index, generation))
+    }
+}
+
+/// Records a data directory as failed if a fatal error there came from its device, and the node can run without it. Returns
+/// the error to exit with.
+pub(crate) async fn record_failure<B: IoBackend>(
+    backend: &B,
+    paths: &[PathBuf],
+    index: usize,
+    error: Error,
+) -> Error {
+    // An `Error` keeps its I/O error only as text.
+    if index == 0
+        || !DEVICE_ERRORS.iter().any(|number| error.message.contains(&format!("(os error {number})")))
+    {
+        return error;
+    }
+    let record = async {
+        let (superblock, _) = Superblock::read(backend, &paths[0]).await.ok()??;
+        if superblock.member.is_some() && !superblock.has(Feature::DriveFailures) {
+            return None;
+        }
+        let generation = DriveRecords::read(backend, paths).await.ok()?.state(index).generation;
+        create(backend, &paths[0], &record_name(FAILED, index, generation)).await.ok()
+    };
+    match timeout(backend, RECORD_TIMEOUT, Box::pin(record)).await {
+        Ok(Some(())) => {
+            let message =
+                format!("{}; the next start runs without {}", error.message, paths[index].display());
+            Error::new(Code::LogFailed, message)
+        }
+        _ => error,
+    }
+}
