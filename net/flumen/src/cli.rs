@@ -3,6 +3,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod cluster;
+pub(crate) mod drive;
 mod hints;
 pub(crate) mod manual;
 pub(crate) mod node;
@@ -142,6 +143,9 @@ pub(crate) enum Command {
     Finalize(FinalizeArgs),
     /// Add shards or drives to a stopped node.
     Expand(ExpandArgs),
+    /// Replace a failed drive of a stopped node, or use it again.
+    #[command(subcommand)]
+    Drive(drive::DriveCommand),
     /// Print the effective configuration, or change the live settings of a running cluster.
     Config(ShowConfigArgs),
     /// Check and tune this machine's settings, and measure its disk.

@@ -10,6 +10,7 @@ mod cluster;
 mod committer;
 mod consume;
 pub(crate) mod credentials;
+mod drive;
 mod expand;
 pub(crate) mod format;
 pub(crate) mod group;
@@ -71,6 +72,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Check(args) => return check::check(args, output),
         Command::Repair(args) => return check::repair(args, output),
         Command::Finalize(args) => check::finalize(args, output)?,
+        Command::Drive(command) => drive::run(command, output)?,
         Command::Expand(args) => expand::run(&args.config, output)?,
         other => unreachable!("{other:?} is dispatched by main"),
     }

@@ -70,7 +70,7 @@ pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
 }
 
 /// The node could not open journals that another user, usually root, has created.
-fn require_owner(data: &Path) -> Result<()> {
+pub(super) fn require_owner(data: &Path) -> Result<()> {
     let message = match data.join("shard-00").metadata().map(|metadata| metadata.uid()) {
         Ok(owner) if owner == rustix::process::geteuid().as_raw() => return Ok(()),
         Ok(owner) => format!(

@@ -1,0 +1,53 @@
+//! `flumen drive`. The node crate does the work; this file reads the configuration and prints the result.
+
+use super::expand::require_owner;
+use crate::cli::drive::{DriveArgs, DriveCommand};
+use crate::print::{OutputFormat, note, progress, units};
+use crate::{machine, start};
+use flumen_config::{LoadedConfig, sizing};
+use flumen_model::{Code, Error, Result};
+use serde_json::json;
+use std::path::Path;
+
+pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
+    let (DriveArgs { directory, config: args }, replacement, next) = match command {
+        DriveCommand::Replace { drive, accept_loss } => {
+            (drive, Some(*accept_loss), "creates their replicas again")
+        }
+        DriveCommand::Retry(drive) => (drive, None, "recovers their replicas"),
+    };
+    let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
+    let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+    let index = config.data.all().iter().position(|path| resolved(path) == resolved(directory)).ok_or_else(|| {
+        let message = format!(
+            "{} is not a configured data directory; pass the node's --config, or --data for each directory",
+            directory.display()
+        );
+        Error::new(Code::InvalidRequest, message)
+    })?;
+    require_owner(&config.data)?;
+    if replacement.is_some() && config.security.is_some() {
+        // The formatting would create it readable for all users. It reports a failure itself.
+        let _ = start::create_directory(directory, true);
+    }
+    let (data, limits) = (config.data.clone(), sizing::limits(&config, machine::read_superblock)?);
+    let shards = flumen_node::on_one_core(machine::for_tool(false)?, move |backend| async move {
+        let Some(accepts_loss) = replacement else {
+            return flumen_node::retry_drive(&backend, (&data, index)).await;
+        };
+        let bar = progress::bytes("writing journals", 0);
+        let show = |done, total| {
+            bar.set_length(total);
+            bar.set_position(done);
+        };
+        let result = flumen_node::replace_drive(&backend, (&data, index), accepts_loss, &limits, show).await;
+        bar.finish_and_clear();
+        result
+    })?;
+    start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
+    let (directory, count) = (directory.display().to_string(), units::counted(shards.len() as u64, "shard"));
+    let result =
+        json!({ "directory": directory, "shards": Vec::from_iter(shards.iter().map(|shard| shard.0)) });
+    output.print(&result, |_| format!("{directory} is ready for {count}. Start the node; it {next}.\n"));
+    Ok(())
+}
