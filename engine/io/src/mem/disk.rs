@@ -90,6 +90,8 @@ pub(super) struct Disk {
     flushing: BTreeMap<u64, (ProcessId, Inode)>,
     /// No new operation completes before this time.
     pub(super) hangs_until: u64,
+    /// Every operation takes this many nanoseconds longer.
+    pub(super) lag: u64,
     scripted: Vec<ScriptedFailure>,
     space_limit: Option<u64>,
     /// The directories that are filesystems of their own, with their sizes.
@@ -122,6 +124,7 @@ impl Disk {
             in_flight: BTreeMap::new(),
             flushing: BTreeMap::new(),
             hangs_until: 0,
+            lag: 0,
             scripted: Vec::new(),
             space_limit: None,
             mounts: BTreeMap::new(),
@@ -146,7 +149,7 @@ impl Disk {
     pub(super) fn delay(&mut self, target: Target<'_>, base_nanos: u64, bytes: usize) -> u64 {
         self.pass_time();
         let hangs = self.hangs_until.saturating_sub(self.injector.now());
-        hangs + self.slowness(target) + base_nanos + self.rng.below(base_nanos) + bytes as u64 / 2
+        hangs + self.lag + self.slowness(target) + base_nanos + self.rng.below(base_nanos) + bytes as u64 / 2
     }
 
     pub(super) fn open(&mut self, path: &Path, access: Access, owner: ProcessId) -> io::Result<Inode> {

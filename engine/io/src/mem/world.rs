@@ -196,6 +196,28 @@ impl MemWorld {
         disk.set_space_limit(limit);
     }
 
+    /// Makes every disk operation take this much longer.
+    pub fn set_disk_lag(&self, lag: Duration) {
+        self.0.disk.borrow_mut().lag = lag.as_nanos() as u64;
+    }
+
+    /// Moves a top-level directory durably, like a drive that is mounted elsewhere.
+    pub fn remount(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+        let mut disk = self.0.disk.borrow_mut();
+        disk.tree().rename(from.as_ref(), to.as_ref())?;
+        disk.sync_dir(Path::new("/"))
+    }
+
+    /// Deletes all files under a directory durably.
+    pub fn erase(&self, directory: impl AsRef<Path>) -> io::Result<()> {
+        let mut disk = self.0.disk.borrow_mut();
+        for (path, _) in disk.files().iter().filter(|(path, _)| path.starts_with(&directory)) {
+            disk.tree().remove_file(path)?;
+            path.parent().into_iter().try_for_each(|parent| disk.sync_dir(parent))?;
+        }
+        Ok(())
+    }
+
     /// Hangs the disk: operations submitted from now on complete only after `time`.
     pub fn hang_disk(&self, time: Duration) {
         let until = self.0.injector.now().saturating_add(time.as_nanos() as u64);
