@@ -5,7 +5,7 @@ use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
 use super::targeted::targeted;
 use super::topology::{self, Change};
-use super::{REPLICAS, compaction, transactions};
+use super::{compaction, transactions};
 use crate::rng::Rng;
 use std::time::Duration;
 
@@ -48,14 +48,14 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
     combine,
 );
 
-fn combine(rng: &mut Rng, plan: &mut ClusterPlan) {
+pub(super) fn combine(rng: &mut Rng, plan: &mut ClusterPlan) {
     let features: Vec<Feature> = FEATURES.into_iter().filter(|_| rng.coin()).collect();
     let has = |feature| features.contains(&feature);
     if has(Feature::Reassignment) {
         let last = [Change::Move, Change::Die, Change::Remove][rng.index(3)];
         // A dead replica and a corrupt one leave no majority, which needs `flumen cluster recover`.
         let last = if last == Change::Die && has(Feature::Corruption) { Change::Remove } else { last };
-        topology::plan_changes(rng, plan, REPLICAS, vec![Change::Join, Change::Move, last]);
+        topology::plan_changes(rng, plan, plan.replicas, vec![Change::Join, Change::Move, last]);
     }
     plan.faults.truncate(4);
     plan.faults[0].after += Duration::from_secs(2);

@@ -393,8 +393,11 @@ impl ClusterContext {
                     acked.sequence,
                 )
         };
-        let voters =
-            if self.replicated_since.get().is_some_and(|since| since < acked.since) { REPLICAS } else { 1 };
+        let voters = if self.replicated_since.get().is_some_and(|since| since < acked.since) {
+            self.plan.replicas
+        } else {
+            1
+        };
         if 2 * self.sim_nodes.iter().filter(has).count() > voters {
             return;
         }

@@ -2,6 +2,7 @@
 //! by role, such as the current leader.
 
 use super::context::ClusterContext;
+use super::hardware;
 use super::partition_client::next_leader;
 use super::sim_node::SimNode;
 use flumen_io::IoBackend;
@@ -73,6 +74,14 @@ pub enum FaultKind {
     PowerInPass,
     /// A bit flips in a segment of the compacted topic. Only one machine per seed is affected.
     CorruptSegment,
+    /// Every disk operation takes 5 to 45 ms.
+    LaggingDisk,
+    /// The disk pauses for 150 ms every second.
+    PausingDisk,
+    /// All writes to the second drive fail, until an operator replaces or repairs it.
+    FailedDrive,
+    /// Two processes are killed at once.
+    KillTwo,
 }
 
 impl FaultKind {
@@ -162,6 +171,9 @@ impl ClusterFault {
         let (sim_node, duration) = (context.sim_nodes[at].clone(), self.duration);
         match self.kind {
             FaultKind::Kill => sim_node.kill(duration),
+            FaultKind::KillTwo => [at, other].iter().for_each(|node| context.sim_nodes[*node].kill(duration)),
+            FaultKind::FailedDrive => hardware::fail_drive(&context, &sim_node, &self).await,
+            FaultKind::LaggingDisk | FaultKind::PausingDisk => self.delay_disk(&context, &sim_node).await,
             FaultKind::KillAtChange => sim_node.at_change(self.trigger, duration, false),
             FaultKind::Power => sim_node.cut_power(duration),
             FaultKind::Blackout => context.sim_nodes.iter().for_each(|sim_node| sim_node.cut_power(duration)),
@@ -246,6 +258,18 @@ impl ClusterFault {
             process.resume();
             context.backend.sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    async fn delay_disk(&self, context: &ClusterContext, sim_node: &SimNode) {
+        let (disk, until) = (sim_node.machine.world(), context.backend.now().plus(self.duration));
+        while context.backend.now() < until {
+            match self.kind {
+                FaultKind::PausingDisk => disk.hang_disk(Duration::from_millis(150)),
+                _ => disk.set_disk_lag(Duration::from_millis(5 + u64::from(self.severity) / 25)),
+            }
+            context.backend.sleep(Duration::from_secs(1)).await;
+        }
+        disk.set_disk_lag(Duration::ZERO);
     }
 
     async fn inject_machine_fault(&self, context: &ClusterContext, sim_node: &SimNode) {
@@ -364,6 +388,10 @@ impl fmt::Display for FaultDescription<'_> {
             FaultKind::Reset => write!(f, "the connections of nodes {at} and {other} are reset"),
             FaultKind::SlowDisk => write!(f, "the disk of node {at} is slow for {duration:?}"),
             FaultKind::HangingDisk => write!(f, "the disk of node {at} hangs for {duration:?}"),
+            FaultKind::LaggingDisk => write!(f, "the disk of node {at} lags for {duration:?}"),
+            FaultKind::PausingDisk => write!(f, "the disk of node {at} keeps pausing for {duration:?}"),
+            FaultKind::FailedDrive => write!(f, "the second drive of node {at} fails, for {duration:?}"),
+            FaultKind::KillTwo => write!(f, "nodes {at} and {other} are killed, for {duration:?}"),
             FaultKind::FullDisk => write!(f, "the disk of node {at} is full for {duration:?}"),
             FaultKind::BitRot => write!(f, "the disk of node {at} suffers bit rot for {duration:?}"),
             FaultKind::DiskErrors => write!(f, "the disk of node {at} returns errors for {duration:?}"),

@@ -12,6 +12,7 @@
 //! - `compaction` adds a compacted topic, its clients and backups.
 //! - `transactions` adds a topic with transactional producers, and restores its backups. `backup` takes them.
 //! - `combined` lets a seed choose any combination of those features.
+//! - `hardware` adds slow and failed drives, racks and five replicas.
 //! - `sequenced` adds a topic with memory acks or conditional appends, written through `native_client`.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
@@ -30,6 +31,7 @@ mod context;
 mod extra_topic;
 pub mod fault;
 mod group;
+mod hardware;
 mod member;
 mod native_client;
 mod native_workers;
@@ -60,7 +62,7 @@ use std::time::Duration;
 
 /// The number of nodes, unless the scenario adds more.
 pub const NODES: usize = 3;
-/// The replication factor.
+/// The default replication factor.
 const REPLICAS: usize = 3;
 /// The main topic of the workload.
 const TOPIC: &str = "orders";

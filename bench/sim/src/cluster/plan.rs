@@ -9,7 +9,7 @@ use super::sequenced::{self, Writers};
 use super::targeted::{AdjustPlan, TARGETED};
 use super::topology::{Change, TOPOLOGY_SCENARIOS};
 use super::transactions::{self, TransactionPlan};
-use super::{NODES, REQUEST_TIMEOUT, security};
+use super::{NODES, REPLICAS, REQUEST_TIMEOUT, hardware, security};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
 use flumen_io::mem::DiskTrigger;
@@ -92,6 +92,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&transactions::SCENARIOS)
         .chain(&sequenced::SCENARIOS)
         .chain([&native_workers::SCENARIO, &combined::SCENARIO])
+        .chain(&hardware::SCENARIOS)
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -103,6 +104,10 @@ impl ClusterScenario {
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
         if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d1).one_in(4) {
             return &combined::SCENARIO;
+        }
+        let mut rng = rng::stream(seed, 0xc5d2);
+        if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
+            return &hardware::SCENARIOS[rng.index(hardware::SCENARIOS.len())];
         }
         let mut rng = rng::stream(seed, 0xc5d0);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
@@ -169,6 +174,12 @@ pub struct ClusterPlan {
     pub changes: Vec<Change>,
     /// The number of cores and of shards per node.
     pub cores: usize,
+    /// The number of data directories per node.
+    pub drives: usize,
+    /// The replication factor of all topics, and the number of metadata voters.
+    pub replicas: usize,
+    /// Consumers fetch from followers, and an operator moves the leaders.
+    pub has_racks: bool,
     /// The nodes start with empty disks. Otherwise the disks are preformatted, which is much faster.
     pub is_new: bool,
     /// The number of partitions of the main topic.
@@ -247,6 +258,9 @@ impl ClusterPlan {
             initial_nodes: None,
             changes: Vec::new(),
             cores,
+            drives: 1,
+            replicas: REPLICAS,
+            has_racks: false,
             is_new: rng.one_in(12),
             partitions,
             producers,

@@ -1,9 +1,9 @@
 //! Readers of one partition. One consumes from the start across leader changes; another polls random nodes
 //! for the start and end offsets. Neither may ever see an offset move back.
 
-use super::FAILOVER_TIMEOUT;
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
+use super::{FAILOVER_TIMEOUT, sim_node};
 use crate::oracle::{Invariant, PartitionKey};
 use crate::payload::{FetchedBatches, open};
 use crate::rng;
@@ -46,6 +46,25 @@ pub(super) async fn follow(context: Rc<ClusterContext>, part: u32) {
     }
 }
 
+/// Consumes from random replicas, each time as a client in that node's rack.
+pub(super) async fn follow_any_replica(context: Rc<ClusterContext>, part: u32) {
+    let mut partition_client = PartitionClient::new(&context, "rack reader", context.key(part));
+    let (mut rng, mut next) = (rng::stream(context.plan.seed, 0x2800 + u64::from(part)), 0);
+    while !context.is_over() {
+        let node = rng.index(context.plan.nodes);
+        partition_client.connect_to(node);
+        next = next.max(context.start_of(partition_client.key()));
+        let bytes_max = rng.skewed(1 << 10, 1 << 18) as i32;
+        if let Some((reached, _)) =
+            fetch_in(sim_node::rack(node), &context, &mut partition_client, next, bytes_max).await
+        {
+            context.count("hardware: records read in a rack", reached - next);
+            next = reached;
+        }
+        context.backend.sleep(Duration::from_millis(rng.skewed(1, 100))).await;
+    }
+}
+
 /// Repeatedly reads everything from the start, so that old data on disk is read too. If one disk has lost
 /// data, the other replicas must serve it in time.
 pub(super) async fn reread(context: Rc<ClusterContext>, part: u32) {
@@ -81,6 +100,16 @@ pub(super) async fn fetch(
     next: u64,
     bytes_max: i32,
 ) -> Option<(u64, FetchedBatches)> {
+    fetch_in("", context, partition_client, next, bytes_max).await
+}
+
+async fn fetch_in(
+    rack: &'static str,
+    context: &ClusterContext,
+    partition_client: &mut PartitionClient,
+    next: u64,
+    bytes_max: i32,
+) -> Option<(u64, FetchedBatches)> {
     let key = partition_client.key();
     let known = context.end_of(key);
     let wanted = FetchPartition::default()
@@ -89,6 +118,7 @@ pub(super) async fn fetch(
         .with_partition_max_bytes(bytes_max);
     let topic = FetchTopic::default().with_topic(partition_client.topic()).with_partitions(vec![wanted]);
     let request = FetchRequest::default()
+        .with_rack_id(rack.into())
         .with_max_wait_ms(100)
         .with_min_bytes(1)
         .with_max_bytes(1 << 20)
@@ -97,7 +127,10 @@ pub(super) async fn fetch(
     let response: PartitionData = response?.responses.pop()?.partitions.pop()?;
     let node = partition_client.node();
     match response.error_code {
+        codes::NONE if !rack.is_empty() && response.records.as_ref().is_none_or(Bytes::is_empty) => None,
         codes::NONE => {
+            // A follower's high watermark may lag.
+            let known = if rack.is_empty() { known } else { 0 };
             check_end(context, key, node, "a fetch", known, response.high_watermark as u64);
             Some(take(
                 context,

@@ -16,12 +16,12 @@ use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::transactions::TransactionalTopic;
 use super::{
-    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, REPLICAS, TOPIC, partition_client::PartitionClient, reader,
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, hardware, partition_client::PartitionClient, reader,
     security, verify,
 };
 use crate::oracle::{Invariant, Oracle, Violation};
 use crate::report::{EventLog, Stats, counted};
-use crate::run::{DATA, faults, take_panic};
+use crate::run::{faults, take_panic};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemMachine, MemWorld};
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -73,7 +73,7 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     cluster.set_poll_budget(Some(POLLS_MAX));
     let machine = |number| cluster.machine(&format!("node {}", number + 1), sim_node::ip(number));
     let machines: Vec<ClusterMachine> = (0..plan.nodes).map(machine).collect();
-    if !plan.is_new {
+    if !plan.is_new && plan.drives == 1 {
         install_formatted_disks(&machines, plan.cores);
     }
     let (result, logged) = counted(verbose, || {
@@ -153,6 +153,9 @@ fn begin_clients(context: &Rc<ClusterContext>) -> Vec<Rc<Progress>> {
         }
         drop(backend.spawn(reader::follow(context.clone(), part)));
         drop(backend.spawn(reader::watch_ends(context.clone(), part)));
+        if context.plan.has_racks {
+            drop(backend.spawn(reader::follow_any_replica(context.clone(), part)));
+        }
         if context.plan.has_rereader {
             drop(backend.spawn(reader::reread(context.clone(), part)));
         }
@@ -179,6 +182,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     if !bootstrap(context).await {
         return;
     }
+    hardware::begin(context).await;
     let queue = Queue::begin(context).await;
     let tenants = security::begin(context).await;
     let compacted = CompactedTopic::begin(context).await;
@@ -362,13 +366,16 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observati
             continue;
         }
         // Skip a disk with bit rot if it is reported as corrupt. Otherwise it must match the other replicas.
-        if has_bit_rot(node) && is_reported_corrupt(machine.world().copy(), plan.seed) {
+        if has_bit_rot(node) && is_reported_corrupt(machine.world().copy(), plan) {
             observed.stats.borrow_mut().count("disks reported as corrupt", 1);
             found.push(None);
             continue;
         }
-        let copied =
-            copies(MemMachine::new(machine.world().copy(), plan.seed), DATA.into(), sim_node::limits());
+        let copied = copies(
+            MemMachine::new(machine.world().copy(), plan.seed),
+            sim_node::data(plan.drives),
+            sim_node::limits(),
+        );
         match copied {
             Ok(copies) => found.push(Some(copies)),
             Err(error) => {
@@ -378,13 +385,13 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observati
         }
     }
     let mut report = |invariant, what| observed.oracle.borrow_mut().report(invariant, what);
-    let compared = judge_copies(&found, &wanted, REPLICAS.min(plan.nodes), &mut report);
+    let compared = judge_copies(&found, &wanted, plan.replicas.min(plan.nodes), &mut report);
     observed.stats.borrow_mut().count("bytes compared between replicas", compared);
 }
 
 /// Whether `flumen check` rejects a stopped node's directory or finds corruption in it.
-fn is_reported_corrupt(disk: MemWorld, seed: u64) -> bool {
-    let report = check(MemMachine::new(disk, seed), DATA.into(), sim_node::limits());
+fn is_reported_corrupt(disk: MemWorld, plan: &ClusterPlan) -> bool {
+    let report = check(MemMachine::new(disk, plan.seed), sim_node::data(plan.drives), sim_node::limits());
     !report.is_ok_and(|report| {
         let is_corrupt = |part: &PartitionReport| part.corrupt.is_some() || !part.lost.is_empty();
         report.corruption.is_empty() && !report.partitions.iter().any(is_corrupt)

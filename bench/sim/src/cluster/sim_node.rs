@@ -2,6 +2,7 @@
 
 use super::TOPIC;
 use super::context::ClusterContext;
+use super::hardware::SECOND_DRIVE;
 use super::plan::{ClusterPlan, Slowness};
 use crate::oracle::Invariant;
 use crate::run::DATA;
@@ -14,8 +15,8 @@ use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
 use flumen_node::simulated::{mains, security};
 use flumen_node::{
-    Address, ClusterConfig, CoreReport, Handle, KafkaConfig, KafkaListener, Listening, Names, NodeConfig,
-    Observer, Secret,
+    Address, ClusterConfig, CoreReport, DataPaths, Handle, KafkaConfig, KafkaListener, Listening, Names,
+    NodeConfig, Observer, Secret,
 };
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
@@ -44,6 +45,8 @@ pub(super) struct SimNode {
     is_used: Cell<bool>,
     /// The node is not restarted before this time.
     down_until: Cell<u64>,
+    /// An operator has stopped the node to work on it.
+    is_held: Cell<bool>,
     /// The node may exit with an error, because its disk is faulty.
     may_fail: Cell<bool>,
     /// The disk has suffered bit rot.
@@ -106,6 +109,17 @@ pub(super) fn kafka(number: usize) -> SocketAddr {
     SocketAddr::new(ip(number), KAFKA_PORT)
 }
 
+/// A node's rack.
+pub(super) fn rack(number: usize) -> &'static str {
+    ["a", "b", "c"][number % 3]
+}
+
+/// The data directories of a node with one or two drives.
+pub(super) fn data(drives: usize) -> DataPaths {
+    DataPaths::new([DATA, SECOND_DRIVE][..drives].iter().map(Into::into).collect())
+        .expect("they do not overlap")
+}
+
 /// The limits of each node.
 pub(super) fn limits() -> Limits {
     Limits { journal_bytes: JOURNAL_BYTES, ..Limits::simulation() }
@@ -125,7 +139,7 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
     let cluster = ClusterConfig {
         node: Some(member(number).0),
         join: (0..number).filter(|_| number >= nodes).map(|other| member(other).1).collect(),
-        rack: ["a", "b", "c"][number % 3].to_owned(),
+        rack: rack(number).to_owned(),
         listen: own(PEERS_PORT),
         members: (0..nodes).filter(|_| number < nodes && nodes > 1).map(member).collect(),
         peer_advertised: None,
@@ -157,6 +171,7 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
 /// delete every record at once.
 fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     let mut config = config(number, plan.first_nodes(), plan.cores);
+    (config.data, config.limits.default_replicas) = (data(plan.drives), plan.replicas);
     if number == 1 && plan.changes.is_empty() {
         config.topic_defaults.set("retention.ms", "1").expect("a valid setting");
     }
@@ -213,6 +228,7 @@ impl SimNode {
             backend: backend.clone(),
             running,
             down_until: Cell::new(0),
+            is_held: Cell::new(false),
             may_fail: Cell::new(false),
             has_bit_rot: Cell::new(false),
             has_disk_errors: Cell::new(false),
@@ -264,6 +280,11 @@ impl SimNode {
     /// Whether the node has learned that it was removed from the cluster.
     pub(super) fn is_removed(&self) -> bool {
         self.running.borrow().seen.failed.get().is_some_and(|error| error.message.contains("was removed"))
+    }
+
+    /// Whether the running process has reported a fatal error, after which the binary exits.
+    pub(super) fn must_exit(&self) -> bool {
+        self.running.borrow().seen.failed.get().is_some() && self.process().exit().is_none()
     }
 
     pub(super) fn has_bit_rot(&self) -> bool {
@@ -318,6 +339,24 @@ impl SimNode {
         self.disk_lost_at.set(Some(self.backend.now().0));
         self.keep_down(downtime);
         self.machine.replace_disk();
+    }
+
+    pub(super) fn remove_second_drive(&self) {
+        self.disk_lost_at.set(Some(self.backend.now().0));
+        let disk = self.machine.world();
+        disk.erase(SECOND_DRIVE)
+            .and(disk.remount(SECOND_DRIVE, "/removed"))
+            .expect("a seed removes one drive");
+    }
+
+    /// Kills the node and keeps it down, or lets it restart.
+    pub(super) fn set_held(&self, is_held: bool) {
+        self.is_held.set(is_held);
+        self.process().kill();
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.is_held.get()
     }
 
     pub(super) fn has_new_disk(&self) -> bool {
@@ -376,7 +415,7 @@ impl SimNode {
                 }
             }
             self.backend.sleep(RESTART_DELAY).await;
-            while self.backend.now().0 < self.down_until.get() || !self.is_used() {
+            while self.backend.now().0 < self.down_until.get() || !self.is_used() || self.is_held() {
                 self.backend.sleep(Duration::from_millis(10)).await;
             }
             context.log(|| format!("node {node} restarts"));

@@ -389,7 +389,7 @@ fn target_leader(rng: &mut Rng, plan: &mut ClusterPlan, (least, most): (u64, u64
     }
 }
 
-fn one_by_one(plan: &mut ClusterPlan) {
+pub(super) fn one_by_one(plan: &mut ClusterPlan) {
     (plan.is_one_by_one, plan.cores) = (true, plan.cores.min(2));
     plan.faults.truncate(1);
     plan.faults.iter_mut().for_each(|fault| fault.duration = LONG);

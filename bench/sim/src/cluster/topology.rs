@@ -192,7 +192,7 @@ impl TopologyChanger {
                 self.linger().await;
                 self.order(AdminOperation::Undrain(node(at))).await
             }
-            Change::Move => self.reassign_randomly(REPLICAS).await,
+            Change::Move => self.reassign_randomly(context.plan.replicas).await,
             Change::Single => {
                 context.replicated_since.set(None);
                 self.order(AdminOperation::Replicate(TOPIC.to_owned(), 1)).await?;
@@ -249,9 +249,11 @@ impl TopologyChanger {
         Some(())
     }
 
-    /// Waits until no reassignment is running and the topic has three voters.
+    /// Waits until no reassignment is running and the topic has all its voters.
     async fn settle(&mut self) -> Option<()> {
-        self.order(AdminOperation::Replicate(TOPIC.to_owned(), -1)).await?;
+        if self.context.plan.replicas == REPLICAS {
+            self.order(AdminOperation::Replicate(TOPIC.to_owned(), -1)).await?;
+        }
         self.until_replicated(None).await?;
         self.until(&OrderRequest { order: AdminOperation::Look }, |reply| is_idle(&reply.progress))
             .await
@@ -259,8 +261,9 @@ impl TopologyChanger {
     }
 
     async fn until_replicated(&mut self, without: Option<NodeId>) -> Option<()> {
+        let replicas = self.context.plan.replicas;
         let is_whole = |places: &[(NodeId, ShardId)]| {
-            places.len() == REPLICAS && places.iter().all(|(node, _)| Some(*node) != without)
+            places.len() == replicas && places.iter().all(|(node, _)| Some(*node) != without)
         };
         let requested = ReplicasRequest { topic: TOPIC.to_owned() };
         self.until(&requested, |reply| {

@@ -6,9 +6,7 @@ use super::partition_client::PartitionClient;
 use super::producer::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::sim_node::{self, SimNode};
-use super::{
-    RECOVERY_TIMEOUT, REPLICAS, compaction, native_workers, queue, security, sequenced, transactions,
-};
+use super::{RECOVERY_TIMEOUT, compaction, native_workers, queue, security, sequenced, transactions};
 use crate::oracle::{FullRead, Health, Invariant, Memory, PartitionKey};
 use crate::payload::FetchedBatches;
 use flumen_io::IoBackend;
@@ -102,8 +100,10 @@ pub(super) async fn all_replicas_caught_up(context: &Rc<ClusterContext>) {
 
 /// Collects the outstanding work of all nodes.
 async fn look(context: &Rc<ClusterContext>) -> Outstanding {
-    let mut outstanding =
-        Outstanding { spare: context.used().count().saturating_sub(REPLICAS), ..Outstanding::default() };
+    let mut outstanding = Outstanding {
+        spare: context.used().count().saturating_sub(context.plan.replicas),
+        ..Outstanding::default()
+    };
     for sim_node in context.used() {
         // This disk has lost data permanently; the other replicas must make up for it.
         if sim_node.has_bit_rot() {
@@ -117,9 +117,7 @@ async fn look(context: &Rc<ClusterContext>) -> Outstanding {
     let too_many = keys
         .into_iter()
         .filter(|key| outstanding.without.get(key).copied().unwrap_or(0) + unchecked < outstanding.spare);
-    outstanding
-        .left
-        .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", context.describe(key))));
+    outstanding.left.extend(too_many.map(|key| format!("{} has too many replicas", context.describe(key))));
     outstanding
 }
 

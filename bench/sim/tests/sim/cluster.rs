@@ -225,3 +225,34 @@ fn native_workers_keep_the_locks_of_long_jobs() {
 fn an_ack_that_arrives_after_the_journals_have_wrapped_is_durable() {
     assert_eq!(crate::compaction::verdict(115, "native-workers").violation, None);
 }
+
+#[test]
+fn acks_ahead_of_the_leaders_disk_are_durable_and_readable() {
+    holds("slow-leader");
+}
+
+#[test]
+fn a_failed_drive_loses_nothing() {
+    crate::compaction::holds_until(
+        "failed-drive",
+        vec!["hardware: nodes that ran without a drive", "hardware: drives replaced"],
+    );
+}
+
+#[test]
+fn followers_serve_only_committed_records_and_reset_no_consumer() {
+    crate::compaction::holds_until(
+        "racks",
+        vec!["hardware: follower_fetch set", "hardware: records read in a rack"],
+    );
+}
+
+#[test]
+fn five_replicas_keep_serving_without_two_nodes() {
+    holds("five-replicas");
+}
+
+#[test]
+fn hardware_faults_meet_the_other_features() {
+    crate::compaction::holds_until("hardware", vec!["hardware: drives replaced", "transactions: "]);
+}

@@ -7,7 +7,6 @@ use crate::cluster::sim_node;
 use crate::oracle::Invariant;
 use crate::oracle::compaction::check_replica;
 use crate::rng;
-use crate::run::DATA;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_log::SegmentInfo;
@@ -55,10 +54,14 @@ impl CompactedTopic {
     /// The topic's replicas on a disk. During a reassignment between shards, it has two.
     pub(super) fn replicas(&self, disk: &MemWorld) -> Vec<StoredReplica> {
         let machine = MemMachine::new(disk.copy(), self.context.plan.seed);
-        stored_replicas(machine, DATA.into(), sim_node::limits(), self.id).unwrap_or_else(|error| {
-            self.report(Invariant::NodeServes, &format!("failed to read a disk: {error}"));
-            Vec::new()
-        })
+        stored_replicas(machine, sim_node::data(self.context.plan.drives), sim_node::limits(), self.id)
+            .unwrap_or_else(|error| {
+                // A drive may be missing while an operator replaces it.
+                if !self.context.sim_nodes.iter().any(|sim_node| sim_node.is_held()) {
+                    self.report(Invariant::NodeServes, &format!("failed to read a disk: {error}"));
+                }
+                Vec::new()
+            })
     }
 
     /// Checks the replicas on a disk, and returns them.

@@ -4,8 +4,8 @@
 use super::CompactedTopic;
 use super::disks::describe;
 use super::scenarios::Policy;
+use crate::cluster::RECOVERY_TIMEOUT;
 use crate::cluster::reader::{EARLIEST, offset_of};
-use crate::cluster::{RECOVERY_TIMEOUT, REPLICAS};
 use crate::oracle::Invariant;
 use crate::oracle::compaction::{Consumer, stored_offsets};
 use crate::rng;
@@ -106,7 +106,7 @@ impl CompactedTopic {
                 settled.push(replica);
             }
         }
-        match settled.len() == REPLICAS.min(self.context.plan.nodes) {
+        match settled.len() == self.context.plan.replicas.min(self.context.plan.nodes) {
             true => Ok(settled),
             false => Err(format!("the partition has {} replicas", settled.len())),
         }

@@ -3,6 +3,7 @@
 use super::{TransactionalTopic, name_of, record_id};
 use crate::cluster::partition_client::PartitionClient;
 use crate::cluster::reader::{EARLIEST, LATEST};
+use crate::cluster::sim_node;
 use crate::oracle::transactions::RecordId;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::describe_producers_request::TopicRequest;
@@ -25,16 +26,23 @@ pub(super) struct Reader {
     restored: Option<usize>,
     partition: i32,
     position: u64,
+    rack: &'static str,
 }
 
 impl Reader {
     pub(super) fn new(topic: &Rc<TransactionalTopic>, partition: u32, restored: Option<usize>) -> Reader {
         let client = topic.client(partition).pinned_to(restored);
-        Reader { topic: topic.clone(), client, restored, partition: partition as i32, position: 0 }
+        Reader { topic: topic.clone(), client, restored, partition: partition as i32, position: 0, rack: "" }
     }
 
     pub(super) fn of_topic(self, name: &'static str) -> Reader {
         Reader { client: self.client.of_topic(name), ..self }
+    }
+
+    /// Moves into a node's rack, and fetches from that node next.
+    pub(super) fn move_to(&mut self, node: usize) {
+        self.client.connect_to(node);
+        self.rack = sim_node::rack(node);
     }
 
     async fn call<A: Decodable, T>(
@@ -102,6 +110,7 @@ impl Reader {
         let topic = FetchTopic::default().with_topic(self.client.topic()).with_partitions(vec![partition]);
         let request = FetchRequest::default()
             .with_isolation_level(is_stable.into())
+            .with_rack_id(self.rack.into())
             .with_max_wait_ms(200)
             .with_min_bytes(1)
             .with_max_bytes(1 << 20)

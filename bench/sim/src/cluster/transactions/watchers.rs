@@ -14,6 +14,9 @@ impl TransactionalTopic {
             rng::stream(self.context.plan.seed, 0xa020 + u64::from(partition)),
         );
         while !self.context.is_over() {
+            if self.context.plan.has_racks {
+                reader.move_to(rng.index(self.context.plan.nodes));
+            }
             for record in reader.poll(rng.skewed(100, 1 << 18) as i32).await {
                 self.note_consumed("the Kafka consumer", partition, record);
             }
