@@ -1,20 +1,21 @@
 //! Helpers that send the admin operations of `flumen cluster`, and inspect a changing cluster.
 
-use crate::cluster::client::fetch;
+use crate::cluster::client::{describe, fetch};
 use crate::cluster::nodes::{MACHINES, NATIVE, Nodes, ms};
 use crate::common::raw::RawClient;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::Api;
-use flumen_kafka::messages::FetchResponse;
+use flumen_kafka::messages::{FetchResponse, MetadataResponse};
 use flumen_model::batch::Batches;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{Kind, NodeId, Result};
-use flumen_wire::node::{Request, decode_reply, encode_request};
+use flumen_wire::node::{ChangeSettingsRequest, Request, decode_reply, encode_request};
 use flumen_wire::{
     HelloRequest, MetadataRequest, OrderRequest, RECOVERY_CLIENT_ID, ReplicasRequest, encode_opening,
 };
+use std::collections::BTreeSet;
 
 impl Nodes {
     /// Sends a native request to one node; `None` if it does not respond.
@@ -74,6 +75,32 @@ impl Nodes {
             metadata.topics[0].partitions[0].group,
             to.iter().map(|node| (NodeId(*node), None)).collect(),
         )
+    }
+
+    /// Sets a live setting for the cluster, or for the node with an index.
+    pub async fn configure(&self, node: Option<usize>, key: &str, value: &str) -> Result<()> {
+        let (node, set) =
+            (node.map(|node| NodeId(node as u32 + 1)), vec![(key.to_owned(), value.to_owned())]);
+        self.call_with_retry(&ChangeSettingsRequest { node, set, unset: Vec::new() }).await.map(drop)
+    }
+
+    /// The index of each partition's leader, and its leader epoch.
+    pub async fn partition_leaders(&self, topic: &str) -> Vec<(usize, i32)> {
+        self.call((Api::Metadata, 9), &describe(topic), |response: MetadataResponse| {
+            let partitions = Some(&response.topics[0].partitions).filter(|all| !all.is_empty())?.iter();
+            partitions
+                .map(|one| Some((usize::try_from(one.leader_id.0 - 1).ok()?, one.leader_epoch)))
+                .collect()
+        })
+        .await
+    }
+
+    /// The nodes that lead a partition of the topic, the controller or the coordinator.
+    pub async fn leading(&self, topic: &str) -> Vec<usize> {
+        let (partitions, (controller, coordinator)) =
+            (self.partition_leaders(topic).await, self.leaders().await);
+        let all = partitions.into_iter().map(|(node, _)| node).chain(controller).chain(coordinator);
+        BTreeSet::from_iter(all).into_iter().collect()
     }
 
     pub async fn let_join(&self, node: usize) {

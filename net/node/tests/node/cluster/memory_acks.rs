@@ -22,7 +22,7 @@ fn topic(durability: &str) -> CreateTopicRequest {
 
 impl Nodes {
     /// Creates the topic with one record, and returns its leader, a client of that node, and the partition.
-    async fn leader_with(&self, durability: &str) -> (usize, Rc<NativeClient>, RaftGroupId) {
+    pub async fn leader_with(&self, durability: &str) -> (usize, Rc<NativeClient>, RaftGroupId) {
         self.call_with_retry(&topic(durability)).await.unwrap();
         self.backend.sleep(ms(3_000)).await;
         for node in 0..3 {
