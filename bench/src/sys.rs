@@ -83,6 +83,15 @@ pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Makes all further I/O on an ext4 filesystem fail, as if its device were gone.
+pub(crate) fn shut_down_filesystem(root: &File) -> io::Result<()> {
+    const EXT4_IOC_SHUTDOWN: libc::Ioctl = libc::_IOR::<u32>(b'X' as u32, 125);
+    const WITHOUT_FLUSH: u32 = 2;
+    // SAFETY: the request reads one u32 through the pointer; the descriptor is open as long as it is borrowed.
+    let code = unsafe { libc::ioctl(root.as_raw_fd(), EXT4_IOC_SHUTDOWN, &WITHOUT_FLUSH) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Moves all threads that a process has now to `cpus`.
 pub(crate) fn pin_threads(pid: u32, cpus: &[usize]) -> io::Result<()> {
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {

@@ -41,7 +41,8 @@ impl Failover {
     }
 
     fn fail_over(&mut self, dir: &Path, quiet_period: Duration) -> Result<Sample> {
-        let (context, mut injector) = set_up(dir, (&self.members, Origin::Formed), WORKLOAD, &mut self.rng)?;
+        let (context, mut injector) =
+            set_up(dir, (&self.members, Origin::Formed), WORKLOAD, Default::default(), &mut self.rng)?;
         let load = begin_load(&context, self.rng.fork())?;
         let partition = self.rng.index(context.partitions.len());
         let killed = kill_leader(&mut injector, &context, partition, quiet_period);

@@ -2,6 +2,7 @@
 //! new fault needs an entry in the table and an arm in [`FaultInjector::inject`].
 
 use super::context::{Phase, RunContext};
+use super::drive_faults::FaultyDisks;
 use super::fleet::Fleet;
 use super::node_status::NodeStatus;
 use super::proxy::PeerProxies;
@@ -61,6 +62,14 @@ faults! {
     Fill = "fill";
     /// kill -9 of a node, which restarts with an empty disk.
     Wipe = "wipe";
+    /// A disk's writes wait for up to 40 ms.
+    SlowDisk = "slow_disk";
+    /// A disk pauses for 150 ms every second.
+    PauseDisk = "pause_disk";
+    /// A disk hangs for longer than an election takes.
+    HangDisk = "hang_disk";
+    /// A node's second drive fails. The node restarts without it, and then with a replacement.
+    FailDrive = "fail_drive";
     /// A rolling upgrade from an earlier release to this one.
     Upgrade = "upgrade";
     /// Finalizes the upgrade, which prevents a downgrade.
@@ -76,12 +85,19 @@ faults! {
 }
 
 impl Fault {
+    pub(super) fn needs_mount(self) -> bool {
+        matches!(self, Fault::Fill | Fault::SlowDisk | Fault::PauseDisk | Fault::HangDisk | Fault::FailDrive)
+    }
+
     /// The reason why this fault does not apply to a cluster of this origin, if any.
     fn unavailable_because(self, origin: Origin<'_>) -> Option<&'static str> {
         match (self, origin) {
             (Fault::Finalize, _) => Some("runs at the end of 'upgrade'; select that fault instead"),
             (Fault::Upgrade, Origin::Formed | Origin::Alone) => {
                 Some("needs the binary of an earlier release; pass it with --previous")
+            }
+            (Fault::FailDrive, Origin::Earlier(_)) => {
+                Some("needs this release on all nodes; omit --previous")
             }
             (_, Origin::Alone) => {
                 (self < Fault::Join).then_some("needs a fixed cluster of three nodes; omit --grow")
@@ -119,8 +135,7 @@ pub(super) struct FaultInjector {
     pub(super) proxies: PeerProxies,
     pub(super) context: Arc<RunContext>,
     pub(super) rng: Rng,
-    /// The disk that can be filled, used by one node. It must outlive the nodes.
-    pub(super) disk: Option<SmallDisk>,
+    pub(super) disks: Arc<FaultyDisks>,
 }
 
 impl FaultInjector {
@@ -165,6 +180,10 @@ impl FaultInjector {
             Fault::Rolling => self.rolling_restart(),
             Fault::Fill => self.fill(long),
             Fault::Wipe => self.wipe(other, short),
+            Fault::SlowDisk => self.freeze(Duration::from_millis(40), Some(Duration::ZERO)),
+            Fault::PauseDisk => self.freeze(Duration::from_millis(150), Some(Duration::from_millis(850))),
+            Fault::HangDisk => self.freeze(long, None),
+            Fault::FailDrive => self.fail_drive(long),
             Fault::Upgrade => self.upgrade(short),
             Fault::Finalize => self.finalize(),
             Fault::Join => self.join(),
@@ -228,12 +247,10 @@ impl FaultInjector {
     /// Fills one node's disk. The other nodes must keep working, whether that node keeps running or restarts
     /// on the full disk.
     fn fill(&mut self, full: Duration) -> Result<String> {
-        let disk = self.disk.take().expect("the fault is skipped without a small disk");
+        let disks = self.disks.clone();
+        let disk = disks.only.as_ref().expect("the fault is skipped without a small disk");
         let (node, subject) = (disk.node, format!("the disk of node {}", disk.node + 1));
-        let filled = self.hold_full(&disk, full);
-        // Running nodes still use the disk, even if the check failed.
-        self.disk = Some(disk);
-        let how = filled?;
+        let how = self.hold_full(disk, full)?;
         self.context.log_action(format!("{subject} has free space again"));
         self.wait_until_caught_up(node)?;
         Ok(format!("{subject} was full for {}{how}", seconds(full)))
@@ -321,7 +338,7 @@ impl FaultInjector {
     }
 
     /// Waits until the node has free space and has caught up.
-    fn wait_until_caught_up(&mut self, node: usize) -> Result<()> {
+    pub(super) fn wait_until_caught_up(&mut self, node: usize) -> Result<()> {
         self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: false, is_behind: false, .. }) => None,
             Ok(NodeStatus { is_full: true, .. }) => Some(format!("node {} rejects writes", node + 1)),
@@ -347,6 +364,6 @@ impl FaultInjector {
     }
 }
 
-fn seconds(time: Duration) -> String {
+pub(super) fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }

@@ -11,7 +11,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -56,6 +56,23 @@ impl Fleet {
     /// Sets the release that a node runs from its next start.
     pub(super) fn set_release(&mut self, node: usize, release: Release) {
         self.nodes[node].release = release;
+    }
+
+    pub(super) fn member(&self, node: usize) -> &Member {
+        &self.nodes[node].member
+    }
+
+    /// Runs `flumen drive replace` for a stopped node.
+    pub(super) fn replace_drive(&self, node: usize, drive: &Path) -> Result<()> {
+        let mut command = Command::new(self.members.start(self.member(node)).get_program());
+        command.args(["drive", "replace"]).arg(drive);
+        command.args(self.member(node).directories().flat_map(|path| [Path::new("--data"), path]));
+        let output =
+            command.output().map_err(|error| failed("failed to run `flumen drive replace`", error))?;
+        let refused = || {
+            self.failure(node, format!("refused its new drive: {}", String::from_utf8_lossy(&output.stderr)))
+        };
+        output.status.success().then_some(()).ok_or_else(refused)
     }
 
     /// A node's data directory.
@@ -158,7 +175,8 @@ impl Fleet {
                 false => fs::remove_file(entry.path()),
             }
         };
-        let wiped = fs::read_dir(self.data(node)).and_then(|mut entries| entries.try_for_each(remove));
+        let wiped =
+            self.member(node).directories().try_for_each(|path| fs::read_dir(path)?.try_for_each(remove));
         wiped.map_err(|error| failed(format!("failed to wipe the disk of node {}", node + 1), error))
     }
 

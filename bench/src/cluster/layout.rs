@@ -20,6 +20,7 @@ pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Membe
     let member = |(number, at): (u32, &[SocketAddr])| Member {
         number,
         data: dir.join(format!("node-{number}")),
+        second_drive: None,
         native: at[0],
         kafka: at[1],
         peer: at[2],

@@ -11,6 +11,7 @@
 
 mod checker;
 mod context;
+mod drive_faults;
 mod failover;
 mod faults;
 mod findings;
@@ -47,11 +48,11 @@ use crate::error::failed;
 use crate::report::progress::Progress;
 use checker::{Event, Reader};
 use context::{Phase, RunContext, Workload};
+use drive_faults::FaultyDisks;
 use faults::{Fault, FaultInjector};
 use fleet::Fleet;
 use flumen_io::rng::Rng;
 use flumen_model::error::{Code, Error, Result};
-use small_disk::SmallDisk;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -80,6 +81,8 @@ pub struct Member {
     pub number: u32,
     /// Its data directory, initially empty.
     pub data: PathBuf,
+    /// Its second data directory, if it has one.
+    pub second_drive: Option<PathBuf>,
     /// Its native protocol listener.
     pub native: SocketAddr,
     /// Its Kafka listener.
@@ -96,6 +99,13 @@ pub struct Member {
     pub shards: u16,
 }
 
+impl Member {
+    /// All its data directories.
+    pub fn directories(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.data].into_iter().chain(&self.second_drive)
+    }
+}
+
 /// Provided by the binary: starts a node and reads its data directory.
 pub trait Members: Send + Sync {
     /// The command that starts a node.
@@ -103,7 +113,7 @@ pub trait Members: Send + Sync {
 
     /// Passes all committed batches in a stopped node's directory to `take`, in offset order: topic,
     /// partition and a run of whole batches.
-    fn read(&self, data: &Path, take: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()>;
+    fn read(&self, member: &Member, take: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()>;
 }
 
 /// How a cluster starts.
@@ -130,11 +140,13 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     progress.line(&format!("seed {seed}: the nodes are in {}", dir.path().display()));
     let mut rng = Rng::new(seed);
     let mut report = Report::new(common, seed);
-    let disk = small_disk(dir.path(), &mut faults, &mut rng).unwrap_or_else(|why| {
-        let text = format!("left out: {}: {}", Fault::Fill.name(), why.message);
-        progress.line(&text);
-        report.left_out.push(text);
-        None
+    let disks = FaultyDisks::mount(dir.path(), &faults, rng.index(NODES)).unwrap_or_else(|why| {
+        for fault in faults.extract_if(.., |fault| fault.needs_mount()) {
+            let text = format!("left out: {}: {}", fault.name(), why.message);
+            progress.line(&text);
+            report.left_out.push(text);
+        }
+        FaultyDisks::default()
     });
     if faults.is_empty() {
         return Err(Error::new(
@@ -142,8 +154,7 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
             format!("no fault to inject: {}", report.left_out.join(", ")),
         ));
     }
-    let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, &mut rng)?;
-    injector.disk = disk;
+    let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, disks, &mut rng)?;
     let load = begin_load(&context, rng.fork())?;
     // Wait for the topics and their first records.
     let result = injector.wait_until_healthy().and_then(|()| {
@@ -180,21 +191,12 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     Ok(report)
 }
 
-/// Mounts a small disk for one node if the disk-full fault is selected. If that fails, the fault is skipped.
-fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Rng) -> Result<Option<SmallDisk>> {
-    let node = rng.index(NODES);
-    if !faults.contains(&Fault::Fill) {
-        return Ok(None);
-    }
-    let disk = SmallDisk::mount(&dir.join(format!("node-{}", node + 1)), node);
-    disk.map(Some).inspect_err(|_| faults.retain(|fault| *fault != Fault::Fill))
-}
-
 /// Starts the nodes and the proxies between them.
 fn set_up(
     dir: &Path,
     (members, origin): (&Arc<dyn Members>, Origin<'_>),
     workload: Workload,
+    disks: FaultyDisks,
     rng: &mut Rng,
 ) -> Result<(Arc<RunContext>, FaultInjector)> {
     let earlier = if let Origin::Earlier(file) = origin { Some(releases::program(file)?) } else { None };
@@ -202,12 +204,15 @@ fn set_up(
         Origin::Alone => (growth::machines(dir)?, 0),
         _ => (layout::members(dir, SHARDS, NODES)?, NODES),
     };
+    if let Some(disk) = &disks.second {
+        all[disk.node].second_drive = Some(disk.path().to_owned());
+    }
     let proxies = layout::connect(&mut all[..formed])?;
     let (nodes, natives) = all.iter().map(|member| (member.kafka, member.native)).unzip();
     let context = Arc::new(RunContext::new(nodes, natives, workload));
     let fleet = Fleet::new(members.clone(), all, earlier.as_deref());
     let mut injector =
-        FaultInjector { fleet, proxies, context: context.clone(), rng: rng.fork(), disk: None };
+        FaultInjector { fleet, proxies, context: context.clone(), rng: rng.fork(), disks: Arc::new(disks) };
     injector.start(&Vec::from_iter(0..formed.max(1)))?;
     Ok((context, injector))
 }
@@ -283,7 +288,7 @@ fn compare_replicas(
         for &node in &all {
             let by = Reader::Disk(node as u32 + 1);
             context.checker().forget(by);
-            let read = members.read(injector.fleet.data(node), &mut |topic, number, batches| {
+            let read = members.read(injector.fleet.member(node), &mut |topic, number, batches| {
                 let named =
                     |place: &context::TopicPartition| place.topic == topic && place.number as u32 == number;
                 if let Some(partition) = context.partitions.iter().position(named) {

@@ -19,6 +19,8 @@ pub(super) struct NodeStatus {
     pub(super) is_behind: bool,
     /// It is backfilling them from the other nodes' segments.
     pub(super) is_catching_up: bool,
+    /// One of its replicas is outside the ISR, or knows no leader.
+    pub(super) is_out_of_sync: bool,
 }
 
 impl NodeStatus {
@@ -39,9 +41,11 @@ impl NodeStatus {
             self.is_full |= shard["full"] == true;
             self.is_catching_up |= number(&cluster["records_missing"]) > 0;
             self.is_behind |= self.is_catching_up;
+            self.is_out_of_sync |= number(&cluster["leaderless"]) > 0;
         }
         let behind = cluster["behind"].as_array().into_iter().flatten();
         let lagging = behind.filter(|behind| number(&behind["node"]) == node as u64 + 1);
+        self.is_out_of_sync |= lagging.clone().any(|behind| number(&behind["out_of_sync"]) > 0);
         self.is_behind |=
             lagging.map(|behind| number(&behind["entries_max"])).max() > Some(IN_FLIGHT_ENTRIES);
     }

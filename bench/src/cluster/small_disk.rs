@@ -1,4 +1,4 @@
-//! A disk for one node that can be filled: a loop-mounted ext4 image in a private mount namespace. The mount
+//! A disk for one node that can be filled, frozen and broken: a loop-mounted ext4 image in a private mount namespace. The mount
 //! disappears with the last process that uses it, however that exits. Needs root and mkfs.ext4.
 
 use crate::error::failed;
@@ -6,8 +6,11 @@ use crate::sys;
 use flumen_model::error::{Code, Error, Result};
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// More than a day-long run writes. The image is sparse, so unwritten blocks take no space.
 const DISK_BYTES: u64 = 16 << 30;
@@ -26,17 +29,47 @@ pub(super) struct SmallDisk {
 impl SmallDisk {
     /// Creates the disk and mounts it at the node's data directory.
     pub(super) fn mount(at: &Path, node: usize) -> Result<SmallDisk> {
-        let image = at.with_extension("ext4");
-        let made = File::create_new(&image).and_then(|file| file.set_len(DISK_BYTES));
-        made.and_then(|()| fs::create_dir(at))
-            .map_err(|error| failed("failed to create the disk image", error))?;
         sys::unshare_mounts()
             .map_err(|error| failed("failed to create a mount namespace, which needs root", error))?;
         // Keep these mounts from propagating to other namespaces.
         run("mount", &["--make-rprivate".as_ref(), "/".as_ref()])?;
-        run("mkfs.ext4", &["-q".as_ref(), "-m0".as_ref(), "-Tlargefile".as_ref(), image.as_ref()])?;
-        run("mount", &["-o".as_ref(), "loop".as_ref(), image.as_ref(), at.as_ref()])?;
-        Ok(SmallDisk { at: at.to_owned(), node })
+        mount_new_image(at).map(|()| SmallDisk { at: at.to_owned(), node })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.at
+    }
+
+    /// Opens the mount point. Without the mount, a fault would hit the machine's own filesystem.
+    fn root(&self) -> Result<File> {
+        let open = || {
+            let root = File::open(&self.at)?;
+            match root.metadata()?.dev() == self.at.with_extension("ext4").metadata()?.dev() {
+                true => Err(std::io::Error::other("it is not mounted")),
+                false => Ok(root),
+            }
+        };
+        open().map_err(|error| failed("failed to open the small disk", error))
+    }
+
+    /// Blocks all writes for a time. Another process ends that, even if the benchmark is killed.
+    pub(super) fn freeze_for(&self, time: Duration) -> Result<()> {
+        let script = format!(r#"fsfreeze -f "$0" && sleep {} && fsfreeze -u "$0""#, time.as_secs_f64());
+        self.root().and_then(|_root| run("sh", &["-c".as_ref(), script.as_ref(), self.at.as_ref()]))
+    }
+
+    /// Makes all further I/O fail.
+    pub(super) fn fail(&self) -> Result<()> {
+        sys::shut_down_filesystem(&self.root()?)
+            .map_err(|error| failed("failed to break the small disk", error))
+    }
+
+    /// Mounts an empty disk in its place.
+    pub(super) fn replace(&self) -> Result<()> {
+        run("umount", &["--lazy".as_ref(), self.at.as_ref()])?;
+        fs::remove_file(self.at.with_extension("ext4"))
+            .map_err(|error| failed("failed to delete the disk image", error))?;
+        mount_new_image(&self.at)
     }
 
     fn ballast(&self) -> PathBuf {
@@ -71,8 +104,17 @@ impl Drop for SmallDisk {
     }
 }
 
+fn mount_new_image(at: &Path) -> Result<()> {
+    let image = at.with_extension("ext4");
+    let made = File::create_new(&image).and_then(|file| file.set_len(DISK_BYTES));
+    made.and_then(|()| fs::create_dir_all(at))
+        .map_err(|error| failed("failed to create the disk image", error))?;
+    run("mkfs.ext4", &["-q".as_ref(), "-m0".as_ref(), "-Tlargefile".as_ref(), image.as_ref()])?;
+    run("mount", &["-o".as_ref(), "loop".as_ref(), image.as_ref(), at.as_ref()])
+}
+
 fn run(program: &str, args: &[&OsStr]) -> Result<()> {
-    let output = Command::new(program).args(args).stdin(Stdio::null()).output();
+    let output = Command::new(program).args(args).process_group(0).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(format!("failed to start {program}"), error))?;
     match output.status.success() {
         true => Ok(()),

@@ -62,8 +62,9 @@ impl ThreeNodes {
     ) -> Result<Arc<ThreeNodes>> {
         let count = NODES + usize::from(setup == Setup::WithFourth);
         let mut all = layout::members(dir, 1, count)?;
-        // A load does not follow leader changes, so disable balancing.
-        all.iter_mut().for_each(|member| member.settings = &["auto_balance=false"]);
+        // A load does not follow leader changes, so disable what moves leaders.
+        all.iter_mut()
+            .for_each(|member| member.settings = &["auto_balance=false", "limits.slow_drive_ms_min=0"]);
         let proxies = if setup == Setup::WithProxies { Some(layout::connect(&mut all)?) } else { None };
         let (kafka, native): (Vec<_>, Vec<_>) = all.iter().map(|one| (one.kafka, one.native)).unzip();
         let mut fleet = Fleet::new(members.clone(), all, None);

@@ -12,11 +12,11 @@ use common::{FLUMEN, output_text};
 use std::process::Command;
 
 /// One fault of each kind; longer runs use all faults.
-const SHORT: &str = "kill_leader,kill_two,pause,isolate,rolling,kill_all,fill,wipe";
+const SHORT: &str = "kill_leader,kill_two,pause,isolate,rolling,kill_all,fill,wipe,hang_disk,fail_drive";
 
 #[test]
 fn acked_records_survive_kills_and_network_partitions() {
-    is_clean(&[], &["--rounds", "8", "--only", SHORT]);
+    is_clean(&[], &["--rounds", "10", "--only", SHORT]);
 }
 
 #[test]

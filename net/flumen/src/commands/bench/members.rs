@@ -12,7 +12,7 @@ use flumen_log::superblock::Superblock;
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result, ShardId};
-use flumen_node::shard_spec;
+use flumen_node::{DataPaths, shard_spec};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -58,12 +58,13 @@ impl Members for Processes {
         command.args(member.settings.iter().flat_map(|setting| ["--set", setting]));
         let listeners = [("--native", member.native), ("--kafka", member.kafka), ("--peer", member.peer)];
         command.args(listeners.iter().flat_map(|(flag, at)| [flag.to_string(), at.to_string()]));
-        command.arg("--data").arg(&member.data);
+        command.args(member.directories().flat_map(|path| [Path::new("--data"), path]));
         command
     }
 
-    fn read(&self, data: &Path, visit: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()> {
-        let (machine, data) = (machine::for_tool(true)?, data.to_path_buf());
+    fn read(&self, member: &Member, visit: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()> {
+        let (machine, data) =
+            (machine::for_tool(true)?, DataPaths::new(member.directories().cloned().collect())?);
         let (sender, receiver) = sync_channel(RUNS_MAX);
         let main = move |backend| async move {
             if let Err(error) = send_batches(&backend, &data, &sender).await {
@@ -84,7 +85,7 @@ impl Members for Processes {
 /// Reads every partition in a data directory, from the log start offset to the high watermark.
 async fn send_batches<B: IoBackend>(
     backend: &B,
-    data: &Path,
+    data: &DataPaths,
     sender: &SyncSender<Result<Run>>,
 ) -> Result<()> {
     let not_a_data_directory =
@@ -94,7 +95,7 @@ async fn send_batches<B: IoBackend>(
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     let mut view = MetadataView::default();
     for shard in (0..superblock.shards).map(ShardId) {
-        let found = inspect(backend, shard_spec(&data.into(), &superblock, shard, &limits)).await?;
+        let found = inspect(backend, shard_spec(data, &superblock, shard, &limits)).await?;
         if shard.0 == 0 {
             view = found.view.clone();
         }
