@@ -89,7 +89,7 @@ class Kafka(Brokers):
         java, outputs = ["java", *JVM.split(), *self.java_options, "-cp", f"{jars}/*"], []
         for number, (port, controller) in enumerate(zip(ports, controllers), 1):
             own = f"{directory}/{number}"
-            os.makedirs(own)
+            os.makedirs(own, exist_ok=True)
             file = f"{own}/server.properties"
             with open(file, "w") as properties:
                 about = {"number": number, "voters": voters, "port": port, "controller": controller}

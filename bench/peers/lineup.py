@@ -7,7 +7,7 @@ import shutil
 import signal
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from brokers import TARGET, Bare, Flumen, Kafka, built, compiled, kafka_jars
 from parts import Load
@@ -41,7 +41,13 @@ def parse(parser: argparse.ArgumentParser, brokers: list[str], nodes: list[int])
 
 
 @contextlib.contextmanager
-def cluster(name: str, nodes: int, options: argparse.Namespace, secured: bool = False) -> Iterator[tuple[Load, str]]:
+def cluster(
+    name: str,
+    nodes: int,
+    options: argparse.Namespace,
+    secured: bool = False,
+    disks: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
+) -> Iterator[tuple[Load, str]]:
     """Starts brokers in a temporary directory, and returns their load and that directory."""
     broker: Flumen | Kafka
     if name in (FLUMEN, MEMORY, EARLIER):
@@ -54,7 +60,7 @@ def cluster(name: str, nodes: int, options: argparse.Namespace, secured: bool = 
         # Retention runs as often as Flumen's.
         settings = ["log.retention.check.interval.ms=5000", *(["log.flush.interval.messages=1"] if name == FLUSHED else [])]
     os.sync()
-    with tempfile.TemporaryDirectory(prefix="data-", dir=options.dir) as data:
+    with tempfile.TemporaryDirectory(prefix="data-", dir=options.dir) as data, disks(f"{data}/brokers"):
         try:
             broker.start(software, f"{data}/brokers", nodes, settings)
             yield Load([options.load], broker, nodes, None), data
