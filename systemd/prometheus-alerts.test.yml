@@ -215,6 +215,18 @@ tests:
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenSlowFollowers",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
   - interval: 1m
     input_series:
+      - {series: 'flumen_drive_slow{directory="/b"}', values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenDriveSlow"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenDriveSlow",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_drive_failed{directory="/b"}', values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenDriveFailed"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenDriveFailed",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
       - {series: 'flumen_elections_total', values: 0x40 0+1x400}
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenElections"}'}
