@@ -90,10 +90,13 @@ impl<B: IoBackend> Appender<B> {
         let shard = &self.shard;
         self.bytes.update(|before| before + batch.len());
         let sequence = BatchView::parse(&batch).ok().and_then(|batch| BatchSequence::of(&batch));
-        // A replica that is not serving counts as knowing the producer, so that the shard rejects the batch
+        // A missing or inactive replica counts as knowing the producer, so that the shard rejects the batch
         // with its own error.
         let is_known = |producer| {
-            shard.partition(raft_group).is_ok_and(|one| !one.is_serving() || one.knows_producer(producer))
+            shard
+                .partition(raft_group)
+                .ok()
+                .is_none_or(|one| !one.is_serving() || one.knows_producer(producer))
         };
         let in_order = sequence.map_or(Ok(()), |sequence| {
             self.gaps

@@ -256,3 +256,8 @@ fn five_replicas_keep_serving_without_two_nodes() {
 fn hardware_faults_meet_the_other_features() {
     crate::compaction::holds_until("hardware", vec!["hardware: drives replaced", "transactions: "]);
 }
+
+#[test]
+fn a_shard_without_the_replica_reports_no_sequence_error() {
+    assert_eq!(verdict(134, "hardware").violation, None);
+}
