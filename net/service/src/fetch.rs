@@ -164,7 +164,7 @@ impl<B: IoBackend> ShardService<B> {
 
     async fn read_parts(&self, state: &mut FetchState, parts: impl IntoIterator<Item = usize>) {
         for (count, part) in (1..).zip(parts) {
-            let now = self.read_part(state, state.request.parts[part]).await;
+            let now = self.read_part(state, &state.request.parts[part]).await;
             state.replace(part, now);
             if count % YIELD_EVERY_PARTS == 0 {
                 self.shard.backend().yield_now().await;
@@ -174,7 +174,7 @@ impl<B: IoBackend> ShardService<B> {
 
     /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always makes
     /// progress (KIP-74).
-    async fn read_part(&self, state: &FetchState, part: FetchPart) -> Result<FetchedPart> {
+    async fn read_part(&self, state: &FetchState, part: &FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
         self.watches.watch(state.request.fetch_id, &partition);
         if state.request.is_multi_shard && partition.is_acked_ahead() {
@@ -191,9 +191,9 @@ impl<B: IoBackend> ShardService<B> {
             (false, _) => bytes_max,
         };
         let read = async || {
-            let mut part = FetchPart { bytes_max, ..part };
+            let mut part = FetchPart { bytes_max, ..*part };
             loop {
-                let records = self.read(&partition, part, usual, is_first, capacity).await?;
+                let records = self.read(&partition, &part, usual, is_first, capacity).await?;
                 match end_of_exhausted_batch(self.shard.backend(), &records, part.offset).await {
                     Some(end) if end < partition.high_watermark() => part.offset = end,
                     _ => break Ok(records),
@@ -242,7 +242,7 @@ impl<B: IoBackend> ShardService<B> {
     async fn read(
         &self,
         partition: &Rc<Partition<B>>,
-        part: FetchPart,
+        part: &FetchPart,
         usual: usize,
         is_first: bool,
         capacity: usize,
@@ -254,7 +254,7 @@ impl<B: IoBackend> ShardService<B> {
             return Ok(records);
         }
         // Boxed, or its state would be moved with every fetch.
-        Box::pin(self.read_from_disk(partition, part, usual, is_first, capacity)).await
+        Box::pin(self.read_from_disk(partition, *part, usual, is_first, capacity)).await
     }
 
     async fn read_from_disk(
