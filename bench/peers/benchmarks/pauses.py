@@ -1,7 +1,7 @@
 """Produce latency of three nodes while the disk of one pauses for 150 ms every second, or hangs.
 
-Each broker has an ext4 filesystem on a loop device, and `fsfreeze` stops the first. librdkafka sends 500 records of 256 B a
-second to three partitions, open loop with acks=all. Each round starts new brokers, so it includes their first pause.
+Each broker has an ext4 filesystem on a loop device, and `fsfreeze` stops the first. librdkafka sends records of 256 B to
+three partitions, open loop with acks=all. Each round starts new brokers, so it includes their first pause.
 
 Set FLUMEN to a flumen binary to skip the build. The benchmark needs root, a C compiler, librdkafka and the whole machine."""
 
@@ -21,7 +21,7 @@ from plots import Panel, draw, pyplot
 from rounds import measure
 from table import Figure, Results, text
 
-NODES, RATE, PAUSE_SECONDS, HANG_SECONDS = 3, 500, 0.15, 10
+NODES, PAUSE_SECONDS, HANG_SECONDS = 3, 0.15, 10
 CLONE_NEWNS = 0x20000
 
 
@@ -48,7 +48,7 @@ def run(name: str, options: argparse.Namespace, panel: Panel) -> Figures:
         load("create", "orders", NODES, NODES)
         # Otherwise the first freeze would flush the formatting to the disk that all brokers share.
         os.sync()
-        with sampling(*load.program, load.broker.address, "probe", "orders", NODES, RECORD_BYTES, RATE) as samples:
+        with sampling(*load.program, load.broker.address, "probe", "orders", NODES, RECORD_BYTES, options.rate) as samples:
             start = time.monotonic() + options.warm_up
             for second in range(options.seconds, options.seconds + (1 if options.hang else options.seconds)):
                 time.sleep(max(0, start + second - time.monotonic()))
@@ -65,12 +65,13 @@ def run(name: str, options: argparse.Namespace, panel: Panel) -> Figures:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=20, help="the healthy time, and then the faulty time (20)")
+    parser.add_argument("--rate", type=int, default=100, help="records a second; the slowest broker must keep up (100)")
     parser.add_argument("--rounds", type=int, default=3, help="(3)")
     parser.add_argument("--hang", action="store_true", help=f"one freeze of {HANG_SECONDS} s instead of the pauses")
     parser.add_argument("--plot", metavar="FILE", help="an SVG or PNG file for the last round")
     options = parse(parser, ["flumen", "kafka", "kafka-fsync"], [NODES])
-    if options.nodes != [NODES] or min(options.seconds, options.rounds) < 1:
-        parser.error("this takes three nodes, and at least one second and one round")
+    if options.nodes != [NODES] or min(options.seconds, options.rounds, options.rate) < 1:
+        parser.error("this takes three nodes, and at least one second, round and record")
     # The mounts disappear with this namespace.
     if ctypes.CDLL(None).unshare(CLONE_NEWNS) or subprocess.call(["mount", "--make-rprivate", "/"]):
         raise SystemExit("failed to create a mount namespace; run this as root")
