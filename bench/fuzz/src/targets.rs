@@ -56,6 +56,7 @@ pub static TARGETS: &[Target] = &[
     target("reply", flumen_wire::fuzz_targets::reply),
     target("kafka_frame", flumen_kafka::fuzz_targets::kafka_frame),
     target("kafka_request", flumen_kafka::fuzz_targets::kafka_request),
+    target("kafka_response", flumen_kafka::fuzz_targets::kafka_response),
     Target { fix_checksums: checksums::batch, ..target("batch", flumen_model::fuzz_targets::batch) },
     Target {
         fix_checksums: checksums::batch,

@@ -103,3 +103,29 @@ pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
     }
     Ok(())
 }
+
+/// Decodes a response of a mirror's source, as every request and in every version.
+pub fn kafka_response(data: &[u8]) {
+    use crate::source::*;
+    fn all<R: SourceRequest>(data: &[u8]) -> Vec<R::Response> {
+        R::VERSIONS.iter().flat_map(|version| decode::<R>(data, *version, 0)).collect()
+    }
+    let _ = (
+        all::<ApiVersions>(data),
+        all::<SaslHandshake>(data),
+        all::<SaslAuthenticate>(data),
+        all::<Metadata<'_>>(data),
+    );
+    let _ = (
+        all::<DescribeConfigs<'_>>(data),
+        all::<DescribeLogDirs>(data),
+        all::<DescribeAcls>(data),
+        all::<LogStart<'_>>(data),
+    );
+    let _ = (all::<ListGroups>(data), all::<OffsetFetch<'_>>(data), all::<ShareOffsets<'_>>(data));
+    for response in all::<Fetch<'_>>(data) {
+        let partitions = response.topics.iter().flat_map(|(.., partitions)| partitions);
+        let bounds = partitions.flat_map(|partition| [partition.records.start, partition.records.end]);
+        assert!(bounds.chain([data.len()]).is_sorted(), "the records are in order, and within the response");
+    }
+}

@@ -23,6 +23,7 @@ mod shape;
 mod shapes;
 pub mod share;
 pub mod share_offsets;
+pub mod source;
 mod topic;
 mod writer;
 

@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn charge(&mut self, elements: usize, decoded: usize) -> Result<usize> {
+    pub(crate) fn charge(&mut self, elements: usize, decoded: usize) -> Result<usize> {
         let left = elements.checked_mul(decoded).and_then(|bytes| self.memory_left.checked_sub(bytes));
         self.memory_left = left.ok_or_else(too_many)?;
         Ok(elements)

@@ -5,7 +5,7 @@ use flumen_kafka::examples::{example, frame};
 use flumen_kafka::{APIS, Api, Header};
 
 pub(super) fn seeds() -> Vec<Seed> {
-    let mut seeds = Vec::new();
+    let mut seeds = responses();
     for (place, row) in APIS.iter().enumerate() {
         let (first, last) = (*row.versions.start(), *row.versions.end());
         for version in [first, last] {
@@ -24,4 +24,47 @@ pub(super) fn seeds() -> Vec<Seed> {
     }
     seeds.dedup();
     seeds
+}
+
+/// The responses that a mirror reads, with one element in every nested list.
+fn responses() -> Vec<Seed> {
+    use flumen_kafka::messages::*;
+    use flumen_kafka::source::{self, SourceRequest};
+    fn of<R: SourceRequest>(response: impl flumen_kafka::client::Encodable) -> Vec<Seed> {
+        let encode = |&version: &i16| {
+            let bytes =
+                flumen_kafka::encode_reply(Header { api: R::API, version, correlation: 0 }, &response)
+                    .expect("it has only defaults");
+            assert!(source::decode::<R>(&bytes, version, 0).is_ok(), "a mirror reads {:?} {version}", R::API);
+            seed("kafka_response", format!("{}-{version}", R::API.row().name), &bytes)
+        };
+        R::VERSIONS.iter().map(encode).collect()
+    }
+    macro_rules! nested {
+        ($type:ty: $($list:ident).+) => {{
+            let mut response = <$type>::default();
+            let _inner = &mut response;
+            $(_inner.$list.push(Default::default()); let _inner = &mut _inner.$list[0];)+
+            response
+        }};
+    }
+    let mut fetch = nested!(FetchResponse: responses.partitions);
+    fetch.responses[0].partitions[0].aborted_transactions = Some(vec![Default::default()]);
+    let all = [
+        of::<source::Fetch<'_>>(fetch),
+        of::<source::ApiVersions>(nested!(ApiVersionsResponse: api_keys)),
+        of::<source::SaslHandshake>(nested!(SaslHandshakeResponse: mechanisms)),
+        of::<source::SaslAuthenticate>(SaslAuthenticateResponse::default()),
+        of::<source::Metadata<'_>>(
+            nested!(MetadataResponse: topics.partitions.replica_nodes).with_brokers(vec![Default::default()]),
+        ),
+        of::<source::DescribeConfigs<'_>>(nested!(DescribeConfigsResponse: results.configs.synonyms)),
+        of::<source::DescribeLogDirs>(nested!(DescribeLogDirsResponse: results.topics.partitions)),
+        of::<source::DescribeAcls>(nested!(DescribeAclsResponse: resources.acls)),
+        of::<source::LogStart<'_>>(nested!(ListOffsetsResponse: topics.partitions)),
+        of::<source::ListGroups>(nested!(ListGroupsResponse: groups)),
+        of::<source::OffsetFetch<'_>>(nested!(OffsetFetchResponse: topics.partitions)),
+        of::<source::ShareOffsets<'_>>(nested!(DescribeShareGroupOffsetsResponse: groups.topics.partitions)),
+    ];
+    all.into_iter().flatten().collect()
 }

@@ -1,0 +1,56 @@
+//! The requests that start a connection to a source.
+
+use super::{Decoder, Encoder, SourceRequest};
+use crate::Api;
+use flumen_model::Result;
+use std::ops::RangeInclusive;
+
+/// Requests the versions of each API key.
+pub struct ApiVersions;
+
+impl SourceRequest for ApiVersions {
+    const API: Api = Api::ApiVersions;
+    const VERSIONS: &'static [i16] = &[0];
+    type Response = Vec<(i16, RangeInclusive<i16>)>;
+
+    fn put(&self, _: &mut Encoder, _: i16) {}
+
+    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
+        from.skip(2)?.list(|from| Ok((from.0.i16()?, from.0.i16()?..=from.0.i16()?)))
+    }
+}
+
+/// Selects a mechanism. The response has an error code and the enabled mechanisms.
+pub struct SaslHandshake(pub &'static str);
+
+impl SourceRequest for SaslHandshake {
+    const API: Api = Api::SaslHandshake;
+    const VERSIONS: &'static [i16] = &[1];
+    type Response = (i16, Vec<String>);
+
+    fn put(&self, out: &mut Encoder, _: i16) {
+        out.text(self.0);
+    }
+
+    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
+        Ok((from.0.i16()?, from.list(Decoder::text)?))
+    }
+}
+
+/// One step of a login. The response has an error code, its message, and the server's step.
+pub struct SaslAuthenticate(pub Vec<u8>);
+
+impl SourceRequest for SaslAuthenticate {
+    const API: Api = Api::SaslAuthenticate;
+    const VERSIONS: &'static [i16] = &[0];
+    type Response = (i16, String, Vec<u8>);
+
+    fn put(&self, out: &mut Encoder, _: i16) {
+        out.0.length(self.0.len());
+        out.0.out.extend_from_slice(&self.0);
+    }
+
+    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
+        Ok((from.0.i16()?, from.text()?, from.0.blob()?.unwrap_or_default().to_vec()))
+    }
+}
