@@ -332,12 +332,7 @@ pub fn with_consumption_of(earlier: &RaftGroupState, later: RaftGroupState) -> R
         (partition_snapshot::split(&earlier.machine)?.shares, partition_snapshot::split(&later.machine)?);
     let machine = match shares == parts.shares {
         true => later.machine,
-        false => partition_snapshot::join(
-            parts.producers,
-            &shares,
-            parts.orders.as_ref(),
-            parts.transactions.as_ref(),
-        ),
+        false => partition_snapshot::PartitionSnapshot { shares, ..parts }.encode(),
     };
     let is_trimmed = |epoch: &&(Term, Offset)| {
         later.epochs.first().is_none_or(|first| epoch.0 < first.0 && epoch.1 < first.1)

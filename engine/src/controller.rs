@@ -243,8 +243,12 @@ impl<B: IoBackend> Controller<B> {
         Ok(self.view().version())
     }
 
-    /// Commits a metadata change and waits until every shard of this node has applied it.
-    pub(crate) async fn commit_and_wait(&self, command: &Command) -> Result<Outcome> {
+    /// Enables the features that a change's topic settings need, commits it, and waits until every shard of this node has
+    /// applied it.
+    ///
+    /// # Errors
+    /// As [`Controller::enable_feature`].
+    pub async fn commit_and_wait(&self, command: &Command) -> Result<Outcome> {
         if command.settings().is_some_and(TopicSettings::has_texts) {
             self.shard().log.enable_feature(Feature::SettingsAsText).await?;
         }

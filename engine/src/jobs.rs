@@ -5,6 +5,7 @@ use crate::backup::BackupHolds;
 use crate::catch_up::{CatchUp, RecordSource, Scrubber};
 use crate::compaction::Cleaner;
 use crate::leader_election::LeaderElection;
+use crate::mirroring::MirrorWriter;
 use crate::retention::RetentionEnforcer;
 use crate::shard::ShardHandle;
 use crate::share_partitions::SharePartitions;
@@ -29,6 +30,8 @@ pub struct Jobs<B: IoBackend> {
     pub shares: Rc<SharePartitions<B>>,
     /// Moves leaderships to the replicas that should have them.
     pub leaders: Rc<LeaderElection<B>>,
+    /// Appends to mirrored partitions.
+    pub mirrors: MirrorWriter<B>,
 }
 
 impl<B: IoBackend> Jobs<B> {
@@ -42,6 +45,7 @@ impl<B: IoBackend> Jobs<B> {
             catch_up: Rc::new(CatchUp::new(shard)),
             leaders: Rc::new(LeaderElection::new(shard)),
             shares: Rc::new(SharePartitions::new(shard)),
+            mirrors: MirrorWriter::new(shard),
         }
     }
 }

@@ -17,6 +17,7 @@ pub mod jobs;
 pub mod leader_election;
 mod leadership;
 pub mod metrics;
+pub mod mirroring;
 pub mod oneshot;
 pub mod partition;
 mod partition_name;
@@ -32,7 +33,7 @@ pub mod table;
 
 pub use flumen_log::superblock::Feature;
 pub use flumen_state::{
-    groups, metadata, offsets, open_transactions, partition_snapshot, producers, security, shares,
+    groups, metadata, mirrored, offsets, open_transactions, partition_snapshot, producers, security, shares,
     transactions,
 };
 

@@ -13,6 +13,7 @@ mod health;
 mod invariants;
 mod load;
 mod memory_acks;
+mod mirror_log;
 mod offset_gap;
 mod reading;
 mod replica;
@@ -27,6 +28,7 @@ pub(crate) use command::{PartitionCommand, move_log_start_command};
 pub(crate) use early_acks::EarlyAcks;
 pub(crate) use expiry::StateExpiry;
 pub use follower_reads::ReadFrom;
+pub use mirror_log::MirrorLog;
 pub use reading::TailRead;
 pub(crate) use share_groups::unknown_share_group;
 pub(crate) use state::PartitionState;
@@ -81,6 +83,7 @@ pub struct Partition<B: IoBackend> {
     shares: ShareState,
     pub(crate) scans: scan_results::ScanResults,
     transactions: RefCell<TransactionState>,
+    pub(crate) mirror: mirror_log::MirrorState,
     /// `None` until the first compaction order.
     pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
     /// It has values whose tombstones other replicas may have removed.
@@ -93,7 +96,7 @@ pub struct Partition<B: IoBackend> {
     in_flight_bytes: Cell<usize>,
     /// Nothing was committed for a long time. Appends fail immediately, so that they do not block those of
     /// other partitions.
-    stalled: Cell<bool>,
+    pub(crate) stalled: Cell<bool>,
     waiters: Waiters,
     /// The role as of the last update.
     role: Cell<Role>,
@@ -140,6 +143,7 @@ impl<B: IoBackend> Partition<B> {
             scans: Default::default(),
             shares: ShareState::new(machine.shares),
             transactions: RefCell::new(machine.transactions),
+            mirror: mirror_log::MirrorState::new(machine.mirrored),
             orders: RefCell::new(machine.orders),
             is_behind_horizon: Cell::new(false),
             prepared: RefCell::new(None),
@@ -236,6 +240,17 @@ impl<B: IoBackend> Partition<B> {
     /// acknowledged record is readable.
     pub fn is_serving(&self) -> bool {
         matches!(self.role.get(), Role::Leader(_))
+    }
+
+    /// Whether only a mirror may append. The partition's log decides, unless the metadata has a newer link.
+    #[inline]
+    pub fn is_mirrored(&self) -> bool {
+        let linked = self.mirror.linked_generation.get();
+        self.mirror
+            .committed
+            .borrow()
+            .as_ref()
+            .map_or(linked > 0, |state| !state.is_promoted || linked > state.generation)
     }
 
     /// Updates the producer table with entries that another replica proposed, and undoes truncated ones. A
@@ -344,6 +359,11 @@ impl<B: IoBackend> Partition<B> {
         ack: Option<(Acks, Ack)>,
     ) -> Result<bool> {
         let term = self.check_writable(full)?;
+        if self.is_mirrored() {
+            let message =
+                "the topic is a read-only mirror; produce to its source, or run `flumen mirror promote`";
+            return Err(self.error(Code::InvalidRequest, message));
+        }
         let settings = self.settings.borrow();
         if self.is_full_queue() {
             let message = "the queue is full; its consumers must commit or acknowledge records, or raise its \

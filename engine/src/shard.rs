@@ -369,13 +369,19 @@ impl<B: IoBackend> Shard<B> {
         let traffic = Traffic::produced(&batch);
         if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
             self.count_traffic(raft_group, traffic);
-            self.mark_dirty(&*partition);
-            self.unflushed_bytes.set(self.unflushed_bytes.get() + frame_bytes(bytes));
-            if self.unflushed_bytes.get() > UNFLUSHED_BYTES_MAX {
-                self.flush();
-            }
+            self.note_proposed(&partition, bytes);
         }
         Ok(())
+    }
+
+    /// Includes a partition's proposal in the next flush, and flushes if that is large enough.
+    #[inline]
+    fn note_proposed(&self, partition: &Partition<B>, bytes: usize) {
+        self.mark_dirty(partition);
+        self.unflushed_bytes.set(self.unflushed_bytes.get() + frame_bytes(bytes));
+        if self.unflushed_bytes.get() > UNFLUSHED_BYTES_MAX {
+            self.flush();
+        }
     }
 
     /// Waits until reads see every record that was acknowledged as durable before this call. A request that reads records

@@ -257,6 +257,11 @@ impl<'a> BatchView<'a> {
         self.record_count() <= self.last_offset_delta()
     }
 
+    /// Whether compaction has changed the batch since it was produced.
+    pub fn is_rewritten(&self) -> bool {
+        self.has_gaps() || self.attributes() & ATTRIBUTE_DELETE_HORIZON != 0
+    }
+
     /// The whole batch.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes

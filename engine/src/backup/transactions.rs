@@ -44,8 +44,7 @@ impl<'a> PartialTransactions<'a> {
 
     /// Updates the stored state machine with copied batches.
     pub(super) fn add(&mut self, runs: &[Bytes]) {
-        let PartitionSnapshot { producers, shares, orders, transactions } = &mut self.state;
-        let transactions = transactions.get_or_insert_default();
+        let transactions = self.state.transactions.get_or_insert_default();
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
             if let Some(producer) = ProducerEpoch::of_transactional(batch.bytes()) {
                 // No coordinator knows the number 0.
@@ -59,8 +58,6 @@ impl<'a> PartialTransactions<'a> {
                 transactions.close(producer);
             }
         }
-        let machine =
-            partition_snapshot::join(producers.clone(), shares, orders.as_ref(), Some(transactions));
-        self.machines.0.borrow_mut().insert(self.raft_group, machine);
+        self.machines.0.borrow_mut().insert(self.raft_group, self.state.encode());
     }
 }

@@ -129,6 +129,7 @@ impl<B: IoBackend> CatchUp<B> {
             let features = [
                 parts.orders.map(|_| Feature::Compaction),
                 parts.transactions.map(|_| Feature::Transactions),
+                parts.mirrored.map(|_| Feature::Mirroring),
             ];
             for feature in features.into_iter().flatten() {
                 self.shard.log.enable_feature(feature).await?;

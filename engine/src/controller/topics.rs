@@ -54,7 +54,11 @@ impl<B: IoBackend> Controller<B> {
         }
     }
 
-    fn create_command<'a>(
+    /// The command for [`Controller::create_topic`].
+    ///
+    /// # Errors
+    /// An invalid name, replication factor or setting.
+    pub fn create_command<'a>(
         &self,
         name: &str,
         partitions: u32,
@@ -81,8 +85,10 @@ impl<B: IoBackend> Controller<B> {
     /// # Errors
     /// An unknown topic, a count that is not above the current one, or an exceeded limit.
     pub async fn add_partitions(&self, name: &str, partitions: u32, validate_only: bool) -> Result<()> {
+        let topic = self.current_topic(name)?;
+        topic.check_not_mirrored(Code::InvalidPartitions, "add partitions")?;
         let command = Command::AddPartitions {
-            topic: self.current_topic(name)?.id,
+            topic: topic.id,
             partitions,
             partitions_per_shard_max: self.partitions_per_shard_max(),
         };
@@ -92,7 +98,8 @@ impl<B: IoBackend> Controller<B> {
         }
     }
 
-    fn partitions_per_shard_max(&self) -> u32 {
+    /// The limit for commands that add partitions.
+    pub fn partitions_per_shard_max(&self) -> u32 {
         u32::try_from(self.shard().limits.partitions_per_shard_max).unwrap_or(u32::MAX)
     }
 

@@ -11,6 +11,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{select2, timeout};
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_replication::Term;
+use flumen_state::metadata::{LinkPhase, MirrorLink};
 use std::time::Duration;
 
 /// The interval between scans for expired offsets.
@@ -178,13 +179,24 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let coordinator = self.groups.borrow();
         self.offsets.with(|offsets| {
             let Some(known) = offsets.subscription(name.as_str()) else { return Vec::new() };
+            let view = self.shard().view();
+            // The group may be active at the source, so its retention starts with the promotion.
+            let is_mirrored = |link: &MirrorLink| {
+                link.phase != LinkPhase::Promoted || link.since.0 >= now.0.saturating_sub_unsigned(unused_ms)
+            };
+            if known
+                .offsets()
+                .filter_map(|(topic, ..)| view.topic_by_id(topic)?.link.as_deref())
+                .any(is_mirrored)
+            {
+                return Vec::new();
+            }
             if !coordinator.has(name.as_str()) {
                 return match known.is_unused(name, now, unused_ms) {
                     true => vec![Command::DeleteSubscription { subscription: name.clone() }],
                     false => Vec::new(),
                 };
             }
-            let view = self.shard().view();
             let has_left = |topic| {
                 let topic = view.topic_by_id(topic);
                 topic

@@ -6,6 +6,7 @@ use crate::shares;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, EntryKind};
+use flumen_state::mirrored::MirrorCommand;
 
 /// Kind and version of the command that moves the log start offset.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
@@ -17,6 +18,7 @@ pub(crate) enum PartitionCommand {
     Transaction(TransactionCommand),
     Share(shares::Command),
     Compaction(CompactionOrder),
+    Mirror(MirrorCommand),
 }
 
 impl PartitionCommand {
@@ -41,6 +43,8 @@ impl PartitionCommand {
             Ok(PartitionCommand::Share(command))
         } else if let Some(order) = CompactionOrder::decode(bytes)? {
             Ok(PartitionCommand::Compaction(order))
+        } else if let Some(command) = MirrorCommand::decode(bytes)? {
+            Ok(PartitionCommand::Mirror(command))
         } else {
             let message =
                 "this release does not support a command in the partition's log; upgrade to a newer release";

@@ -21,8 +21,13 @@ const OFFSET_STEP: u64 = 1_000_000_000_000;
 fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offset> {
     (term.0.saturating_sub(last_batch_term.0) >= Term::LOSS_STEP).then(|| {
         let by_term = u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP;
-        Offset(by_term.max((end.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP)))
+        Offset(by_term).max(after_gap(end))
     })
+}
+
+/// An offset beyond those that the lost records after `end` may have had.
+pub(super) fn after_gap(end: Offset) -> Offset {
+    Offset((end.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP))
 }
 
 impl<B: IoBackend> Partition<B> {
@@ -41,7 +46,7 @@ impl<B: IoBackend> Partition<B> {
     /// precedes it, the log start moves to the batch, so that record counts and lag do not include the gap.
     pub(super) fn note_gap(&self, driver: &mut Driver, base_offset: Offset) {
         let end = self.next_offset.get();
-        if base_offset == end {
+        if base_offset == end || self.is_mirrored() {
             return;
         }
         log_partition!(

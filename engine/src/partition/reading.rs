@@ -60,6 +60,7 @@ impl<B: IoBackend> Partition<B> {
         let is_beyond = from > end
             && !matches!(self.role.get(), Role::NewLeader(_))
             && !self.is_in_pending_gap(from)
+            && !self.is_mirrored()
             && (from > self.log_end() || !self.is_acked_ahead())
             && !self.may_be_acked_from_memory(from);
         if is_beyond && !is_sole_replica(&self.log) && !self.has_lease() {

@@ -11,6 +11,7 @@ use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::batch::BatchView;
 use flumen_replication::{Entry, EntryKind};
+use flumen_state::mirrored::MirroredState;
 
 /// A partition's replicated state besides its records.
 #[derive(Debug)]
@@ -19,6 +20,7 @@ pub(crate) struct PartitionState {
     pub(crate) shares: Shares,
     pub(crate) orders: Option<Box<CompactionOrders>>,
     pub(super) transactions: TransactionState,
+    pub(super) mirrored: Option<Box<MirroredState>>,
 }
 
 impl PartitionState {
@@ -28,17 +30,24 @@ impl PartitionState {
             shares: Shares::default(),
             orders: None,
             transactions: TransactionState::default(),
+            mirrored: None,
         }
     }
 
     /// Decodes the state from a checkpoint.
     pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<PartitionState> {
-        let PartitionSnapshot { producers: encoded, shares, orders, transactions } =
+        let PartitionSnapshot { producers: encoded, shares, orders, transactions, mirrored } =
             partition_snapshot::split(bytes)?;
         let mut producers = Producers::new(producers_max);
         let transactions = TransactionState::restored(transactions, &mut producers);
         let producers = if encoded.is_empty() { producers } else { producers.with_snapshot(&encoded)? };
-        Ok(PartitionState { producers, shares, orders: orders.map(Box::new), transactions })
+        Ok(PartitionState {
+            producers,
+            shares,
+            orders: orders.map(Box::new),
+            transactions,
+            mirrored: mirrored.map(Box::new),
+        })
     }
 
     /// Applies a committed entry during recovery.
@@ -49,8 +58,8 @@ impl PartitionState {
                 self.producers.replay(&sequence, batch.base_offset(), batch.max_timestamp());
             }
         }
-        let PartitionState { producers, shares, orders, transactions } = self;
-        StateMut { producers, shares, orders, transactions }.apply(entry, command)
+        let PartitionState { producers, shares, orders, transactions, mirrored } = self;
+        StateMut { producers, shares, orders, transactions, mirrored }.apply(entry, command)
     }
 }
 
@@ -60,6 +69,7 @@ struct StateMut<'a> {
     shares: &'a mut Shares,
     orders: &'a mut Option<Box<CompactionOrders>>,
     transactions: &'a mut TransactionState,
+    mirrored: &'a mut Option<Box<MirroredState>>,
 }
 
 impl StateMut<'_> {
@@ -67,7 +77,12 @@ impl StateMut<'_> {
     fn apply(self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
         match command {
             None if entry.kind == EntryKind::Batch => {
-                self.transactions.apply_batch(&entry.data, self.producers)?
+                self.transactions.apply_batch(&entry.data, self.producers)?;
+                if let Some(mirrored) = self.mirrored.as_mut().filter(|mirrored| !mirrored.is_promoted) {
+                    mirrored.add(&BatchView::parse(&entry.data)?);
+                    // This cluster allocates the same producer ids as the source.
+                    self.producers.forget_all();
+                }
             }
             // The log start offset belongs to the log.
             None | Some(PartitionCommand::MoveLogStart(_)) => {}
@@ -76,6 +91,11 @@ impl StateMut<'_> {
             }
             Some(PartitionCommand::Share(command)) => self.shares.apply(command),
             Some(PartitionCommand::Compaction(order)) => self.orders.get_or_insert_default().apply(*order),
+            Some(PartitionCommand::Mirror(command)) => {
+                self.mirrored.get_or_insert_default().apply(*command);
+                self.transactions.apply_mirrored(*command);
+                self.producers.forget_all();
+            }
         }
         Ok(())
     }
@@ -93,6 +113,7 @@ impl<B: IoBackend> Partition<B> {
             shares: &mut self.shares.ledgers.borrow_mut(),
             orders: &mut self.orders.borrow_mut(),
             transactions: &mut self.transactions.borrow_mut(),
+            mirrored: &mut self.mirror.committed.borrow_mut(),
         };
         state.producers.commit(entry.index.0);
         state.apply(entry, command)
@@ -111,6 +132,7 @@ impl<B: IoBackend> Partition<B> {
             &self.shares.ledgers.borrow(),
             orders.as_deref(),
             transactions.committed(),
+            self.mirror.committed.borrow().as_deref(),
         )
     }
 }

@@ -13,6 +13,7 @@ use flumen_model::node::limits::OPEN_TRANSACTIONS_PER_PARTITION_MAX;
 use flumen_model::node::transactions::{Decision, Isolation, ProducerEpoch, TransactionNumber, marker};
 use flumen_model::{Code, Offset, ProducerId, Result, UnixMillis};
 use flumen_replication::{Driver, EntryKind};
+use flumen_state::mirrored::MirrorCommand;
 use std::collections::BTreeMap;
 
 /// The transactions of a replica. It allocates nothing before the first one.
@@ -83,6 +84,15 @@ impl TransactionState {
         if let TransactionCommand::Open(open) = command {
             producers.set_pinned(open.producer.id, true);
         }
+    }
+
+    pub(super) fn apply_mirrored(&mut self, command: MirrorCommand) {
+        self.committed.iter_mut().for_each(|committed| committed.apply_mirrored(command));
+    }
+
+    /// The state after all proposals of a serving leader.
+    pub(super) fn proposed(&mut self) -> &mut OpenTransactions {
+        &mut self.leader().proposed
     }
 
     /// Only for a serving leader, which has applied the entries of all earlier terms.

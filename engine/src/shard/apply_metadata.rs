@@ -103,6 +103,9 @@ impl<B: IoBackend> Shard<B> {
         self.forget_traffic(
             before.topics_changed_from(&view).filter(|topic| view.topic_by_id(topic.id).is_none()),
         );
+        if !view.mirrors().is_empty() {
+            self.jobs.mirrors.changed.notify_one();
+        }
         let has_new_settings = view.settings() != before.settings();
         *self.view.borrow_mut() = view;
         if has_new_settings {
@@ -150,6 +153,7 @@ impl<B: IoBackend> Shard<B> {
                     known.set_settings(settings);
                     known.set_replicas(replicas);
                     self.jobs.cleaner.watch(known);
+                    self.jobs.mirrors.link(known, topic);
                 }
                 known => {
                     let start = match is_initial {
@@ -275,6 +279,7 @@ impl<B: IoBackend> Shard<B> {
         partition.set_replicas(new_replica.replicas.clone());
         self.partitions.borrow_mut().insert(new_replica.raft_group, partition.clone());
         self.jobs.cleaner.watch(&partition);
+        self.view.borrow().topic_by_id(topic).inspect(|topic| self.jobs.mirrors.link(&partition, topic));
         self.refresh_role(&*partition, false);
         self.mark_dirty(&*partition);
         partition

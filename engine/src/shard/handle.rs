@@ -6,11 +6,13 @@ use super::read::OffsetAndTimestamp;
 use super::{CommittedRecords, Shard, StableRead};
 use crate::PartitionName;
 use crate::ReadFrom;
+use crate::activity::Traffic;
 use crate::compaction::CleanerPause;
 use crate::metadata::MetadataView;
 use crate::partition::Partition;
 use crate::raft_replica::RaftReplica;
 use crate::retention::ShardTime;
+use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::{LogEvents, RaftGroupLog, ShardLog};
 use flumen_model::node::limits::Limits;
@@ -144,6 +146,36 @@ impl<B: IoBackend> ShardHandle<B> {
     }
 }
 
+/// Appends.
+impl<B: IoBackend> ShardHandle<B> {
+    pub(crate) async fn wait_to_produce(&self, partition: &Partition<B>, bytes: usize) -> Result<()> {
+        let shard = self.shard();
+        shard.check_size(partition, bytes)?;
+        shard.wait_to_produce(partition.raft_group(), bytes).await;
+        Ok(())
+    }
+
+    pub(crate) async fn wait_for_progress(&self) {
+        self.shard().progress.notified().await;
+    }
+
+    pub(crate) fn is_full_for(&self, raft_group: RaftGroupId) -> bool {
+        self.shard().is_full_for(raft_group)
+    }
+
+    pub(crate) fn freeze_batch(&self, batch: BytesMut) -> Bytes {
+        self.shard().freeze_batch(batch)
+    }
+
+    pub(crate) fn count_produced(&self, raft_group: RaftGroupId, batch: &[u8]) {
+        self.shard().count_traffic(raft_group, Traffic::produced(batch));
+    }
+
+    pub(crate) fn note_proposed(&self, partition: &Partition<B>, bytes: usize) {
+        self.shard().note_proposed(partition, bytes);
+    }
+}
+
 /// Raft.
 impl<B: IoBackend> ShardHandle<B> {
     /// Includes a replica's proposals in the next flush.
@@ -195,6 +227,7 @@ impl<B: IoBackend> ShardHandle<B> {
         self.shard().jobs.shares.schedule_if_needed(partition);
         // A replica can get an order after its topic's policy has changed back.
         self.shard().jobs.cleaner.watch(partition);
+        self.shard().jobs.mirrors.watch(partition);
     }
 
     pub(crate) fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {

@@ -24,6 +24,11 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
+    /// The largest batch that every node's journal accepts.
+    pub fn largest_batch(&self) -> usize {
+        self.view.borrow().batch_bytes_max().map_or(self.batch_bytes_max, |bytes| bytes as usize)
+    }
+
     fn lacks_format(&self, partition: &Partition<B>, bytes: usize) -> bool {
         bytes > ORDINARY_BATCH_BYTES_MAX
             && !self.log.journal().allows_large_appends()

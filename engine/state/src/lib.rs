@@ -8,6 +8,7 @@ pub mod compaction;
 pub mod fair_share;
 pub mod groups;
 pub mod metadata;
+pub mod mirrored;
 pub mod offsets;
 pub mod open_transactions;
 pub mod partition_snapshot;

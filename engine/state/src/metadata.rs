@@ -13,6 +13,7 @@ mod drives;
 mod factor;
 pub(crate) mod flat;
 mod leader_policy;
+mod mirrors;
 mod node;
 pub(crate) mod paged;
 mod placement;
@@ -33,6 +34,9 @@ pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use drives::{DriveChange, DriveState};
 pub use factor::ReplicationFactor;
 pub use leader_policy::LeaderPolicy;
+pub use mirrors::{
+    LinkPhase, MIRRORS_MAX, Mirror, MirrorChange, MirrorId, MirrorLink, MirrorPhase, MirrorSource,
+};
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
 pub use settings::{SettingOverrides, SettingsChange};
 pub use shards::ShardsChange;
@@ -82,6 +86,8 @@ pub enum Outcome {
     },
     /// The live settings changed.
     SettingsChanged,
+    /// The list of mirrors changed.
+    MirrorsChanged,
     /// The command was a duplicate and changed nothing.
     Unchanged,
 }

@@ -3,6 +3,7 @@
 //! The crate's `FORMAT.md` has the layouts.
 
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_head, put_producer};
+use crate::mirrored::MirrorCommand;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::transactions::{ProducerEpoch, TransactionNumber};
 use flumen_model::{Code, Offset, ProducerId, Result};
@@ -144,6 +145,18 @@ impl OpenTransactions {
         }
     }
 
+    /// Applies a mirror's command.
+    pub fn apply_mirrored(&mut self, command: MirrorCommand) {
+        match command {
+            MirrorCommand::Begin { .. } | MirrorCommand::Promote => *self = OpenTransactions::default(),
+            MirrorCommand::ReleaseCommitted => {
+                self.open.retain(|_, open| open.number != TransactionNumber::MIRRORED_COMMIT);
+                self.by_offset.retain(|(_, producer)| self.open.contains_key(producer));
+            }
+            MirrorCommand::Synced(_) | MirrorCommand::EndCopy(_) => {}
+        }
+    }
+
     /// Applies a producer's marker.
     pub fn close(&mut self, producer: ProducerId) {
         if let Some(open) = self.open.remove(&producer) {
@@ -153,7 +166,7 @@ impl OpenTransactions {
     }
 
     fn note_ended(&mut self, producer: ProducerId, number: TransactionNumber) {
-        if self.has_ended(producer, number) {
+        if number.is_mirrored() || self.has_ended(producer, number) {
             return;
         }
         if let Some(earlier) = self.ended.insert(producer, number) {

@@ -3,6 +3,7 @@
 
 use crate::compaction::CompactionOrders;
 use crate::metadata::flat::{ReadContext, Reader, put_count};
+use crate::mirrored::MirroredState;
 use crate::open_transactions::OpenTransactions;
 use crate::shares::{self, Shares};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -13,6 +14,7 @@ const PRODUCERS: u16 = 1;
 const SHARE_GROUPS: u16 = 2;
 const COMPACTION: u16 = 3;
 const TRANSACTIONS: u16 = 4;
+const MIRRORED: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "partition snapshot", malformed: Code::Corrupt };
 
@@ -27,6 +29,21 @@ pub struct PartitionSnapshot {
     pub orders: Option<CompactionOrders>,
     /// `None` if the partition was never part of a transaction.
     pub transactions: Option<OpenTransactions>,
+    /// `None` if the partition was never mirrored.
+    pub mirrored: Option<MirroredState>,
+}
+
+impl PartitionSnapshot {
+    /// See [`join`].
+    pub fn encode(&self) -> Bytes {
+        join(
+            self.producers.clone(),
+            &self.shares,
+            self.orders.as_ref(),
+            self.transactions.as_ref(),
+            self.mirrored.as_ref(),
+        )
+    }
 }
 
 /// Encodes the parts in the lowest version that can hold them.
@@ -35,21 +52,24 @@ pub fn join(
     shares: &Shares,
     orders: Option<&CompactionOrders>,
     transactions: Option<&OpenTransactions>,
+    mirrored: Option<&MirroredState>,
 ) -> Bytes {
-    if orders.is_none() && transactions.is_none() {
+    if orders.is_none() && transactions.is_none() && mirrored.is_none() {
         return shares::join(producers, shares);
     }
-    let [mut ledgers, mut compaction, mut open] = <[BytesMut; 3]>::default();
+    let [mut ledgers, mut compaction, mut open, mut mirror] = <[BytesMut; 4]>::default();
     if !shares.is_empty() {
         shares::put_ledgers(&mut ledgers, shares);
     }
     orders.inspect(|orders| orders.put(&mut compaction));
     transactions.inspect(|transactions| transactions.put(&mut open));
+    mirrored.inspect(|mirrored| mirrored.put(&mut mirror));
     let parts = [
         (PRODUCERS, &producers[..]),
         (SHARE_GROUPS, &ledgers[..]),
         (COMPACTION, &compaction[..]),
         (TRANSACTIONS, &open[..]),
+        (MIRRORED, &mirror[..]),
     ];
     let parts = parts.iter().filter(|(_, part)| !part.is_empty());
     let mut out =
@@ -71,7 +91,7 @@ pub fn join(
 pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
     if !bytes.starts_with(&VERSION.to_le_bytes()) {
         let (producers, shares) = shares::split(bytes)?;
-        return Ok(PartitionSnapshot { producers, shares, orders: None, transactions: None });
+        return Ok(PartitionSnapshot { producers, shares, ..PartitionSnapshot::default() });
     }
     let mut reader = Reader::new(bytes, READING);
     reader.u16()?;
@@ -87,14 +107,13 @@ pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
             SHARE_GROUPS => snapshot.shares = shares::read_ledgers(&mut part)?,
             COMPACTION => snapshot.orders = Some(CompactionOrders::read(&mut part)?),
             TRANSACTIONS => snapshot.transactions = Some(OpenTransactions::read(&mut part)?),
+            MIRRORED => snapshot.mirrored = Some(MirroredState::read(&mut part)?),
             _ => return Err(reader.unsupported(tag, VERSION)),
         }
         part.end()?;
     }
-    if snapshot.orders.is_none() && snapshot.transactions.is_none() {
-        return Err(
-            reader.malformed("it has no compaction order or transaction, so it must be version 1 or 2")
-        );
+    if snapshot.orders.is_none() && snapshot.transactions.is_none() && snapshot.mirrored.is_none() {
+        return Err(reader.malformed("it has only producers and share groups, so it must be version 1 or 2"));
     }
     reader.end()?;
     Ok(snapshot)

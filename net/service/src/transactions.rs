@@ -72,7 +72,8 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn abort_orphans(self: Rc<Self>) {
         let mut seen = BTreeSet::<TransactionNumber>::new();
         while self.router().is_ok_and(|router| !router.is_closed()) {
-            let open = self.shard.open_transactions();
+            let mut open = self.shard.open_transactions();
+            open.retain(|(_, open)| !open.number.is_mirrored());
             let before = std::mem::replace(&mut seen, open.iter().map(|(_, open)| open.number).collect());
             let old: Vec<_> = before.intersection(&seen).copied().collect();
             // The next check repeats whatever fails.

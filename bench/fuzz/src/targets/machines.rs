@@ -163,6 +163,9 @@ pub(super) fn share_command(data: &[u8]) {
     if let Ok(Some(order)) = CompactionOrder::decode(data) {
         assert_eq!(order.encode(), data, "the encoding is canonical");
     }
+    if let Ok(Some(command)) = flumen_engine::mirrored::MirrorCommand::decode(data) {
+        assert_eq!(command.encode(), data, "the encoding is canonical");
+    }
     if let Ok(Some(command)) = TransactionCommand::decode(data) {
         assert_eq!(command.encode(), data, "the encoding is canonical");
     }
@@ -177,10 +180,8 @@ pub(super) fn share_command(data: &[u8]) {
 
 pub(super) fn partition_snapshot(data: &[u8]) {
     let data = Bytes::copy_from_slice(data);
-    if let Ok(PartitionSnapshot { producers, shares, orders, transactions }) =
-        partition_snapshot::split(&data)
-    {
-        let again = partition_snapshot::join(producers, &shares, orders.as_ref(), transactions.as_ref());
+    if let Ok(snapshot) = partition_snapshot::split(&data) {
+        let again = PartitionSnapshot::encode(&snapshot);
         assert_eq!(again, data, "the encoding is canonical");
     }
 }

@@ -87,6 +87,9 @@ features! {
     /// Failed and replaced drives in the metadata.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     DriveFailures = 1048576, Cluster, "failed and replaced drives";
+    /// Mirrors in the metadata, and their commands in the logs of partitions.
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    Mirroring = 2097152, Cluster, "mirrors";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

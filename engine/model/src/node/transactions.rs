@@ -36,6 +36,18 @@ impl ProducerEpoch {
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionNumber(pub u64);
 
+impl TransactionNumber {
+    /// The number of every mirrored transaction that its source has committed.
+    pub const MIRRORED_COMMIT: TransactionNumber = TransactionNumber(u64::MAX - 1);
+    /// The number of every mirrored transaction that its source has aborted.
+    pub const MIRRORED_ABORT: TransactionNumber = TransactionNumber(u64::MAX);
+
+    /// Whether another cluster has decided the transaction. The local coordinator must never end it.
+    pub fn is_mirrored(self) -> bool {
+        self >= TransactionNumber::MIRRORED_COMMIT
+    }
+}
+
 /// How a transaction ends.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
@@ -43,6 +55,18 @@ pub enum Decision {
     Abort,
     /// Its records and offsets become visible.
     Commit,
+}
+
+impl Decision {
+    /// The decision in a marker of Flumen or Kafka; `None` for any other batch.
+    pub fn of_marker(batch: &BatchView<'_>) -> Option<Decision> {
+        batch.producer_id().filter(|_| batch.is_control())?;
+        match Records::new(batch, batch.payload()).next()?.ok()?.key?.try_into() {
+            Ok(ABORT_KEY) => Some(Decision::Abort),
+            Ok(COMMIT_KEY) => Some(Decision::Commit),
+            _ => None,
+        }
+    }
 }
 
 /// What a reader sees of transactions.

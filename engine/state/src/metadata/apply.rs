@@ -2,10 +2,12 @@
 //! first write.
 
 mod members;
+mod mirrors;
 mod nodes;
 mod reassignments;
 mod replace;
 
+use super::MirrorLink;
 use super::command::{AlterTopic, Command, CreateTopic};
 use super::factor::ReplicationFactor;
 use super::placement::PlacementRequest;
@@ -33,7 +35,7 @@ impl Metadata {
         }
         match command {
             Command::Init(_) => unreachable!("Init is handled above"),
-            Command::CreateTopic(create) => self.create_topic(create),
+            Command::CreateTopic(create) => self.create_topic(create, None),
             Command::DeleteTopic { topic } => self.delete_topic(*topic),
             Command::AlterTopic(alter) => self.alter_topic(alter),
             Command::AddPartitions { topic, partitions, partitions_per_shard_max } => {
@@ -53,6 +55,7 @@ impl Metadata {
             Command::Settings(change) => self.change_settings(change),
             Command::Shards(change) => self.change_shards(change),
             Command::Drive(change) => self.change_drive(change),
+            Command::Mirror(change) => self.change_mirrors(change),
         }
     }
 
@@ -91,7 +94,7 @@ impl Metadata {
         tables
     }
 
-    fn create_topic(&mut self, create: &CreateTopic) -> Result<Outcome> {
+    fn create_topic(&mut self, create: &CreateTopic, link: Option<Arc<MirrorLink>>) -> Result<Outcome> {
         let id = TopicId::from_random(create.id_bits);
         if self.tables.names.get(&create.name).is_some() {
             return Err(topic_exists(create.name.as_str()));
@@ -115,6 +118,7 @@ impl Metadata {
             created: create.time,
             replication: create.replication,
             partitions,
+            link,
         };
         Ok(self.put(topic))
     }
@@ -206,6 +210,9 @@ impl Metadata {
         // The values are not parsed again: a value that was accepted once stays valid even if the allowed
         // range changes.
         let settings = alter.set.over(&settings);
+        if settings.is_queue() {
+            topic.check_not_mirrored(Code::InvalidSetting, "make it a queue")?;
+        }
         if settings == topic.settings {
             return Ok(Outcome::Unchanged);
         }

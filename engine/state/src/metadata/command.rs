@@ -2,6 +2,7 @@
 //! and the proposing leader's limits, so that all replicas apply it identically. The crate's `FORMAT.md` has
 //! the layouts.
 
+use super::MirrorChange;
 use super::drives::DriveChange;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
@@ -108,6 +109,8 @@ pub enum Command {
     Shards(ShardsChange),
     /// Records that a drive has failed, works again, or was replaced. Idempotent.
     Drive(DriveChange),
+    /// Changes a mirror or a mirrored topic.
+    Mirror(Box<MirrorChange>),
 }
 
 /// The initialization of the metadata.
@@ -237,6 +240,7 @@ impl Command {
         match self {
             Command::CreateTopic(create) => Some(&create.settings),
             Command::AlterTopic(alter) => Some(&alter.set),
+            Command::Mirror(change) => change.settings(),
             _ => None,
         }
     }
@@ -247,6 +251,9 @@ impl Command {
             Command::CreateTopic(CreateTopic { replication, .. })
             | Command::Topology(TopologyChange::SetReplication(_, replication)) => {
                 replication.is_above_three()
+            }
+            Command::Mirror(change) => {
+                matches!(&**change, MirrorChange::CreateTopic(create, _) if create.replication.is_above_three())
             }
             Command::Topology(TopologyChange::SetVoters(voters)) => voters.len() > FAILOVER_REPLICAS,
             Command::Topology(TopologyChange::Assign(all)) => {
@@ -293,6 +300,7 @@ impl Command {
             Command::Settings(change) => change.put(&mut out),
             Command::Shards(change) => change.put(&mut out),
             Command::Drive(change) => change.put(&mut out),
+            Command::Mirror(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -346,6 +354,7 @@ impl Command {
             (34, 1) => Command::Settings(SettingsChange::read(&mut reader)?),
             (35, 1) => Command::Shards(ShardsChange::read(&mut reader)?),
             (36, 1) => Command::Drive(DriveChange::read(&mut reader)?),
+            (37..=41, 1) => Command::Mirror(Box::new(MirrorChange::read(&mut reader, kind)?)),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)
             }
@@ -392,6 +401,7 @@ impl Command {
             Command::Settings(_) => 34,
             Command::Shards(_) => 35,
             Command::Drive(_) => 36,
+            Command::Mirror(change) => change.kind(),
         }
     }
 }
@@ -440,7 +450,7 @@ fn read_init_common(reader: &mut Reader<'_>, cluster: Uuid) -> Result<Init> {
     })
 }
 
-fn put_create(out: &mut BytesMut, create: &CreateTopic) {
+pub(super) fn put_create(out: &mut BytesMut, create: &CreateTopic) {
     out.put_u128_le(create.id_bits);
     out.put_i64_le(create.time.0);
     out.put_u32_le(create.partitions);
@@ -452,7 +462,7 @@ fn put_create(out: &mut BytesMut, create: &CreateTopic) {
     }
 }
 
-fn read_create(reader: &mut Reader<'_>, version: u16) -> Result<CreateTopic> {
+pub(super) fn read_create(reader: &mut Reader<'_>, version: u16) -> Result<CreateTopic> {
     let id_bits = u128::from_le_bytes(*reader.fixed::<[u8; 16]>()?);
     let time = UnixMillis(reader.i64()?);
     let (partitions, partitions_per_shard_max) = (reader.u32()?, reader.u32()?);

@@ -8,6 +8,7 @@ use super::drives::DriveState;
 use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
 use super::{Metadata, SettingOverrides};
+use super::{Mirror, MirrorLink};
 use crate::security::SecurityTables;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::features::Feature;
@@ -20,8 +21,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The version that is written once the security tables are used: one of the earlier versions, which the features
 /// select, followed by the security tables.
 const WITH_SECURITY: u16 = 4;
-/// The version that is written while a live setting is overridden, a shard is low on space, or a drive has failed or
-/// was replaced. These lists precede the optional security tables.
+/// The version that is written while a live setting is overridden, a shard is low on space, a drive has failed or
+/// was replaced, or a mirror was used. These lists precede the optional security tables.
 const VERSION: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
@@ -93,6 +94,13 @@ impl Metadata {
                     drive.put(&mut out);
                 }
             }
+            if Feature::Mirroring.is_in(tables.features) {
+                put_list(&mut out, &tables.mirrors, |out, mirror| mirror.put(out));
+                put_list(&mut out, &Vec::from_iter(self.links()), |out, (topic, link)| {
+                    out.put_slice(topic.0.as_bytes());
+                    link.put(out);
+                });
+            }
             out.put_u8((tables.security.feature() != 0).into());
         }
         tables.security.put(&mut out);
@@ -150,6 +158,12 @@ impl Metadata {
                     |row| &row.0,
                 )?);
             }
+            if Feature::Mirroring.is_in(head.features.get()) {
+                let mirrors = reader.sorted(Mirror::read, |mirror| &mirror.name)?;
+                let links = reader
+                    .sorted(|reader| Ok((reader.topic_id()?, MirrorLink::read(reader)?)), |row| &row.0)?;
+                restoring.mirrors(mirrors, links).map_err(|why| reader.malformed(why))?;
+            }
         }
         if format == WITH_SECURITY || (format == VERSION && reader.flag()?) {
             let security = SecurityTables::read(&mut reader)?;
@@ -162,10 +176,15 @@ impl Metadata {
         reader.end().map(|()| state)
     }
 
+    fn links(&self) -> impl Iterator<Item = (flumen_model::TopicId, &MirrorLink)> {
+        self.tables.topics.iter().filter_map(|(id, topic)| Some((*id, topic.link.as_deref()?)))
+    }
+
     fn format(&self) -> u16 {
         match self.tables.security.feature() {
             _ if !self.tables.settings.is_empty() || !self.tables.low_on_space.is_empty() => VERSION,
             _ if !self.tables.drives.is_empty() => VERSION,
+            _ if !self.tables.mirrors.is_empty() || self.links().next().is_some() => VERSION,
             1.. => WITH_SECURITY,
             0 => layout(self.tables.features),
         }

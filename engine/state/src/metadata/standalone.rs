@@ -1,5 +1,6 @@
 //! The metadata of a backup: the same topics, Raft groups and security tables, all placed on one standalone node.
 
+use super::MirrorPhase;
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
@@ -41,6 +42,16 @@ impl Metadata {
             security: self.tables.security.clone(),
             ..Tables::default()
         };
+        if !self.tables.mirrors.is_empty() || self.tables.topics.iter().any(|(_, topic)| topic.link.is_some())
+        {
+            // A restored node must not contact the source before its operator wants that.
+            let mut mirrors = Vec::clone(&self.tables.mirrors);
+            for mirror in mirrors.iter_mut().filter(|mirror| mirror.phase == MirrorPhase::Running) {
+                mirror.phase = MirrorPhase::Paused;
+            }
+            tables.mirrors = Arc::new(mirrors);
+            tables.features |= Feature::Mirroring.bit();
+        }
         let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
             let replica = Replica {
                 id: ReplicaId(raft_group.0),

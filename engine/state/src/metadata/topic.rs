@@ -1,12 +1,14 @@
 //! Topics, partitions and replicas as recorded in the metadata, and the tombstones of deleted topics. Plain
 //! values.
 
+use super::MirrorLink;
 use super::factor::ReplicationFactor;
 use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, PartitionNumber, RaftGroupId, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 /// One replica of a Raft group: its node, and the shard that owns it there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +82,8 @@ pub struct Topic {
     pub replication: ReplicationFactor,
     /// Its partitions, indexed by partition number.
     pub partitions: Vec<Partition>,
+    /// Its source, if it is or was mirrored.
+    pub link: Option<Arc<MirrorLink>>,
 }
 
 impl Topic {

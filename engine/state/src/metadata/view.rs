@@ -1,6 +1,7 @@
 //! The immutable view of the metadata that other cores read. It costs one pointer to share and never changes;
 //! a newer view has a higher version.
 
+use super::Mirror;
 use super::drives::DriveState;
 use super::factor::ReplicationFactor;
 use super::node::Node;
@@ -49,6 +50,7 @@ pub(super) struct Tables {
     pub(super) low_on_space: Arc<BTreeSet<ShardAddress>>,
     /// Only the shards whose drive has failed or was replaced.
     pub(super) drives: Arc<BTreeMap<ShardAddress, DriveState>>,
+    pub(super) mirrors: Arc<Vec<Mirror>>,
 }
 
 impl Tables {

@@ -26,7 +26,11 @@ impl Offsets {
                 if let Some(&offset) = ends.get(&(topic, number)).filter(|end| **end < committed.offset) {
                     copy.set(
                         (topic, number),
-                        OffsetAndMetadata { offset, leader_epoch: -1, ..committed.clone() },
+                        OffsetAndMetadata {
+                            offset,
+                            leader_epoch: committed.leader_epoch.min(-1),
+                            ..committed.clone()
+                        },
                     );
                 }
             }

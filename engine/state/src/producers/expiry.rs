@@ -32,6 +32,18 @@ impl Producers {
         }
     }
 
+    /// Forgets all committed batches. The batches in flight stay.
+    pub fn forget_all(&mut self) {
+        self.pinned.clear();
+        while self.known > 0 {
+            let key = self.oldest;
+            self.forget(key);
+            if let Some(slot) = self.slots.get_mut(key) {
+                slot.evicted = None;
+            }
+        }
+    }
+
     fn shrink_slots(&mut self) {
         let mut moves = BTreeMap::new();
         self.slots.compact(|_, from, to| moves.insert(from, to).is_none());

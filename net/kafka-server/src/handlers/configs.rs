@@ -14,6 +14,7 @@ use crate::handlers::{outcome, text};
 use bytes::Bytes;
 use flumen_connection::TopicChange;
 use flumen_engine::metadata::Topic;
+use flumen_engine::metadata::{LinkPhase, MirrorLink};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;
 use flumen_kafka::messages::describe_configs_response::{
@@ -24,6 +25,7 @@ use flumen_kafka::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
+use flumen_kafka::source::MIRROR_ORIGIN;
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef};
 use flumen_model::node::topic::{Change, Effective, SettingType, Source, TopicSettings};
 use flumen_model::{Code, Error, Result};
@@ -172,6 +174,10 @@ async fn requested_settings<B: IoBackend>(
     match resource.resource_type {
         TOPIC => {
             let topic = context.topic(&TopicRef::Name(name.to_owned())).map_err(|_| unknown_topic(name))?;
+            if matches!(resource.configuration_keys.as_deref(), Some([key]) if key.as_str() == MIRROR_ORIGIN)
+            {
+                return Ok(topic.link.as_deref().map_or_else(Vec::new, mirror_origin));
+            }
             Ok(settings_of(context, &topic).into_iter().map(ConfigEntry::of_topic).collect())
         }
         BROKER => {
@@ -194,6 +200,19 @@ async fn requested_settings<B: IoBackend>(
         GROUP => group::group_settings(context, name).await,
         other => Err(unsupported(other)),
     }
+}
+
+/// See [`MIRROR_ORIGIN`].
+fn mirror_origin(link: &MirrorLink) -> Vec<ConfigEntry> {
+    let ends = link.ends.iter().filter(|_| link.phase == LinkPhase::Promoted).map(ToString::to_string);
+    let entry = |value| ConfigEntry {
+        name: MIRROR_ORIGIN.to_owned(),
+        setting_type: SettingType::String,
+        values: vec![(MIRROR_ORIGIN.to_owned(), source_of(Source::Topic), value)],
+        about: "",
+        read_only: true,
+    };
+    std::iter::once(format!("{} {}", link.source_topic, link.since.0)).chain(ends).map(entry).collect()
 }
 
 /// Brokers, and resources of unsupported types, belong to the cluster.

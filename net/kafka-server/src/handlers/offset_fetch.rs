@@ -48,7 +48,7 @@ macro_rules! partition_entry {
             $type::default()
                 .with_partition_index(number)
                 .with_committed_offset(committed.map_or(-1, |committed| signed(committed.offset.0)))
-                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch))
+                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.max(-1)))
                 .with_metadata(Some(
                     committed.map_or_else(StrBytes::new, |committed| text(&*committed.metadata)),
                 ))

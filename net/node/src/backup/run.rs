@@ -166,6 +166,7 @@ impl<'a, B: IoBackend, S: BackupSource> Run<'a, B, S> {
 
 /// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
 fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Feature> + use<> {
+    let has_mirrors = !view.mirrors().is_empty() || view.topics().any(|topic| topic.link.is_some());
     let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());
     FEATURES
         .into_iter()
@@ -182,5 +183,11 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(committed.transactions().is_used().then_some(Feature::Transactions))
         .chain(Feature::finalized(view.security().feature()))
+        .chain(
+            [Feature::Mirroring, Feature::Transactions]
+                .map(|one| has_mirrors.then_some(one))
+                .into_iter()
+                .flatten(),
+        )
         .chain((!view.settings().is_empty()).then_some(Feature::LiveSettings))
 }

@@ -6,7 +6,9 @@ use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
 use crate::metadata::{DriveState, Metadata, SettingOverrides};
+use crate::metadata::{Mirror, MirrorLink};
 use crate::security::SecurityTables;
+use flumen_model::TopicId;
 use flumen_model::node::features::Feature;
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
@@ -174,6 +176,15 @@ impl Restorer {
 
     pub(super) fn drives(&mut self, drives: Vec<((NodeId, ShardId), DriveState)>) {
         self.tables.drives = Arc::new(drives.into_iter().collect());
+    }
+
+    pub(super) fn mirrors(&mut self, mirrors: Vec<Mirror>, links: Vec<(TopicId, MirrorLink)>) -> Checked<()> {
+        self.tables.mirrors = Arc::new(mirrors);
+        for (id, link) in links {
+            let topic = Topic::clone(self.tables.topics.get(&id).ok_or("a mirrored topic does not exist")?);
+            self.tables.put(Arc::new(Topic { link: Some(Arc::new(link)), ..topic }));
+        }
+        Ok(())
     }
 
     pub(super) fn finish(self) -> Checked<Metadata> {

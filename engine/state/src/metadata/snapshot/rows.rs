@@ -122,7 +122,7 @@ pub(super) fn read_topic(reader: &mut Reader<'_>, version: u16) -> Result<Topic>
     let partitions = (0..count)
         .map(|number| read_partition(reader, number, replication, version))
         .collect::<Result<_>>()?;
-    Ok(Topic { id, name, settings, created, replication, partitions })
+    Ok(Topic { id, name, settings, created, replication, partitions, link: None })
 }
 
 fn read_partition(
