@@ -255,3 +255,16 @@ tests:
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenDeadLetters"}'}
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenDeadLetters",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_mirror_lag_seconds{mirror="old"}', values: 1x40 90x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenMirrorLagging"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenMirrorLagging",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_mirror_partitions_stopped{mirror="old"}', values: 0x40 1x400}
+      - {series: 'flumen_mirror_errors{mirror="old"}', values: 0x440}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenMirrorStopped"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenMirrorStopped",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}

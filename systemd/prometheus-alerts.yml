@@ -72,6 +72,17 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "A transaction has been open for over 5 minutes, and holds back consumers: flumen transaction list --open"}
+      - alert: FlumenMirrorLagging
+        # Set it to the data loss that a failover may have. It also fires during a long first copy.
+        expr: max by (job, mirror) (flumen_mirror_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Mirror {{ $labels.mirror }} is over a minute behind its source: flumen mirror status"}
+      - alert: FlumenMirrorStopped
+        expr: max by (job, mirror) (flumen_mirror_partitions_stopped + flumen_mirror_errors) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Mirror {{ $labels.mirror }} fails to copy a partition, a topic or offsets: flumen mirror status"}
       - alert: FlumenCoordinatorNearLimit
         # Early expiry holds transactional ids at 90%.
         expr: flumen_coordinator_usage{limit!~"transactional.*"} / flumen_coordinator_limit > 0.8 or flumen_coordinator_usage / flumen_coordinator_limit > 0.95

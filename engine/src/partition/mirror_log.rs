@@ -7,12 +7,14 @@ use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::OPEN_TRANSACTIONS_PER_PARTITION_MAX;
-use flumen_model::node::transactions::{Decision, ProducerEpoch, TransactionNumber, gap_placeholder, marker};
+use flumen_model::node::transactions::{Decision, ProducerEpoch, TransactionNumber, marker};
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 use flumen_replication::Term;
 use flumen_state::mirrored::{MirrorCommand, MirroredState};
 use flumen_state::open_transactions::{OpenTransaction, OpenTransactions, TransactionCommand};
 use std::cell::{Cell, RefCell, RefMut};
+
+const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
 
 /// A replica's part in a mirror. It allocates nothing unless the partition was mirrored.
 pub(crate) struct MirrorState {
@@ -152,14 +154,14 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         Ok(())
     }
 
-    /// Moves the log end offset up to `end` with a placeholder, which every client skips.
-    pub fn skip_to(&self, end: Offset) -> Result<()> {
+    /// Moves the log end offset up to `end` with a placeholder, which every client skips. Without a time it would stop retention.
+    pub fn skip_to(&self, end: Offset, time: UnixMillis) -> Result<()> {
         if end <= self.partition.log_end() {
             return Ok(());
         }
         self.release_committed()?;
         let last = Offset(end.0 - 1);
-        self.append(gap_placeholder(last, self.term.0), last, BytesMut::freeze)
+        self.append(marker(NO_PRODUCER, Decision::Commit, last, time), last, BytesMut::freeze)
     }
 
     /// Aborts the open transactions. Each marker takes an offset.
@@ -190,7 +192,7 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         self.abort_open(now)?;
         let copy_end = self.state().copy_end.unwrap_or(end);
         if has_loss || self.partition.log_end() > copy_end {
-            self.skip_to(after_gap(copy_end))?;
+            self.skip_to(after_gap(copy_end), now)?;
             if self.partition.log_start() >= copy_end {
                 self.move_log_start(after_gap(copy_end))?;
             }
@@ -215,7 +217,7 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         {
             // Readers expect control batches only in a partition with transactions.
             partition.propose_command(
-                TransactionCommand::Ended(ProducerId(-1), TransactionNumber::MIRRORED_COMMIT).encode(),
+                TransactionCommand::Ended(NO_PRODUCER.id, TransactionNumber::MIRRORED_COMMIT).encode(),
             )?;
         }
         let mut driver = partition.driver.borrow_mut();

@@ -8,6 +8,7 @@ pub mod escape;
 pub mod groups;
 pub mod health;
 pub mod json_keys;
+pub mod mirrors;
 pub mod monitor;
 pub mod node_client;
 pub mod selectors;

@@ -203,6 +203,19 @@ impl Security {
         self.credentials.is_some()
     }
 
+    /// The TLS configuration and the server name, for a mirror's connection to its source.
+    #[doc(hidden)]
+    pub fn source_tls(&self) -> (Option<Arc<ClientConfig>>, Option<ServerName<'static>>) {
+        (self.tls.clone(), self.server_name.clone())
+    }
+
+    /// The login for such a connection. A local admin token never leaves its node.
+    #[doc(hidden)]
+    pub fn source_credentials(&self) -> Result<Option<Credentials>> {
+        self.check_destination("a mirror's source")?;
+        self.has_credentials().then(|| self.credentials()).transpose()
+    }
+
     /// The credentials for a login that starts now.
     pub(crate) fn credentials(&self) -> Result<Credentials> {
         match self.credentials.as_ref().expect("only a client with credentials logs in") {

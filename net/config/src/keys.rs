@@ -215,6 +215,9 @@ fn node() -> Vec<Key> {
         key!("" "peer_secret_file", PathOrAuto, peer_secret_file,
             "A file with the cluster's shared secret for peers without TLS, of at least 16 bytes. auto \
              means no secret, which restricts such peers to loopback addresses."),
+        key!("" "mirror_credentials", PathOrAuto, mirror_credentials,
+            "The folder in which `flumen mirror create --source-credentials NAME` finds NAME/client.toml. auto \
+             is /etc/flumen/mirrors."),
         key!("" "peer_advertised", AdvertisedOrAuto, peer_advertised,
             "The address advertised to the other nodes, if it differs from the one in initial_cluster."),
         key!("" "broker_per_core", Switch, broker_per_core,
@@ -425,6 +428,11 @@ fn limits() -> Vec<Key> {
         key!("limits" "catch_up_bytes_per_second", Size, limits.catch_up_bytes_per_second,
             "Per-shard rate limit for replica catch-up after a reassignment or an outage. A higher \
              limit shortens recovery and raises produce latency."),
+        key!("limits" "mirror_bytes_per_second_max", Size, limits.mirror_bytes_per_second_max,
+            "Per-shard rate limit for all that mirrors copy. 0 means no limit."),
+        key!("limits" "mirror_backlog_bytes_per_second", Size, limits.mirror_backlog_bytes_per_second,
+            "Per-shard rate at which mirrors reduce their lag while the node has producers. A higher rate \
+             shortens the first copy and raises produce latency. 0 means no limit."),
         key!("limits" "compaction_map_bytes", Size, limits.compaction_map_bytes,
             "Maximum size of the key map of a compaction pass, at about 30 bytes per key. A pass with \
              more dirty keys takes several rounds, each of which reads the cleaned part again. A node \

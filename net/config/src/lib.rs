@@ -146,6 +146,8 @@ pub struct Config {
     pub node: Option<u32>,
     /// The file that holds the cluster's shared secret.
     pub peer_secret_file: Option<PathBuf>,
+    /// The folder with the credentials for the sources of mirrors.
+    pub mirror_credentials: Option<PathBuf>,
     /// The address advertised to the other nodes.
     pub peer_advertised: Option<Advertised>,
     /// The address advertised to native clients.
@@ -224,6 +226,7 @@ impl Default for Config {
             rack: String::new(),
             node: None,
             peer_secret_file: None,
+            mirror_credentials: None,
             peer_advertised: None,
             native_advertised: None,
             broker_per_core: false,

@@ -40,5 +40,7 @@ pub use protocol::{AfterError, Frame, Framing, Protocol};
 pub use receive_buffer::{RECEIVE_BYTES, RECEIVE_BYTES_MIN, ReadPlan, split_frame};
 pub use responses::{ResponseQueue, SendBuffer};
 pub use server::{Connections, Handoff, SWEEP_INTERVAL, Server, run_sweeper, serve};
-pub use tls::{TlsAcceptor, UNEXPECTED_TLS, accept_tls, connect_tls, read_first_bytes, starts_tls};
+pub use tls::{
+    TlsAcceptor, UNEXPECTED_TLS, accept_tls, connect_tls, connect_tls_to, read_first_bytes, starts_tls,
+};
 pub use transport::Transport;

@@ -13,6 +13,6 @@ mod tests;
 mod unbuffered;
 
 pub use acceptor::TlsAcceptor;
-pub use handshake::{UNEXPECTED_TLS, accept_tls, connect_tls, read_first_bytes, starts_tls};
+pub use handshake::{UNEXPECTED_TLS, accept_tls, connect_tls, connect_tls_to, read_first_bytes, starts_tls};
 pub(crate) use session::TlsSession;
 pub(crate) use stream::TlsStream;

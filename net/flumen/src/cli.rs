@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod drive;
 mod hints;
 pub(crate) mod manual;
+pub(crate) mod mirror;
 pub(crate) mod node;
 pub(crate) mod operations;
 pub(crate) mod queue;
@@ -110,6 +111,9 @@ pub(crate) enum Command {
     /// List, describe and abort transactions.
     #[command(subcommand, alias = "transactions")]
     Transaction(TransactionCommand),
+    /// Copy topics from Kafka or another Flumen cluster, to migrate or as a standby site.
+    #[command(subcommand, alias = "mirrors")]
+    Mirror(mirror::MirrorCommand),
     /// Show the status of a running node and its shards.
     Status,
     /// Watch the load, latency and free disk space of all nodes, and the busiest topics and clients.

@@ -17,6 +17,7 @@ pub(crate) mod group;
 pub(crate) mod lines;
 mod live_settings;
 mod maintenance;
+mod mirror;
 mod oldest_unread;
 mod produce;
 mod queue;
@@ -56,6 +57,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::User(command) => user::run(command, &servers()?, credentials::path(cli).as_deref(), output)?,
         Command::Acl(command) => acl::run(command, &servers()?, output)?,
         Command::Transaction(command) => transaction::run(command, &servers()?, output)?,
+        Command::Mirror(command) => mirror::run(command, &servers()?, output)?,
         Command::Quota(command) => quota::run(command, &servers()?, output)?,
         Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),

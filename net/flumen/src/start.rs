@@ -2,6 +2,7 @@
 //! never makes decisions about records.
 
 mod dns;
+mod mirror_sources;
 mod preflight;
 mod progress;
 mod reload;
@@ -133,7 +134,8 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
         version: env!("CARGO_PKG_VERSION"),
     };
     let cores = cpus.len();
-    let handle = Arc::new(Handle::new(cores));
+    let sources = mirror_sources::MirrorSources::start(config).map_err(|error| machine_failed(&error))?;
+    let handle = Arc::new(Handle::new(cores).with_source_access(sources));
     let initial_settings = config.live_settings();
     handle.configure(initial_settings.clone());
     let (sender, events) = sync_channel(16);

@@ -1,6 +1,7 @@
 // Routing, refreshing and the keyboard.
 
 import { visible } from "./format.js";
+import { mirror, mirrors } from "./mirrors.js";
 import * as pages from "./pages.js";
 import { loadRecords, records } from "./records.js";
 import { h, muted, patch } from "./widgets.js";
@@ -17,6 +18,8 @@ const ROUTES = [
   { id: "clients", title: "Clients", load: from("clients"), render: pages.clients },
   { id: "latency", title: "Latency", load: from("cluster"), render: pages.latency },
   { id: "settings", title: "Live settings", load: from("cluster"), render: pages.liveSettings },
+  { id: "mirrors", title: "Mirrors", load: from("mirrors"), render: mirrors },
+  { id: "mirror", parent: "mirrors", load: from("mirror"), render: mirror },
   { id: "topic", parent: "topics", load: from("topic"), render: pages.topic },
   { id: "records", parent: "topics", load: loadRecords, render: records, hasForm: true },
   { id: "group", parent: "groups", load: from("group"), render: pages.group },

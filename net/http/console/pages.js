@@ -123,6 +123,7 @@ export function topic(view, data) {
   ];
   return [
     incomplete(data),
+    data.mirror && banner("warn", ["This topic is read-only until mirror ", link("mirror", data.mirror), " is promoted"]),
     link("records", view.name, "Browse records →"),
     load && tiles(
       ["Size", bytes(SIZE.value(load)), `${bytes(load.disk_bytes)} with replicas`],

@@ -30,13 +30,14 @@ pub(super) const PREFIX: &str = "/console/";
 /// The console's share of the server's connections, so that it cannot starve the health checks.
 const REQUESTS_MAX: usize = 8;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("", "text/html; charset=utf-8", include_str!("../console/index.html")),
     ("style.css", "text/css; charset=utf-8", include_str!("../console/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("../console/icon.svg")),
     ("app.js", SCRIPT, include_str!("../console/app.js")),
     ("chart.js", SCRIPT, include_str!("../console/chart.js")),
     ("format.js", SCRIPT, include_str!("../console/format.js")),
+    ("mirrors.js", SCRIPT, include_str!("../console/mirrors.js")),
     ("pages.js", SCRIPT, include_str!("../console/pages.js")),
     ("records.js", SCRIPT, include_str!("../console/records.js")),
     ("widgets.js", SCRIPT, include_str!("../console/widgets.js")),

@@ -5,6 +5,7 @@ mod cluster;
 mod compaction;
 mod limits;
 mod load;
+mod mirrors;
 mod process;
 mod security;
 mod stalls;
@@ -135,6 +136,7 @@ pub(super) fn text(
     families.extend(compaction::families(cores));
     families.extend(stalls::families(cores));
     families.extend(transactions::families(cores));
+    families.extend(mirrors::families(cores));
     families.extend(limits::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));

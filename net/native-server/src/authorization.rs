@@ -102,6 +102,11 @@ impl<B: IoBackend> RequestContext<B> {
             R::Order(_) => access.authorize(Alter, Cluster),
             R::Copy(_) | R::CopyCompacted(_) | R::CopySnapshots(_) => access.authorize_super_user(),
             R::HoldRecords(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => access.authorize_super_user(),
+            R::Mirror(request) if flumen_mirror::api::Operation::parse(&request.json)?.is_read_only() => {
+                access.authorize(Describe, Cluster)
+            }
+            // A mirror makes the nodes connect to any address with their stored credentials.
+            R::Mirror(_) => access.authorize_super_user(),
             R::Recover(_) => access.authorize_super_user(),
 
             // `flumen security enforce` finds the nodes without security by this request.

@@ -5,6 +5,7 @@ mod backup;
 mod compaction;
 mod describe;
 mod groups;
+mod mirrors;
 mod operations;
 mod partition_health;
 mod security_admin;
@@ -328,6 +329,9 @@ impl<B: IoBackend> Connection<B> {
                     self.context.access.audit("force recovery", &format!("lost nodes: {}", nodes.join(", ")));
                 }
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
+            }
+            AnyRequest::Mirror(request) => {
+                Ok(reply::<node::MirrorRequest>(correlation, &mirrors::handle(&self.context, request).await?))
             }
             AnyRequest::GrowTopic(request) => {
                 Ok(reply::<GrowTopicRequest>(correlation, &topics::grow_topic(&self.context, request).await?))

@@ -14,6 +14,7 @@ use flumen_engine::{Shard, ShardConfig};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::Superblock;
+use flumen_mirror::MirrorService;
 use flumen_model::{NodeId, Result, ShardId};
 use flumen_native_server::{Handoff, Server, ServerStatus};
 use flumen_rpc::{CONTROLLER, MetadataVersion, Router};
@@ -74,7 +75,7 @@ impl<B: IoBackend> CoreShards<B> {
                 );
                 running.shard.jobs().scrubber.start();
             }
-            start_services(&opened.router, &running.shard);
+            start_services(context, &opened.router, &running.shard);
             opened.shards.insert(id, running);
         }
         if context.config.kafka.is_some() {
@@ -157,9 +158,15 @@ impl<B: IoBackend> Drop for CoreShards<B> {
 }
 
 /// Starts a shard's RPC service and, on shard 0, the controller.
-fn start_services<B: IoBackend>(router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
+fn start_services<B: IoBackend>(context: &NodeContext, router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
     let controller = (shard.id() == CONTROLLER).then(|| ControllerService::new(shard.clone(), router));
-    let service = ShardService::start(shard.clone(), router, controller.clone());
+    let mirrors = MirrorService::start(
+        shard.clone(),
+        router,
+        context.handle.source_access.clone(),
+        context.handle.mirrors.clone(),
+    );
+    let service = ShardService::start(shard.clone(), router, controller.clone(), Some(mirrors));
     if let Some(controller) = controller.filter(|_| !router.is_alone()) {
         drop(router.backend().spawn(ReassignmentManager::new(router.clone(), controller).run()));
     }

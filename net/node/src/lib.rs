@@ -46,6 +46,7 @@ use arc_swap::ArcSwapOption;
 use crossbeam_queue::ArrayQueue;
 use flumen_access::NodeSecurity;
 use flumen_engine::security::SecurityTables;
+use flumen_mirror::{NodeMirrors, SourceAccess};
 use flumen_model::Error;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::live::NodeSettings;
@@ -120,6 +121,8 @@ pub struct Handle {
     security_tables: ArcSwapOption<SecurityTables>,
     configured: ArcSwapOption<NodeSettings>,
     log_level: ArcSwapOption<String>,
+    mirrors: Arc<NodeMirrors>,
+    source_access: Option<Arc<dyn SourceAccess>>,
 }
 
 /// Holds a core's latest report until it is collected.
@@ -140,7 +143,14 @@ impl Handle {
             security_tables: ArcSwapOption::empty(),
             configured: ArcSwapOption::empty(),
             log_level: ArcSwapOption::empty(),
+            mirrors: Arc::default(),
+            source_access: None,
         }
+    }
+
+    /// Lets the node's mirrors resolve host names and read credentials.
+    pub fn with_source_access(self, access: Arc<dyn SourceAccess>) -> Handle {
+        Handle { source_access: Some(access), ..self }
     }
 
     /// Requests a clean shutdown. Acked records are already durable, and queued ones are written.

@@ -18,6 +18,7 @@ use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
+use flumen_mirror::api::MirrorStatus;
 use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
 use flumen_rpc::Router;
 use std::rc::Rc;
@@ -42,6 +43,8 @@ pub struct CoreReport {
     pub coordinator_limits: Vec<LimitUsage>,
     /// The metadata, on the core of shard 0 only.
     pub metadata: Option<MetadataView>,
+    /// The mirrors, on the controller's core only.
+    pub mirrors: Vec<MirrorStatus>,
     /// Open connections of the whole node.
     pub connections: usize,
 }
@@ -132,6 +135,7 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
         report.shards.push(of_shard(&shard).await);
         if shard.controller().is_some() {
             report.metadata = Some(shard.view());
+            report.mirrors = Vec::clone(&handle.mirrors.statuses());
         }
         groups::add(backend, router, &shard, &mut report).await;
         report.transactions = report.transactions.or(TransactionMetrics::of(&shard).await);

@@ -199,6 +199,9 @@ kinds! {
     51 OpenTransactions;
     52 DescribeHealth;
     53 HoldRecords;
+    54 DescribeCopies;
+    55 CheckSource;
+    56 MirrorAdmin;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

@@ -20,6 +20,7 @@ mod health;
 mod isr;
 mod leaders;
 mod leadership_updates;
+pub mod mirror;
 mod queue;
 mod remote;
 mod request;

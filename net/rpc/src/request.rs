@@ -9,6 +9,7 @@ use crate::fetch::FetchId;
 use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
+use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -383,7 +384,9 @@ requests! {
     JoinTransaction(JoinTransaction) -> ();
     WriteMarkers(WriteMarkers) -> Vec<Result<()>>;
     OpenTransactions(OpenTransactions) -> Vec<Result<Vec<OpenTransaction>>>;
+    DescribeCopies(DescribeCopies) -> Vec<Result<CopyReport>>;
     // Handled by shard 0 of any node.
+    CheckSource(CheckSource) -> ();
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.
     AdminOperation(AdminOperation) -> ReassignmentProgress;
@@ -397,6 +400,7 @@ requests! {
     ChangeMetadata(ChangeMetadata) -> ();
     MetadataVersion(MetadataVersion) -> u64;
     ChangeSecurity(ChangeSecurity) -> SecurityChanged;
+    MirrorAdmin(MirrorAdmin) -> String;
     // Handled by the transaction coordinator.
     InitTransactions(InitTransactions) -> ProducerEpoch;
     AddToTransaction(AddToTransaction) -> TransactionNumber;

@@ -96,6 +96,11 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
                 HoldMarkers => hold_markers,
                 ReleaseMarkers => release_markers,
             }
+            mirrors {
+                DescribeCopies => describe_copies,
+                CheckSource => check_source,
+                MirrorAdmin => admin,
+            }
             controller {
                 AdminOperation => admin_operation,
                 Reassign => reassign,
@@ -119,6 +124,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
     fn close(&self) {
         self.appender.close();
         self.watches.close();
+        self.mirrors.iter().for_each(|mirrors| mirrors.close());
         self.read_ahead.clear();
         self.transactions.iter().for_each(|coordinator| coordinator.close());
         self.fetches.borrow().values().for_each(|fetch| fetch.complete());

@@ -10,6 +10,7 @@ use crate::watches::Watches;
 use flumen_controller::ControllerService;
 use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
+use flumen_mirror::MirrorService;
 use flumen_model::{Code, RaftGroupId, Result};
 use flumen_rpc::{FetchId, Router, shutting_down};
 use std::cell::{Cell, RefCell};
@@ -31,6 +32,7 @@ pub struct ShardService<B: IoBackend> {
     pub(crate) controller: Option<Rc<ControllerService<B>>>,
     /// Shard 0 only.
     pub(crate) transactions: Option<Rc<TransactionCoordinator<B>>>,
+    pub(crate) mirrors: Option<Rc<MirrorService<B>>>,
 }
 
 impl<B: IoBackend> ShardService<B> {
@@ -40,6 +42,7 @@ impl<B: IoBackend> ShardService<B> {
         shard: Rc<Shard<B>>,
         router: &Rc<Router<B>>,
         controller: Option<Rc<ControllerService<B>>>,
+        mirrors: Option<Rc<MirrorService<B>>>,
     ) -> Rc<ShardService<B>> {
         let service = Rc::new(ShardService {
             transactions: TransactionCoordinator::start(&shard, router),
@@ -51,6 +54,7 @@ impl<B: IoBackend> ShardService<B> {
             watches: Watches::new(),
             read_ahead: ReadAhead::default(),
             controller,
+            mirrors,
         });
         drop(router.backend().spawn(service.clone().report_changes()));
         drop(router.backend().spawn(service.clone().run_dead_letter_writer()));

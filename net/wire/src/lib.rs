@@ -20,6 +20,7 @@ mod kind;
 mod members;
 mod message;
 mod metadata;
+mod mirror;
 #[doc(hidden)]
 pub mod node;
 mod opening;

@@ -12,6 +12,7 @@ pub use crate::backup::*;
 pub use crate::compaction::*;
 pub use crate::conditional::*;
 pub use crate::health::*;
+pub use crate::mirror::*;
 pub use crate::operations::*;
 pub use crate::rights::*;
 pub use crate::security::*;
@@ -36,6 +37,8 @@ pub const FEATURE_HEALTH: u64 = 64;
 pub const FEATURE_BACKUP: u64 = 128;
 /// The feature bit of a node that knows CheckRight.
 pub const FEATURE_RIGHTS: u64 = 256;
+/// The feature bit of a node that knows Mirror.
+pub const FEATURE_MIRRORS: u64 = 512;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -46,7 +49,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_HEALTH
     | FEATURE_CONDITIONAL_APPEND
     | FEATURE_BACKUP
-    | FEATURE_RIGHTS;
+    | FEATURE_RIGHTS
+    | FEATURE_MIRRORS;
 
 kinds! {
     requests {
@@ -110,6 +114,8 @@ kinds! {
         HoldRecords = 64, HoldRecordsRequest => HoldRecordsReply, Answered, First, since 4;
         /// Checks a right of the connection's user.
         CheckRight = 65, CheckRightRequest => Empty, Answered, Any, since 1;
+        /// Describes or changes mirrors.
+        Mirror = 66, MirrorRequest => MirrorReply, Answered, First, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -195,6 +195,26 @@ pub(super) fn start_restored(machine: &ClusterMachine, number: usize, cores: usi
     start(machine, &NodeConfig { cluster: None, ..config(number, 1, cores) });
 }
 
+/// Starts a node of a second cluster of three, whose machines follow `first`.
+pub(super) fn start_standby(
+    machine: &ClusterMachine,
+    first: usize,
+    number: usize,
+    plan: &ClusterPlan,
+) -> MemProcess {
+    let mut config = config(first + number, 1, plan.cores.min(2));
+    let member =
+        |at: usize| (NodeId(at as u32 + 1), Address { host: ip(first + at).to_string(), port: PEERS_PORT });
+    config.cluster = config.cluster.map(|own| ClusterConfig {
+        node: Some(member(number).0),
+        join: Vec::new(),
+        members: (0..3).map(member).collect(),
+        ..own
+    });
+    config.limits = planned_config(0, plan).limits;
+    start(machine, &config).process
+}
+
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     // The security state of a process does not outlive it.
     let security = config.security.as_ref().map(|_| security(LoginConfig::default()));

@@ -57,6 +57,8 @@ pub struct NativeClient {
     /// The address of a cluster node, for which the newest protocol version is used.
     node: Option<SocketAddr>,
     security: Option<Security>,
+    /// The longest wait for a response.
+    pub timeout: Duration,
 }
 
 impl NativeClient {
@@ -68,6 +70,7 @@ impl NativeClient {
             links: BTreeMap::new(),
             node: None,
             security: None,
+            timeout: REQUEST_TIMEOUT,
         }
     }
 
@@ -181,7 +184,7 @@ impl NativeClient {
         };
         let correlation = send(&mut link.connection).map_err(|_| Broken)?;
         let received = link.receive(|connection| take(connection, correlation));
-        let received = timeout(&backend, REQUEST_TIMEOUT, received).await.map_err(|_| Broken)??;
+        let received = timeout(&backend, self.timeout, received).await.map_err(|_| Broken)??;
         self.links.insert(shard, link);
         Ok(received)
     }

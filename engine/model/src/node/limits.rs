@@ -175,6 +175,10 @@ pub struct Limits {
     pub stall_threshold_ms: u64,
     /// The least time by which a slow drive lags behind the other replicas. 0 disables the comparison.
     pub slow_drive_ms_min: u64,
+    /// The rate limit of a shard's mirrors; 0 is unlimited.
+    pub mirror_bytes_per_second_max: u64,
+    /// The rate at which a shard copies a mirror's backlog while the node has producers; 0 is unlimited.
+    pub mirror_backlog_bytes_per_second: u64,
     /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
     /// between replicas are multiples of it.
     pub compaction_check_ms: u64,
@@ -249,6 +253,8 @@ impl Limits {
             read_bytes_per_second_min: 32 << 20,
             stall_threshold_ms: 100,
             slow_drive_ms_min: 3,
+            mirror_bytes_per_second_max: 0,
+            mirror_backlog_bytes_per_second: 16 << 20,
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,

@@ -126,7 +126,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 18] = [
+pub static LIVE_SETTINGS: [LiveSetting; 20] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -143,6 +143,8 @@ pub static LIVE_SETTINGS: [LiveSetting; 18] = [
     live!(connections_max, LiveType::Count(10)).in_kafka("max.connections"),
     live!(idle_ms_max, LiveType::Millis(10_000)).in_kafka("connections.max.idle.ms"),
     live!(transaction_timeout_ms_max, LiveType::Millis(1_000)).in_kafka("transaction.max.timeout.ms"),
+    live!(mirror_bytes_per_second_max, RATE).or_off(),
+    live!(mirror_backlog_bytes_per_second, RATE).or_off(),
     live!(slow_drive_ms_min, LiveType::Millis(1)).or_off(),
     live!(DEFAULT_LEADER_RACKS, LiveType::Racks, stored.leader_racks)
         .stored(LiveScope::Cluster, Feature::LeaderPlacement),

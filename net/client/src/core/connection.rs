@@ -130,7 +130,8 @@ impl Connection {
                 | node::FEATURE_OPERATIONS
                 | node::FEATURE_HEALTH
                 | node::FEATURE_BACKUP
-                | node::FEATURE_RIGHTS,
+                | node::FEATURE_RIGHTS
+                | node::FEATURE_MIRRORS,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

@@ -68,6 +68,19 @@ pub async fn connect_tls<B: IoBackend>(
     config: Arc<ClientConfig>,
 ) -> Result<Link<B>> {
     let name = ServerName::from(socket.peer_addr().ip());
+    connect_tls_to(backend, socket, config, name).await
+}
+
+/// As [`connect_tls`], with the name that the server's certificate must have.
+///
+/// # Errors
+/// See [`connect_tls`].
+pub async fn connect_tls_to<B: IoBackend>(
+    backend: &B,
+    socket: B::Stream,
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+) -> Result<Link<B>> {
     let connection = backend.compute(move || ClientConnection::new(config, name)).await;
     let session = TlsSession::new(
         buffered(connection.map_err(|error| explain(&error, Side::Client))?),

@@ -13,6 +13,13 @@ pub(crate) fn fraction(what: &'static str) -> ProgressBar {
     bar(what, FRACTION_STEPS, "{prefix} {wide_bar} {percent}% {msg}")
 }
 
+/// A spinner for one long request.
+pub(crate) fn waiting(what: &'static str) -> ProgressBar {
+    let bar = bar(what, 0, "{spinner} {prefix} {elapsed}");
+    bar.enable_steady_tick(std::time::Duration::from_millis(200));
+    bar
+}
+
 /// The number of steps of a [`fraction`] bar.
 pub(crate) const FRACTION_STEPS: u64 = 10_000;
 

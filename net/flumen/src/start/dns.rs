@@ -11,6 +11,9 @@ use std::time::Duration;
 /// How often names are resolved again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The source of a mirror chooses the names of its brokers.
+const NAMES_MAX: usize = 4096;
+
 type Cache = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
 
 /// A cache of resolved names, which a background thread refreshes.
@@ -46,6 +49,9 @@ impl Names for Resolver {
         match cache.get(host) {
             Some(ips) => ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(),
             None => {
+                if cache.len() >= NAMES_MAX {
+                    cache.clear();
+                }
                 cache.insert(host.to_owned(), Vec::new());
                 let _ = self.more.lock().unwrap_or_else(PoisonError::into_inner).send(());
                 Vec::new()

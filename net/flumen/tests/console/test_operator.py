@@ -21,6 +21,7 @@ PAGES = {
     "records?name=orders": r'c\d+\s+▸ \{"id": \d+',
     "groups": r"archive\s+telemetry\s+0\s+[1-9]",
     "group?name=archive": r"Lag over time\s+● Records [1-9]",
+    "mirrors": "There are no mirrors",
     "queues": r"jobs\s+2\s+0\s+0\s+[\d.]+ (s|min)\s+0\s+0\s+1 record",
     "clients": rf"checkout\s+User:ANONYMOUS\s+127[\d.]+\s+librdkafka [\d.]+\s+orders\s+{RATE}",
     "latency": r"Node 1(\s+[\d.]+ [µm]?s){5}\s+(Leader's disk|Followers|Queueing)",

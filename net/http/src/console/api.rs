@@ -5,8 +5,10 @@ use super::{Console, records};
 use crate::probe::Probe;
 use flumen_access::Resource::{Cluster, Group, Topic};
 use flumen_admin::health::partitions::PartitionViews;
+use flumen_admin::mirrors;
 use flumen_admin::node_client::NodeClient;
 use flumen_engine::health::PartitionStatus;
+use flumen_mirror::api::Operation;
 use flumen_model::node::topic::check_name;
 use flumen_model::security::Operation::{Describe, DescribeConfigs, Read};
 use flumen_model::{Code, Error, Result};
@@ -66,6 +68,8 @@ impl Api<'_> {
                 viewer.require(Read, Topic(&name))?;
                 self.with_topic(&name, |client, topic| records::read(client, &topic, &query))
             }
+            "api/mirrors" => self.mirrors(&Operation::List),
+            "api/mirror" => self.mirrors(&Operation::Status { name: name()? }),
             "api/groups" => self.groups(None),
             "api/group" => self.groups(Some(&name()?)),
             _ => Err(Error::new(Code::InvalidRequest, "the console has no such path")),
@@ -91,6 +95,11 @@ impl Api<'_> {
             "topics": Vec::from_iter(overview.topics.iter().take(BUSIEST)),
             "clients": Vec::from_iter(overview.clients.iter().take(BUSIEST)),
         }))
+    }
+
+    fn mirrors(&self, operation: &Operation) -> Result<Value> {
+        self.viewer.require(Describe, Cluster)?;
+        self.console.pool.with(self.probe, |client| Ok(json!(mirrors::call(client, operation)?.mirrors)))
     }
 
     /// Unlike [`NodeClient::topic`], it does not suggest other names, which the viewer may have no right to see.
@@ -130,9 +139,11 @@ impl Api<'_> {
                     "bytes": state.map(|state| state.bytes),
                 })
             });
+            let mirror = mirrors::call(client, &Operation::Topic { name: name.to_owned() })?.mirrors.pop().map(|mirror| mirror.name);
             let (partitions, cluster) = (Value::from_iter(partitions), self.console.cluster.latest()?);
             Ok(json!({
                 "partitions": partitions,
+                "mirror": mirror,
                 "load": cluster.overview.topics.iter().find(|row| row.name == name),
                 "nodes_missing": cluster.overview.nodes_missing(),
                 "settings": self.viewer.may(DescribeConfigs, Topic(name)).then_some(&topic.settings),

@@ -8,6 +8,7 @@ use flumen_engine::stalls::StallCounts;
 use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
+use flumen_mirror::api::{MirrorStatus, Progress};
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, NodeId, ShardId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,6 +135,12 @@ fn example() -> String {
                 is_reached: false,
             },
         )),
+        mirrors: Vec::from_iter((number == 0).then(|| MirrorStatus {
+            name: "old".into(),
+            seconds_left: Some(4),
+            progress: Progress { lag_records: Some(7), lag_ms: 1500, ..Progress::default() },
+            ..MirrorStatus::default()
+        })),
         transactions: (number == 0).then_some(flumen_node::TransactionMetrics {
             ids: 3,
             open: 2,

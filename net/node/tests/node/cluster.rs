@@ -18,6 +18,7 @@ mod healing;
 mod heartbeats;
 mod lost_offsets;
 mod memory_acks;
+mod mirrors;
 mod nodes;
 mod racks;
 mod reassign;

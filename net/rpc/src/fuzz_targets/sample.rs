@@ -9,6 +9,7 @@ use crate::drive::{DescribeDrive, DriveReport};
 use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
+use crate::mirror::*;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
@@ -32,6 +33,7 @@ use flumen_engine::groups::{
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
+use flumen_engine::metadata::MirrorSource;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::{BatchMetadata, ProducerState};
@@ -124,13 +126,16 @@ wrappers! {
     LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
     TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
-    ReleaseMarkers OpenTransactions CommittedEnds
+    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource
 }
 structs! {
     CompactionReport {
         ordered_up_to ordered_horizon passed cleaned horizon bytes dirty_bytes is_pending pass_bytes_done pass_bytes_total last_pass
         last_pass_bytes_freed hold hold_detail
     }
+    MirrorSource { servers credentials topics groups }
+    DescribeCopies { raft_groups accept_loss }
+    CopyReport { log_start end source_end source_epoch age_ms quiet_ms lag_ms has_open_transaction problem is_stopped promoted }
     DriveReport { directory free_bytes low_bytes full_bytes }
     DefaultsRequest { announcement digest }
     DefaultsResponse { time announcements holds }

@@ -79,7 +79,7 @@ impl Node {
         let report = move |report| say.send(0, CoreMessage::Report(report));
         drop(backend.spawn(shard.clone().run_metadata_follower(inbox.clone(), report)));
         let controller = (core == 0).then(|| ControllerService::new(shard.clone(), &router));
-        router.open(ShardService::start(shard.clone(), &router, controller));
+        router.open(ShardService::start(shard.clone(), &router, controller, None));
         Node { backend, router, channels, shard, inbox, cores }
     }
 

@@ -48,6 +48,14 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
                 Alter,
             )
         }
+        K::Mirror => {
+            let mirror = |json| R::Mirror(node::MirrorRequest { json: text(json) });
+            [
+                on_cluster(mirror(r#""list""#), Describe),
+                vec![(mirror(r#"{"create":{"dry_run":true}}"#), None)],
+            ]
+            .concat()
+        }
         K::Ping => needs(R::Ping(PingRequest {}), &[]),
         K::Unsubscribe => needs(R::Unsubscribe(UnsubscribeRequest { handle: 1 }), &[]),
         K::Metadata => on_topic(R::Metadata(MetadataRequest { topics: vec![text("t")] }), Describe),

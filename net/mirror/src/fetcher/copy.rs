@@ -1,0 +1,343 @@
+//! The copy of one partition, for one term of its leader: where to fetch, and what to append from a response.
+
+use super::broker::not_committed;
+use super::pacer::Pacer;
+use super::progress::{LOSS, Progress, RequestTime, Route, diverged};
+use crate::Context;
+use crate::source::{check_code, within};
+use bytes::BytesMut;
+use flumen_engine::Partition;
+use flumen_engine::metadata::MirrorLink;
+use flumen_engine::mirrored::{MirrorCommand, MirroredState};
+use flumen_engine::partition::MirrorLog;
+use flumen_io::IoBackend;
+use flumen_kafka::source::FetchedPartition;
+use flumen_model::batch::{BATCH_MAGIC, BatchView};
+use flumen_model::node::transactions::Decision;
+use flumen_model::{Code, Error, Offset, ProducerId, Result};
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// It leaves offsets for the gap of a promotion, and for what follows.
+const OFFSET_MAX: u64 = 1 << 62;
+/// Where every message format has its version.
+const MAGIC_POSITION: usize = 16;
+/// The bounds of the interval at which the time of the last complete copy is replicated.
+const SYNCED_INTERVAL_MS: (u64, u64) = (10_000, 300_000);
+
+pub(super) struct PartitionCopy<B: IoBackend> {
+    context: Rc<Context<B>>,
+    pacer: Rc<Pacer<B>>,
+    pub(super) partition: Rc<Partition<B>>,
+    epoch: u32,
+    pub(super) topic: String,
+    pub(super) link: RefCell<Arc<MirrorLink>>,
+    pub(super) progress: RefCell<Progress>,
+    proposed_log_start: Cell<Offset>,
+}
+
+impl<B: IoBackend> PartitionCopy<B> {
+    pub(super) fn new(
+        pacer: &Rc<Pacer<B>>,
+        partition: &Rc<Partition<B>>,
+        topic: &str,
+        link: &Arc<MirrorLink>,
+    ) -> Rc<Self> {
+        let (state, mut progress) =
+            (pacer.context.shard.jobs().mirrors.committed(partition), Progress::default());
+        progress.synced_at = if state.generation == link.generation { state.synced_at } else { link.since };
+        Rc::new(PartitionCopy {
+            context: pacer.context.clone(),
+            pacer: pacer.clone(),
+            partition: partition.clone(),
+            epoch: partition.leader_epoch().0,
+            topic: topic.to_owned(),
+            link: RefCell::new(link.clone()),
+            progress: RefCell::new(progress),
+            proposed_log_start: Cell::default(),
+        })
+    }
+
+    pub(super) fn continues(&self, partition: &Rc<Partition<B>>, link: &MirrorLink) -> bool {
+        Rc::ptr_eq(&self.partition, partition)
+            && self.epoch == partition.leader_epoch().0
+            && self.link.borrow().generation == link.generation
+    }
+
+    pub(super) fn number(&self) -> i32 {
+        self.partition.number().0 as i32
+    }
+
+    /// False once the copy was interrupted, paused or ended.
+    pub(super) fn has_route(&self, route: Route) -> bool {
+        self.progress.borrow().route == Some(route) && !self.context.is_closed.get()
+    }
+
+    pub(super) fn fail(&self, error: Error) {
+        if self.progress.borrow_mut().fail(error.clone(), self.context.now()) && self.pacer.may_log() {
+            tracing::warn!(topic = self.topic, partition = self.number(), error = ?error.message, "a mirrored partition has stopped; `flumen mirror status` shows all");
+        }
+    }
+
+    fn with_log<T>(&self, access: impl FnOnce(&MirrorLog<'_, B>) -> Result<T>) -> Result<T> {
+        self.context.shard.jobs().mirrors.with_log(&self.partition, self.epoch, access)
+    }
+
+    /// The partition's state; `None` until the copy has begun.
+    fn state(&self) -> Result<Option<MirroredState>> {
+        let (link, end) = (self.link.borrow(), self.partition.log_end());
+        let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+        self.with_log(|log| match (log.state(), link.end_of(self.partition.number())) {
+            (state, _) if state.generation == link.generation && state.copy_end.is_none() => Ok(Some(state)),
+            (state, _) if state.generation >= link.generation => refuse("it is already promoted; run `flumen mirror promote --accept-loss`".into()),
+            (_, expected) if (end == expected || end == Offset(0)) && log.open_transactions() == 0 => Ok(None),
+            (_, expected) => refuse(format!("it has local records from offset {expected} on; save them, then delete the topic here to copy it again")),
+        })
+    }
+
+    pub(super) fn fetch_offset(&self) -> Result<Offset> {
+        let (progress, end) = (self.progress.borrow(), self.partition.log_end());
+        if progress.is_verified {
+            return Ok(end.max(progress.source_start));
+        }
+        if self.partition.high_watermark() < end {
+            return Err(not_committed());
+        }
+        Ok(self
+            .state()?
+            .and_then(|state| state.last)
+            .map_or(end, |last| last.base_offset)
+            .max(progress.source_start))
+    }
+
+    /// Handles a fetch offset that the source has rejected, given its log start offset.
+    pub(super) fn out_of_range(&self, offset: Offset, log_start: i64) -> Result<()> {
+        let (mut progress, log_start) = (self.progress.borrow_mut(), offset_of(log_start)?);
+        progress.source_start = log_start;
+        if offset < log_start {
+            return Ok(());
+        }
+        progress.was_truncated = true;
+        Err(diverged(&format!("ends before offset {offset}")))
+    }
+
+    pub(super) async fn apply(
+        &self,
+        route: Route,
+        part: FetchedPartition,
+        mut records: BytesMut,
+        requested: RequestTime,
+    ) -> Result<()> {
+        if !self.has_route(route) {
+            return Ok(());
+        }
+        check_code(part.error, "Read on the topic")?;
+        let source_end = offset_of(part.high_watermark)?;
+        let (start, end) = (offset_of(part.log_start)?.min(source_end), self.partition.log_end());
+        let at_end = |error| {
+            within(format_args!("failed to copy offset {}", self.partition.log_end().max(start)), error)
+        };
+        let first = next_batch(&records).map_err(at_end)?;
+        {
+            let mut progress = self.progress.borrow_mut();
+            (progress.source_start, progress.is_isolated) = (start, false);
+            progress.observe(source_end, offset_of(part.last_stable)?, self.context.now());
+            if source_end < end {
+                // A new leader's high watermark can be behind for a moment.
+                return Err(Error::new(
+                    Code::NotReady,
+                    diverged(&format!("ends at offset {source_end} instead of {end}")).message,
+                ));
+            }
+            if !progress.is_verified {
+                progress.verify(self.state()?.and_then(|state| state.last), first)?;
+            }
+        }
+        let (mut aborted, mut last_time) = (AbortedProducers::new(part.aborted), requested.wall);
+        let (mirrors, mut reached) =
+            (&self.context.shard.jobs().mirrors, if start == source_end { start } else { end });
+        // A response is one snapshot of the source, so only records of earlier responses can miss their tombstones.
+        let check_tombstones =
+            || if end > self.partition.log_start() { self.check_tombstones() } else { Ok(()) };
+        while let Some(batch) = next_batch(&records).map_err(at_end)? {
+            let (offsets, bytes) = (batch.base_offset()..batch.next_offset(), batch.total_bytes());
+            let (is_aborted, has_gaps) = (aborted.advance(&batch), batch.has_gaps());
+            // Some clients cannot skip the empty batches that Kafka's cleaner leaves.
+            let is_stored = if batch.is_control() {
+                Decision::of_marker(&batch).is_some()
+            } else {
+                batch.record_count() > 0
+            };
+            batch.check_crc().map_err(at_end)?;
+            last_time = Some(batch.max_timestamp()).filter(|time| time.0 >= 0).unwrap_or(last_time);
+            let batch = records.split_to(bytes);
+            reached = reached.max(offsets.end);
+            if is_stored && offsets.end > end {
+                let is_backlog = self.progress.borrow_mut().take_backlog(offsets.end.0 - offsets.start.0);
+                self.pacer.wait(bytes, is_backlog).await;
+                mirrors.admit(&self.partition, bytes).await.map_err(at_end)?;
+                if !self.has_route(route) {
+                    return Ok(());
+                }
+                if has_gaps || offsets.start > self.partition.log_end() {
+                    check_tombstones()?;
+                }
+                self.prepare(offsets.start, requested)?;
+                mirrors.copy(&self.partition, self.epoch, batch, is_aborted)?;
+                self.progress.borrow_mut().clear_problem();
+            }
+        }
+        if reached > self.partition.log_end() {
+            mirrors.admit(&self.partition, 0).await?;
+            if !self.has_route(route) {
+                return Ok(());
+            }
+            check_tombstones()?;
+            self.prepare(reached, requested)?;
+            self.with_log(|log| log.skip_to(reached, last_time))?;
+        }
+        self.confirm(requested)
+    }
+
+    /// Prepares the log for a batch at `next`.
+    fn prepare(&self, next: Offset, requested: RequestTime) -> Result<()> {
+        let (has_begun, end, mut progress) =
+            (self.state()?.is_some(), self.partition.log_end(), self.progress.borrow_mut());
+        if next < end {
+            return Err(diverged(&format!("has a batch at offset {next} that overlaps the copy")));
+        }
+        let (start, generation) = (progress.source_start, self.link.borrow().generation);
+        let is_overtaken = start.min(next) > end;
+        self.with_log(|log| {
+            if end == Offset(0) || (is_overtaken && self.follows_log_start()) {
+                progress.synced_at = requested.wall;
+                log.move_log_start(end)?;
+                return log.command(MirrorCommand::Begin {
+                    generation,
+                    log_start: start,
+                    time: requested.wall,
+                });
+            }
+            if !has_begun {
+                log.command(MirrorCommand::Begin {
+                    generation,
+                    log_start: Offset(0),
+                    time: progress.synced_at,
+                })?;
+            }
+            if !is_overtaken {
+                return Ok(());
+            }
+            log.release_committed()?;
+            // The markers of the open transactions may be among the deleted records, and new ones must fit the gap.
+            if progress.may_skip && end.plus(log.open_transactions() as u64) <= start.min(next) {
+                return log.abort_open(requested.wall);
+            }
+            Err(lost(&format!(
+                "the source deleted the offsets from {end} to {start} before they were copied"
+            )))
+        })
+    }
+
+    /// Only their consumers delete the records of a queue, and of a repartition topic of Kafka Streams.
+    fn follows_log_start(&self) -> bool {
+        let settings = &self.link.borrow().source_settings;
+        settings.is_queue() || (self.topic.ends_with("-repartition") && settings.retention_ms().is_none())
+    }
+
+    fn tombstone_ms(&self) -> Option<u64> {
+        self.link.borrow().source_settings.compaction()?.delete_retention_ms
+    }
+
+    /// Checks that what compaction has removed at the source cannot be the tombstone of a copied record.
+    fn check_tombstones(&self) -> Result<()> {
+        let progress = self.progress.borrow();
+        let lag_ms = self.context.wall().0.saturating_sub(progress.synced_at.0).max(0) as u64;
+        match self.tombstone_ms().filter(|kept_ms| lag_ms > *kept_ms && !progress.may_skip) {
+            Some(kept_ms) => Err(lost(&format!(
+                "the copy is behind by more than the source's delete.retention.ms of {kept_ms}, so it may miss deleted keys"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Completes a successful fetch, also one in which the source has reported no change.
+    pub(super) fn confirm(&self, requested: RequestTime) -> Result<()> {
+        let (mut progress, end) = (self.progress.borrow_mut(), self.partition.log_end());
+        if !progress.is_verified {
+            return Ok(());
+        }
+        progress.confirm(end, requested);
+        let Some(state) = self.state()?.filter(|_| self.context.shard.admits(0)) else { return Ok(()) };
+        let log_start =
+            if self.follows_log_start() { progress.source_start } else { state.log_start }.min(end);
+        let interval =
+            (self.tombstone_ms().unwrap_or(u64::MAX) / 8).clamp(SYNCED_INTERVAL_MS.0, SYNCED_INTERVAL_MS.1);
+        self.with_log(|log| {
+            if log_start > self.partition.log_start().max(self.proposed_log_start.get()) {
+                log.move_log_start(log_start)?;
+                self.proposed_log_start.set(log_start);
+            }
+            if progress.synced_at.0.abs_diff(state.synced_at.0) >= interval {
+                log.command(MirrorCommand::Synced(progress.synced_at))?;
+            }
+            if progress.source_end == Some(end) { log.release_committed() } else { Ok(()) }
+        })
+    }
+}
+
+/// Finds the aborted batches of a response, as Kafka's consumer does.
+struct AbortedProducers {
+    /// The transactions that have not begun yet, the latest first.
+    later: Vec<(ProducerId, i64)>,
+    current: BTreeSet<ProducerId>,
+}
+
+impl AbortedProducers {
+    fn new(mut later: Vec<(ProducerId, i64)>) -> Self {
+        later.sort_unstable_by_key(|(_, first_offset)| Reverse(*first_offset));
+        AbortedProducers { later, current: BTreeSet::new() }
+    }
+
+    /// Takes the next batch, and returns whether its producer is in an aborted transaction.
+    fn advance(&mut self, batch: &BatchView<'_>) -> bool {
+        while let Some((producer, _)) =
+            self.later.pop_if(|(_, first_offset)| *first_offset < batch.next_offset().0 as i64)
+        {
+            self.current.insert(producer);
+        }
+        batch.producer_id().is_some_and(|id| {
+            if batch.is_control() { self.current.remove(&id) } else { self.current.contains(&id) }
+        })
+    }
+}
+
+/// `None` at the end, and for the partial batch that can end a response.
+pub(crate) fn next_batch(records: &[u8]) -> Result<Option<BatchView<'_>>> {
+    if let Some(format @ ..BATCH_MAGIC) = records.get(MAGIC_POSITION).copied() {
+        let message = format!(
+            "the source has records in message format {format}; let its retention delete them, or use MirrorMaker 2"
+        );
+        return Err(Error::new(Code::InvalidBatch, message));
+    }
+    BatchView::peek(records)?.map(|batch| offset_of(batch.base_offset().0 as i64).map(|_| batch)).transpose()
+}
+
+fn offset_of(number: i64) -> Result<Offset> {
+    let offset = u64::try_from(number).ok().filter(|offset| *offset < OFFSET_MAX);
+    offset.map(Offset).ok_or_else(|| {
+        Error::new(Code::InvalidBatch, format!("the source has sent the invalid offset {number}"))
+    })
+}
+
+fn lost(cause: &str) -> Error {
+    Error::new(
+        LOSS,
+        format!(
+            "{cause}; continue with `flumen mirror resume --accept-loss`, or delete the topic here to copy it again"
+        ),
+    )
+}

@@ -1,0 +1,161 @@
+//! Follows the source's topics, their partition counts and their settings. It never deletes anything.
+
+use super::client::SourceClient;
+use super::settings::{translate, while_mirrored};
+use super::{Manager, refusal, status};
+use crate::Context;
+use crate::source::check_code;
+use flumen_engine::metadata::{Command, LinkPhase, MirrorChange, MirrorLink, Topic};
+use flumen_io::IoBackend;
+use flumen_kafka::source::{DescribeConfigs, MIRROR_ORIGIN, SourceTopic};
+use flumen_model::node::topic::TopicSettings;
+use flumen_model::{Offset, Result, UnixMillis};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A round reads the settings of about this many known topics.
+const REFRESHED_PER_ROUND: usize = 100;
+/// The rounds after which the metadata comes from another broker.
+const ROUNDS_PER_BROKER: usize = 30;
+
+#[derive(Default)]
+pub(super) struct TopicSync {
+    rounds: Cell<usize>,
+    /// Why the last round has failed.
+    pub(super) failure: RefCell<Option<String>>,
+    /// The matching topics that are not copied, or lack partitions or settings, with the cause.
+    pub(super) problems: RefCell<BTreeMap<String, String>>,
+}
+
+impl TopicSync {
+    /// `is_final` reads the settings of all topics.
+    pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<()> {
+        let result = Box::pin(self.follow_all(manager, is_final)).await;
+        self.failure.replace(result.as_ref().err().map(|error| error.message.clone()));
+        result
+    }
+
+    async fn follow_all<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<()> {
+        let round = self.rounds.replace(self.rounds.get() + 1);
+        if is_final || round.is_multiple_of(ROUNDS_PER_BROKER) {
+            manager.client.disconnect();
+        }
+        let (all, view) = (manager.client.metadata().await?.topics, manager.context.view()?);
+        let period = if is_final { 1 } else { all.len().div_ceil(REFRESHED_PER_ROUND) };
+        let is_due = |(at, source): &(usize, &SourceTopic)| {
+            let local = view
+                .topic(&source.name)
+                .and_then(|topic| Some((topic.partitions.len(), topic.link.as_deref()?)));
+            local.filter(|(_, link)| link.mirror == manager.id).is_none_or(|(partitions, link)| {
+                // The fetchers report a topic that was recreated.
+                let is_same = link.source_topic.is_nil() || link.source_topic == source.id;
+                let may_differ = partitions < source.partitions.len()
+                    || (at + round).is_multiple_of(period)
+                    || self.problems.borrow().contains_key(&source.name);
+                link.phase == LinkPhase::Mirroring && is_same && may_differ
+            })
+        };
+        let due = Vec::from_iter(all.iter().enumerate().filter(is_due).map(|(_, topic)| topic));
+        let (requests, mut problems) =
+            (Vec::from_iter(due.iter().map(|topic| DescribeConfigs(&topic.name, None))), BTreeMap::new());
+        let handle = async |at: usize, described| {
+            if let Err(error) = async { follow(manager, due[at], translate(described)?.0).await }.await {
+                problems.insert(due[at].name.clone(), error.message);
+            }
+            manager.context.backend().yield_now().await;
+        };
+        manager.client.call_each(None, &requests, handle).await?;
+        self.problems.replace(problems);
+        Ok(())
+    }
+}
+
+async fn follow<B: IoBackend>(
+    manager: &Manager<B>,
+    source: &SourceTopic,
+    source_settings: TopicSettings,
+) -> Result<()> {
+    check_code(source.error, "Describe on the topic")?;
+    let (context, partitions) = (&manager.context, source.partitions.len() as u32);
+    let (controller, view, mut settings) =
+        (context.controller()?, context.view()?, while_mirrored(&source_settings)?);
+    let mut link = MirrorLink {
+        mirror: manager.id,
+        generation: view.version(),
+        source_topic: source.id,
+        source_settings,
+        phase: LinkPhase::Mirroring,
+        since: context.wall(),
+        ends: Vec::new(),
+    };
+    let Some(local) = view.topic(&source.name) else {
+        let Command::CreateTopic(mut create) = controller.create_command(&source.name, partitions, -1, [])?
+        else {
+            unreachable!("it creates a topic")
+        };
+        create.settings = settings;
+        return context.change(MirrorChange::CreateTopic(create, link)).await;
+    };
+    if let Some(old) = local.active_link().filter(|old| old.mirror == manager.id) {
+        settings = settings.since(&while_mirrored(&old.source_settings)?).0;
+        link = MirrorLink { source_settings: link.source_settings, ..old.clone() };
+    } else {
+        (link.since, link.ends) = check_adoption(context, &manager.client, local, source).await?;
+        if local.settings.is_queue() {
+            settings.set("queue", "false")?;
+        }
+    }
+    if local.active_link() != Some(&link) {
+        context.change(MirrorChange::Link(local.id, link, settings)).await?;
+    }
+    if local.partitions.len() < source.partitions.len() {
+        let partitions_per_shard_max = controller.partitions_per_shard_max();
+        controller
+            .commit(&Command::AddPartitions { topic: local.id, partitions, partitions_per_shard_max })
+            .await?;
+    }
+    Ok(())
+}
+
+/// Checks that a mirror may continue a local topic: it never had a record, or the source's topic was promoted from
+/// exactly this log. Returns when the two were last equal, and where the partitions must end.
+pub(super) async fn check_adoption<B: IoBackend>(
+    context: &Context<B>,
+    client: &SourceClient<B>,
+    local: &Arc<Topic>,
+    source: &SourceTopic,
+) -> Result<(UnixMillis, Vec<Offset>)> {
+    if local.active_link().is_some() {
+        return Err(refusal("another mirror copies a topic of this name; promote or delete that topic"));
+    }
+    let (error, mut entries) = client.call(None, &DescribeConfigs(&source.name, Some(MIRROR_ORIGIN))).await?;
+    check_code(error, "DescribeConfigs on the topic")?;
+    entries.retain(|entry| entry.key == MIRROR_ORIGIN);
+    let origin = entries.split_first().and_then(|(first, ends)| {
+        let time = first.value.strip_prefix(&format!("{} ", local.id.0))?.parse().ok()?;
+        let ends = ends.iter().take(local.partitions.len()).map(|end| end.value.parse().ok().map(Offset));
+        Some((UnixMillis(time), ends.collect::<Option<Vec<_>>>()?))
+    });
+    if origin.as_ref().is_some_and(|(_, ends)| ends.is_empty()) {
+        return Err(refusal("the source still mirrors it from this cluster; promote it there first"));
+    }
+    let (since, ends) = origin.unwrap_or((context.wall(), Vec::new()));
+    let reports = status::reports(context, std::slice::from_ref(local), false).await?;
+    for (number, partition) in local.partitions.iter().enumerate() {
+        let (end, expected) =
+            (reports[&partition.raft_group].clone()?.end, ends.get(number).copied().unwrap_or_default());
+        let conflict = match end.cmp(&expected) {
+            _ if number >= source.partitions.len() => "has more partitions than the source".to_owned(),
+            std::cmp::Ordering::Equal => continue,
+            _ if ends.is_empty() => "has records".to_owned(),
+            _ => format!(
+                "ends at offset {end} in partition {number}, but the source was promoted at {expected}"
+            ),
+        };
+        return Err(refusal(format!(
+            "it is not copied, because the local topic {conflict}; save what you need with `flumen consume`, then delete the topic here"
+        )));
+    }
+    Ok((since, ends))
+}
