@@ -13,6 +13,7 @@
 //! - `transactions` adds a topic with transactional producers, and restores its backups. `backup` takes them.
 //! - `combined` lets a seed choose any combination of those features.
 //! - `hardware` adds slow and failed drives, racks and five replicas.
+//! - `standby` adds a second cluster, which mirrors the first and is promoted.
 //! - `sequenced` adds a topic with memory acks or conditional appends, written through `native_client`.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
@@ -48,6 +49,7 @@ mod security;
 mod sequenced;
 pub mod shrink;
 mod sim_node;
+mod standby;
 mod targeted;
 pub mod topology;
 mod transactions;

@@ -91,7 +91,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&compaction::SCENARIOS)
         .chain(&transactions::SCENARIOS)
         .chain(&sequenced::SCENARIOS)
-        .chain([&native_workers::SCENARIO, &combined::SCENARIO])
+        .chain([&native_workers::SCENARIO, &combined::SCENARIO, &super::standby::SCENARIO])
         .chain(&hardware::SCENARIOS)
 }
 
@@ -104,6 +104,9 @@ impl ClusterScenario {
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
         if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d1).one_in(4) {
             return &combined::SCENARIO;
+        }
+        if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d3).one_in(10) {
+            return &super::standby::SCENARIO;
         }
         let mut rng = rng::stream(seed, 0xc5d2);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
@@ -234,6 +237,8 @@ pub struct ClusterPlan {
     pub sequenced: Option<Writers>,
     /// Whether a further queue has native workers.
     pub has_native_workers: bool,
+    /// Whether a second cluster mirrors this one.
+    pub has_standby: bool,
     /// The features that the scenario `combined` has chosen.
     pub features: Vec<Feature>,
     /// The faults, in order.
@@ -288,6 +293,7 @@ impl ClusterPlan {
             transactions: None,
             sequenced: None,
             has_native_workers: false,
+            has_standby: false,
             features: Vec::new(),
             faults,
             except: Vec::new(),

@@ -189,6 +189,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let transactional = TransactionalTopic::begin(context).await;
     let native_queue = NativeQueue::begin(context).await;
     let sequenced = SequencedTopic::begin(context).await;
+    let standby = super::standby::Standby::begin(context).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }
@@ -249,6 +250,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
     }
     verify::all_replicas_caught_up(context).await;
     verify::all_records_readable(context).await;
+    if let Some(standby) = standby {
+        standby.finish().await;
+    }
 }
 
 /// Injects the faults of the plan, and waits until they have ended. Returns false if a violation came first.

@@ -28,6 +28,10 @@ pub enum Invariant {
     OneOwnerPerGeneration,
     /// A former member of a consumer group cannot commit.
     FormerMembersFenced,
+    /// A mirror has its source's committed records at their offsets, and no others.
+    MirrorMatchesSource,
+    /// A mirror of a quiet source can be promoted, and then stores what producers send.
+    MirrorPromotes,
     /// A consumer group's offset is the one committed last.
     GroupOffsetKept,
     /// A consumer group rebalances only for a cause, and a node restart is not one.

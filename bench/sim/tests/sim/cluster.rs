@@ -261,3 +261,11 @@ fn hardware_faults_meet_the_other_features() {
 fn a_shard_without_the_replica_reports_no_sequence_error() {
     assert_eq!(verdict(134, "hardware").violation, None);
 }
+
+#[test]
+fn a_standby_matches_its_source_and_is_promoted() {
+    crate::compaction::holds_until(
+        "standby",
+        vec!["standby: forced promotions", "standby: complete promotions"],
+    );
+}

@@ -1,0 +1,344 @@
+//! A second cluster that mirrors the first while that runs the scenario `combined`. It has faults of its own, and a lossy
+//! link to its source. Half of the seeds force its promotion at a random moment, and the others promote it at the end.
+
+mod reader;
+
+use super::context::ClusterContext;
+use super::plan::ClusterScenario;
+use super::targeted::targeted;
+use super::{Feature, NODES, combined, sim_node, topology};
+use crate::oracle::Invariant;
+use crate::rng::{self, Rng};
+use crate::transport::kafka::topic_name;
+use crate::transport::{NativeClient, Response as Reply};
+use flumen_io::IoBackend;
+use flumen_io::local::{LocalQueue, join2};
+use flumen_io::mem::{ClusterMachine, Link, MemProcess};
+use flumen_kafka::client::{read_response, request};
+use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use flumen_kafka::messages::{ProduceRequest, ProduceResponse};
+use flumen_kafka::{Api, Header};
+use flumen_mirror::api::{NewMirror, Operation, Response, to_json};
+use flumen_model::batch::{BatchBuilder, Compression};
+use flumen_model::{ShardId, UnixMillis};
+use flumen_wire::node::MirrorRequest;
+use reader::{SeenLog, SiteReader, TOPICS, exchange};
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(super) const SCENARIO: ClusterScenario = targeted(
+    "standby",
+    "A second cluster mirrors the features of `combined` over a lossy link, and is promoted at any moment.",
+    &topology::KINDS,
+    |rng, plan| {
+        combined::combine(rng, plan);
+        plan.has_standby = true;
+    },
+);
+
+const MACHINES: Range<usize> = 20..20 + NODES;
+const STEP: Duration = Duration::from_millis(300);
+/// The time for an operation, and for reading everything, once the faults have ended.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// The offsets that a forced promotion skips.
+const GAP: u64 = 1_000_000_000_000;
+
+pub(super) struct Standby {
+    context: Rc<ClusterContext>,
+    machines: Vec<ClusterMachine>,
+    processes: RefCell<Vec<MemProcess>>,
+    calls: Cell<usize>,
+    /// The operator has let partitions skip what the source had deleted.
+    has_skipped: Cell<bool>,
+    is_forced: Cell<bool>,
+    /// What was read from the source and from the standby during the workload.
+    readers: LocalQueue<(SiteReader, SiteReader)>,
+}
+
+fn name() -> String {
+    "primary".to_owned()
+}
+
+impl Standby {
+    pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<Standby>> {
+        if !context.plan.has_standby {
+            return None;
+        }
+        let machines = MACHINES
+            .map(|at| {
+                context.cluster.machine(&format!("standby {}", at - MACHINES.start + 1), sim_node::ip(at))
+            })
+            .collect();
+        let (processes, calls, has_skipped, is_forced) = Default::default();
+        let this = Rc::new(Standby {
+            context: context.clone(),
+            machines,
+            processes,
+            calls,
+            has_skipped,
+            is_forced,
+            readers: LocalQueue::unbounded(),
+        });
+        this.processes.replace((0..NODES).map(|node| this.start(node)).collect());
+        drop(context.backend.spawn(this.clone().run()));
+        Some(this)
+    }
+
+    fn start(&self, node: usize) -> MemProcess {
+        sim_node::start_standby(&self.machines[node], MACHINES.start, node, &self.context.plan)
+    }
+
+    async fn call(&self, operation: Operation) -> Result<Response, String> {
+        let node = sim_node::native(MACHINES.start + self.calls.replace(self.calls.get() + 1) % NODES);
+        let mut client = NativeClient::at(&self.context.backend, "operator", node);
+        client.timeout = TIMEOUT / 4;
+        let result = match client.request_node(ShardId(0), &MirrorRequest { json: to_json(&operation) }).await
+        {
+            Reply::Ok(reply) => Ok(serde_json::from_str(&reply.json).expect("it is the same release")),
+            Reply::Refused(error) => Err(error.message),
+            Reply::Lost => Err("no response".to_owned()),
+        };
+        self.context.log(|| format!("standby: {operation:?}: {:?}", result.as_ref().map(drop)));
+        result
+    }
+
+    async fn run(self: Rc<Self>) {
+        let (context, mut rng) = (&self.context, rng::stream(self.context.plan.seed, 0x57a9));
+        let servers = (0..context.plan.nodes).map(|node| sim_node::kafka(node).to_string()).collect();
+        let new = NewMirror {
+            name: name(),
+            servers,
+            topics: TOPICS.map(str::to_owned).into(),
+            groups: vec![".*".to_owned()],
+            ..NewMirror::default()
+        };
+        // Some mirrors start after the source has deleted and compacted records.
+        context.wait(Duration::from_millis(rng.skewed(1, 6000))).await;
+        self.retry(async || {
+            self.call(Operation::Create(new.clone()))
+                .await
+                .map(drop)
+                .or_else(|why| why.contains("already exists").then_some(()).ok_or(why))
+        })
+        .await;
+        let forced_after = rng.coin().then(|| Duration::from_millis(rng.below(10_000)));
+        let operator = async {
+            if let Some(time) = forced_after
+                && context.wait(time).await
+            {
+                self.is_forced.set(true);
+                // A paused mirror is promoted without waiting for its source.
+                if time.as_millis().is_multiple_of(2) {
+                    let _ = self.call(Operation::Pause { name: name() }).await;
+                }
+                let _ = self.promote().await;
+            }
+        };
+        let faults = async {
+            while !context.are_faults_over() && context.wait(Duration::from_millis(rng.below(2000))).await {
+                self.inject_fault(&mut rng).await;
+            }
+        };
+        let (mut source, mut standby) = self.new_readers();
+        let reading = async {
+            while !context.is_over() && context.wait(STEP).await {
+                join2(source.advance(), standby.advance()).await;
+                if !self.is_forced.get() {
+                    standby.logs.values_mut().for_each(|log| log.stable_before_gap = log.next);
+                }
+            }
+        };
+        join2(join2(operator, faults), reading).await;
+        let _ = self.readers.try_push((source, standby));
+    }
+
+    fn new_readers(&self) -> (SiteReader, SiteReader) {
+        (
+            SiteReader::new(&self.context.backend, 0..self.context.plan.nodes),
+            SiteReader::new(&self.context.backend, MACHINES),
+        )
+    }
+
+    async fn inject_fault(&self, rng: &mut Rng) {
+        let (context, node, time) =
+            (&self.context, rng.index(NODES), Duration::from_millis(rng.skewed(20, 3000)));
+        let (machine, process) = (&self.machines[node], self.processes.borrow()[node].clone());
+        let between_sites = || {
+            self.machines
+                .iter()
+                .flat_map(|own| context.sim_nodes.iter().map(move |other| (own, &other.machine)))
+        };
+        let to_peers =
+            || self.machines.iter().filter(|other| other.ip() != machine.ip()).map(|other| (machine, other));
+        let fault = ["kill", "power", "pause", "isolation", "full disk", "reset", "cut", "cut"][rng.index(8)];
+        context.log(|| format!("standby: {fault} at node {}", node + 1));
+        match fault {
+            "kill" => process.kill(),
+            "power" => machine.cut_power(),
+            "pause" => process.pause(),
+            "isolation" => {
+                to_peers().for_each(|(own, other)| context.cluster.set_links(own, other, Link::CUT))
+            }
+            "full disk" => machine.world().set_free_space(Some(0)),
+            "reset" => between_sites().for_each(|(own, other)| context.cluster.reset_connections(own, other)),
+            _ => between_sites().for_each(|(own, other)| context.cluster.set_links(own, other, Link::CUT)),
+        }
+        // A long cut outlasts the check for orphaned transactions.
+        context.wait(if fault == "cut" && rng.coin() { Duration::from_secs(8) } else { time }).await;
+        between_sites()
+            .chain(to_peers())
+            .for_each(|(own, other)| context.cluster.set_links(own, other, Link::default()));
+        machine.world().set_free_space(None);
+        process.resume();
+        if process.exit().is_some() {
+            self.processes.borrow_mut()[node] = self.start(node);
+        }
+    }
+
+    async fn promote(&self) -> Result<(), String> {
+        let Err(why) = self
+            .call(Operation::Promote { name: name(), topics: Vec::new(), accept_loss: self.is_forced.get() })
+            .await
+        else {
+            return Ok(());
+        };
+        if why.contains("resume --accept-loss") {
+            self.has_skipped.set(true);
+            let _ = self.call(Operation::Resume { name: name(), accept_loss: true }).await;
+        }
+        // The skipped records can include an abort marker.
+        self.is_forced.update(|is_forced| {
+            is_forced || (self.has_skipped.get() && (why.contains("abort marker") || why.contains("is open")))
+        });
+        Err(why)
+    }
+
+    async fn retry(&self, mut attempt: impl AsyncFnMut() -> Result<(), String>) {
+        let mut deadline = None;
+        while let Err(why) = attempt().await
+            && self.context.wait(STEP).await
+        {
+            let now = self.context.backend.now();
+            if self.context.are_faults_over() && now > *deadline.get_or_insert(now.plus(TIMEOUT)) {
+                return self.context.report(Invariant::MirrorPromotes, why);
+            }
+        }
+    }
+
+    /// Runs once the source is quiet.
+    pub(super) async fn finish(&self) {
+        let ((mut history, early), (mut source, mut standby)) =
+            (self.readers.pop().await.expect("it stays open"), self.new_readers());
+        self.retry(async || self.promote().await).await;
+        for reader in [&mut history, &mut source, &mut standby] {
+            self.retry(async || {
+                reader.advance().await.then_some(()).ok_or("a partition cannot be read to its end".to_owned())
+            })
+            .await;
+        }
+        if self.context.observed.has_violation() {
+            return;
+        }
+        let differs = |what| self.context.report(Invariant::MirrorMatchesSource, what);
+        for (key, copy) in early.logs.iter().chain(&standby.logs) {
+            // Only the records beyond the last stable offset can be aborted or lost.
+            let stable = early.logs.get(key).map_or(0, |log| log.stable_before_gap);
+            let is_torn = |offset| standby.logs[key].next >= GAP && offset >= stable;
+            self.compare(&key.0, &history.logs[key], copy, is_torn)
+                .unwrap_or_else(|what| differs(format!("{key:?}: {what}")));
+            self.context.count("standby: records compared", copy.records.len() as u64);
+        }
+        if !self.is_forced.get() {
+            for (key, log) in &source.logs {
+                let has_keys = |copy: &SeenLog| {
+                    key.0 != "changelog"
+                        || self.has_skipped.get()
+                        || copy.covered != log.covered
+                        || copy.table() == log.table()
+                };
+                if !standby.logs.get(key).is_some_and(|copy| copy.next == log.next && has_keys(copy)) {
+                    differs(format!("{key:?} was promoted, but ends elsewhere or has other keys"));
+                }
+            }
+            let (expected, found) = (source.committed().await, standby.committed().await);
+            if expected.iter().any(|(key, offset)| found.get(key) != Some(offset)) {
+                differs(format!("the committed offsets are {found:?}, and not {expected:?}"));
+            }
+        }
+        self.context.count(
+            if self.is_forced.get() { "standby: forced promotions" } else { "standby: complete promotions" },
+            1,
+        );
+        self.context.count("standby: seeds that skipped records", self.has_skipped.get().into());
+        self.retry(async || self.produce_as_source_did(&mut standby).await).await;
+    }
+
+    /// `is_torn` is true for records that a forced promotion may have aborted.
+    fn compare(
+        &self,
+        topic: &str,
+        source: &SeenLog,
+        copy: &SeenLog,
+        is_torn: impl Fn(u64) -> bool,
+    ) -> Result<(), String> {
+        let has = |feature| self.context.plan.features.contains(&feature);
+        let is_compacted = has(Feature::Compaction) && topic != TOPICS[0];
+        for offset in source
+            .records
+            .keys()
+            .chain(copy.records.keys())
+            .filter(|at| source.covered.contains(at) && copy.covered.contains(at))
+        {
+            let pair = (source.records.get(offset), copy.records.get(offset));
+            let is_valid = match pair {
+                (Some(theirs), Some(ours)) => {
+                    theirs == ours || (theirs.content == ours.content && ours.is_aborted && is_torn(*offset))
+                }
+                (Some(theirs), None) => {
+                    theirs.is_aborted || is_compacted || self.has_skipped.get() || is_torn(*offset)
+                }
+                (None, _) => is_compacted,
+            };
+            if !is_valid {
+                return Err(format!("at offset {offset}, the source and the standby have {pair:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A local producer can get the id of one at the source, and its batch is no duplicate.
+    async fn produce_as_source_did(&self, standby: &mut SiteReader) -> Result<(), String> {
+        let key = (TOPICS[0].to_owned(), 0);
+        standby.advance().await;
+        let Some((log, (sequence, count))) =
+            standby.logs.get(&key).and_then(|log| Some((log, log.last_batch?)))
+        else {
+            return Ok(());
+        };
+        if log.records.values().any(|seen| seen.content.1.as_deref() == Some(b"promoted")) {
+            return Ok(());
+        }
+        let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("the size is valid");
+        builder.set_sequence(sequence);
+        for _ in 0..count {
+            builder
+                .append(UnixMillis(self.context.backend.wall_ms()), None, Some(b"promoted"), &[])
+                .expect("it fits");
+        }
+        let topic = TopicProduceData::default()
+            .with_name(topic_name(&key.0))
+            .with_partition_data(vec![PartitionProduceData::default().with_records(Some(builder.finish()))]);
+        let header = Header { api: Api::Produce, version: 9, correlation: 0 };
+        let frame = request(
+            header,
+            "promoted",
+            &ProduceRequest::default().with_acks(-1).with_timeout_ms(1000).with_topic_data(vec![topic]),
+        );
+        let response = exchange(&self.context.backend, log.leader, frame.into())
+            .await
+            .map(|frame| read_response::<ProduceResponse>(header, frame));
+        Err(format!("a new batch is not stored after the promotion: {response:?}"))
+    }
+}
