@@ -208,11 +208,11 @@ def compiled(name: str, *libraries: str) -> str:
     return program
 
 
-def kafka_jars() -> str:
+def kafka_jars(version: str = KAFKA_VERSION) -> str:
     """The folder with Kafka's broker, which is fetched once."""
-    jars = f"{TARGET}/peers/kafka-{KAFKA_VERSION}"
+    jars = f"{TARGET}/peers/kafka-{version}"
     if not os.path.exists(jars):
-        maven = ["mvn", "--quiet", "--file", f"{HERE}/pom.xml", f"-Dkafka={KAFKA_VERSION}"]
+        maven = ["mvn", "--quiet", "--file", f"{HERE}/pom.xml", f"-Dkafka={version}"]
         subprocess.run([*maven, "dependency:copy-dependencies", f"-DoutputDirectory={jars}"], check=True)
     return jars
 
