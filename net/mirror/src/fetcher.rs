@@ -66,7 +66,7 @@ impl<B: IoBackend> Fetcher<B> {
             copies.insert(partition.raft_group(), copy);
         }
         for mirror in view.mirrors().iter().filter(|mirror| mirror.phase == MirrorPhase::Running) {
-            readers.entry(mirror.id).or_insert_with(|| SourceReader::new(&self.context, &self.pacer, mirror));
+            readers.entry(mirror.id).or_insert_with(|| SourceReader::new(&self.context, mirror));
             self.pacer.look_for_producers();
         }
         readers.retain(|id, reader| {

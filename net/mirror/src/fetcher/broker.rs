@@ -1,19 +1,20 @@
 //! The fetch loop for one broker of a source. It requests the next records while the last ones are being written.
 
 use super::copy::PartitionCopy;
-use super::progress::{RequestTime, Route};
+use super::progress::{RequestTime, Route, TombstoneRetention};
 use super::reader::SourceReader;
 use crate::source::{Connection, check_code, within};
 use bytes::{Buf, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_kafka::source::{FETCH_BY_ID, Fetch, FetchPosition, Fetched, LogStart};
+use flumen_kafka::source::{DescribeConfigs, FETCH_BY_ID, Fetch, FetchPosition, Fetched, LogStart};
 use flumen_model::{Code, Error, Mono, Offset, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use uuid::Uuid;
 
+const FETCH_BYTES: usize = 4 << 20;
 const WAIT_MS: i32 = 500;
 const THROTTLE_MS_MAX: i32 = 30_000;
 /// The shortest time from one fetch to the next, unless the first was large. It saves both clusters tiny requests.
@@ -21,7 +22,7 @@ const FETCH_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a partition whose followers do not respond may delay the others.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// For this long after such a timeout, fetches are small, because more partitions may be unable to commit.
-const CAUTION: Duration = Duration::from_secs(10);
+const SMALL_FETCH_PERIOD: Duration = Duration::from_secs(10);
 const SMALL_FETCH_BYTES: usize = 64 << 10;
 /// The epoch of a fetch without a session.
 const FINAL_EPOCH: i32 = -1;
@@ -53,13 +54,13 @@ pub(super) struct BrokerFetcher<'a, B: IoBackend> {
     first: usize,
     /// The partitions that the last response has appended to, with their new ends.
     uncommitted: Vec<(Rc<PartitionCopy<B>>, Offset)>,
-    cautious_until: Mono,
+    small_fetches_until: Mono,
 }
 
 impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
     pub(super) fn new(reader: &'a SourceReader<B>, broker: i32) -> Self {
-        let (members, session, first, uncommitted, cautious_until) = Default::default();
-        BrokerFetcher { reader, broker, members, session, first, uncommitted, cautious_until }
+        let (members, session, first, uncommitted, small_fetches_until) = Default::default();
+        BrokerFetcher { reader, broker, members, session, first, uncommitted, small_fetches_until }
     }
 
     /// Ends when the broker leads none of the reader's partitions.
@@ -88,11 +89,8 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
             (&self.reader.context, self.reader.source.connect_to(self.broker).await?);
         while !context.is_closed.get() && self.update_members(&connection)? {
             let requested = RequestTime { mono: context.now(), wall: context.wall() };
-            let bytes_max = if requested.mono < self.cautious_until {
-                SMALL_FETCH_BYTES
-            } else {
-                self.reader.pacer.fetch_bytes()
-            };
+            let bytes_max =
+                if requested.mono < self.small_fetches_until { SMALL_FETCH_BYTES } else { FETCH_BYTES };
             self.send(&mut connection, bytes_max).await?;
             let (response, mut frame) = connection.receive::<Fetch<'_>>(self.session.version).await?;
             let interval = if frame.bytes.len() < bytes_max / 8 { FETCH_INTERVAL } else { Duration::ZERO };
@@ -109,8 +107,30 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
                     .and_then(|()| copy.out_of_range(offset.unwrap_or_default(), start))
                     .unwrap_or_else(|error| copy.fail(error));
             }
+            self.read_tombstone_retention(&mut connection).await?;
             if next > context.now() {
                 context.backend().sleep(next.since(context.now())).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_tombstone_retention(&self, connection: &mut Connection<B>) -> Result<()> {
+        const KEY: &str = "delete.retention.ms";
+        for Member { copy, route, .. } in &self.members {
+            if copy.progress.borrow().tombstone_retention != TombstoneRetention::Needed {
+                continue;
+            }
+            let (error, settings) = connection.call(&DescribeConfigs(&copy.topic, Some(KEY))).await?;
+            let ms = settings
+                .iter()
+                .find(|setting| setting.key == KEY)
+                .and_then(|setting| setting.value.parse().ok());
+            if let Err(error) = check_code(error, "DescribeConfigs on the topic") {
+                copy.fail(error);
+            } else if copy.has_route(*route) {
+                copy.progress.borrow_mut().tombstone_retention =
+                    TombstoneRetention::Known(ms.unwrap_or(u64::MAX));
             }
         }
         Ok(())
@@ -187,7 +207,7 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
             let commit = context.shard.jobs().mirrors.wait_for_commit(&copy.partition, end);
             if timeout(context.backend(), deadline.since(context.now()), commit).await.is_err() {
                 copy.fail(not_committed());
-                self.cautious_until = context.now().plus(CAUTION);
+                self.small_fetches_until = context.now().plus(SMALL_FETCH_PERIOD);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::broker::not_committed;
 use super::pacer::Pacer;
-use super::progress::{LOSS, Progress, RequestTime, Route, diverged};
+use super::progress::{LOSS, Progress, RequestTime, Route, TombstoneRetention, diverged};
 use crate::Context;
 use crate::source::{check_code, within};
 use bytes::BytesMut;
@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 /// It leaves offsets for the gap of a promotion, and for what follows.
 const OFFSET_MAX: u64 = 1 << 62;
+/// Only a forced promotion or a recovery at the source skips this many offsets.
+const RECOVERY_GAP_MIN: u64 = 500_000_000_000;
 /// Where every message format has its version.
 const MAGIC_POSITION: usize = 16;
 /// The bounds of the interval at which the time of the last complete copy is replicated.
@@ -160,8 +162,7 @@ impl<B: IoBackend> PartitionCopy<B> {
         let (mirrors, mut reached) =
             (&self.context.shard.jobs().mirrors, if start == source_end { start } else { end });
         // A response is one snapshot of the source, so only records of earlier responses can miss their tombstones.
-        let check_tombstones =
-            || if end > self.partition.log_start() { self.check_tombstones() } else { Ok(()) };
+        let has_earlier_records = end > self.partition.log_start();
         while let Some(batch) = next_batch(&records).map_err(at_end)? {
             let (offsets, bytes) = (batch.base_offset()..batch.next_offset(), batch.total_bytes());
             let (is_aborted, has_gaps) = (aborted.advance(&batch), batch.has_gaps());
@@ -182,8 +183,11 @@ impl<B: IoBackend> PartitionCopy<B> {
                 if !self.has_route(route) {
                     return Ok(());
                 }
-                if has_gaps || offsets.start > self.partition.log_end() {
-                    check_tombstones()?;
+                if has_earlier_records
+                    && (has_gaps || self.is_compacted_before(offsets.start))
+                    && !self.check_tombstones()?
+                {
+                    return Ok(());
                 }
                 self.prepare(offsets.start, requested)?;
                 mirrors.copy(&self.partition, self.epoch, batch, is_aborted)?;
@@ -195,7 +199,9 @@ impl<B: IoBackend> PartitionCopy<B> {
             if !self.has_route(route) {
                 return Ok(());
             }
-            check_tombstones()?;
+            if has_earlier_records && self.is_compacted_before(reached) && !self.check_tombstones()? {
+                return Ok(());
+            }
             self.prepare(reached, requested)?;
             self.with_log(|log| log.skip_to(reached, last_time))?;
         }
@@ -252,16 +258,30 @@ impl<B: IoBackend> PartitionCopy<B> {
         self.link.borrow().source_settings.compaction()?.delete_retention_ms
     }
 
+    /// Whether compaction may have removed offsets between the log end and `next`. The known cleanup policy can be outdated.
+    fn is_compacted_before(&self, next: Offset) -> bool {
+        let end = self.partition.log_end();
+        next > end
+            && (self.tombstone_ms().is_some()
+                || (next > self.progress.borrow().source_start && next.0 - end.0 < RECOVERY_GAP_MIN))
+    }
+
     /// Checks that what compaction has removed at the source cannot be the tombstone of a copied record.
-    fn check_tombstones(&self) -> Result<()> {
-        let progress = self.progress.borrow();
+    /// Returns false if the fetcher must first read the source's `delete.retention.ms`.
+    fn check_tombstones(&self) -> Result<bool> {
+        let mut progress = self.progress.borrow_mut();
+        let TombstoneRetention::Known(current_ms) = progress.tombstone_retention else {
+            progress.tombstone_retention = TombstoneRetention::Needed;
+            return Ok(false);
+        };
+        let kept_ms = current_ms.min(self.tombstone_ms().unwrap_or(u64::MAX));
         let lag_ms = self.context.wall().0.saturating_sub(progress.synced_at.0).max(0) as u64;
-        match self.tombstone_ms().filter(|kept_ms| lag_ms > *kept_ms && !progress.may_skip) {
-            Some(kept_ms) => Err(lost(&format!(
+        if lag_ms > kept_ms && !progress.may_skip {
+            return Err(lost(&format!(
                 "the copy is behind by more than the source's delete.retention.ms of {kept_ms}, so it may miss deleted keys"
-            ))),
-            None => Ok(()),
+            )));
         }
+        Ok(true)
     }
 
     /// Completes a successful fetch, also one in which the source has reported no change.

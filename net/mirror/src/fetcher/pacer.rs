@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-const FETCH_BYTES: usize = 4 << 20;
 const SLICE_BYTES: usize = 256 << 10;
 const SLICE_BYTES_BESIDE_PRODUCERS: usize = 64 << 10;
 /// The work for a batch besides its bytes.
@@ -75,10 +74,6 @@ impl<B: IoBackend> Pacer<B> {
         let has_producers =
             self.context.backend().recent().0 < self.context.node.has_producers_until.load(Relaxed);
         if has_producers { self.context.shard.live().limits.mirror_backlog_bytes_per_second } else { 0 }
-    }
-
-    pub(super) fn fetch_bytes(&self) -> usize {
-        FETCH_BYTES
     }
 
     /// Waits until a batch may be appended.

@@ -34,6 +34,15 @@ pub(super) struct RequestTime {
     pub(super) wall: UnixMillis,
 }
 
+/// The source's `delete.retention.ms`. It can change during an outage, so the first gap after each one reads it again.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum TombstoneRetention {
+    #[default]
+    Unknown,
+    Needed,
+    Known(u64),
+}
+
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) route: Option<Route>,
@@ -45,6 +54,7 @@ pub(super) struct Progress {
     pub(super) is_isolated: bool,
     /// An operator has accepted losses until the copy is complete again.
     pub(super) may_skip: bool,
+    pub(super) tombstone_retention: TombstoneRetention,
     pub(super) source_start: Offset,
     pub(super) source_end: Option<Offset>,
     source_stable: Offset,
@@ -69,6 +79,7 @@ impl Progress {
 
     pub(super) fn disconnect(&mut self) {
         (self.route, self.is_verified) = (None, false);
+        self.tombstone_retention = TombstoneRetention::Unknown;
     }
 
     /// Returns whether the partition has stopped with this error.

@@ -2,7 +2,6 @@
 
 use super::broker::BrokerFetcher;
 use super::copy::PartitionCopy;
-use super::pacer::Pacer;
 use super::progress::Route;
 use crate::Context;
 use crate::source::{Source, check_code};
@@ -24,7 +23,6 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct SourceReader<B: IoBackend> {
     pub(super) context: Rc<Context<B>>,
-    pub(super) pacer: Rc<Pacer<B>>,
     pub(super) source: Source<B>,
     copies: RefCell<Vec<Rc<PartitionCopy<B>>>>,
     /// The brokers that have a fetch loop.
@@ -34,12 +32,11 @@ pub(super) struct SourceReader<B: IoBackend> {
 }
 
 impl<B: IoBackend> SourceReader<B> {
-    pub(super) fn new(context: &Rc<Context<B>>, pacer: &Rc<Pacer<B>>, mirror: &Mirror) -> Rc<Self> {
+    pub(super) fn new(context: &Rc<Context<B>>, mirror: &Mirror) -> Rc<Self> {
         let (copies, fetching, is_looking_up) = Default::default();
         let source = context.source(&mirror.source, Some(&mirror.source_cluster));
         Rc::new(SourceReader {
             context: context.clone(),
-            pacer: pacer.clone(),
             source,
             copies,
             fetching,

@@ -351,6 +351,32 @@ fn a_pause_that_outlasts_the_tombstones_stops_a_partition_only_if_records_were_r
 }
 
 #[test]
+fn compaction_settings_that_changed_during_a_pause_do_not_hide_a_missed_tombstone() {
+    for (before, after) in [("delete", "delete"), ("delete", "compact"), ("compact", "compact")] {
+        with_kafka(move |sites| async move {
+            let set = |policy, ms| {
+                sites
+                    .kafka
+                    .borrow_mut()
+                    .settings
+                    .extend([("cleanup.policy", policy), ("delete.retention.ms", ms)])
+            };
+            set(before, "86400000");
+            sites.log(0).write(&["a"]);
+            sites.create().await;
+            sites.run(Operation::Pause { name: name() }).await.unwrap();
+            set(after, "5000");
+            sites.wait(6).await;
+            sites.log(0).end += 1;
+            sites.log(0).write(&["b"]);
+            sites.run(Operation::Resume { name: name(), accept_loss: false }).await.unwrap();
+            sites.assert_blocked("delete.retention.ms").await;
+            assert_eq!(sites.read(0, 0).await.0, "0=a");
+        });
+    }
+}
+
+#[test]
 fn a_bad_response_stops_only_its_partition_and_only_while_it_lasts() {
     type Fault = fn(&mut Log);
     let faults: [(&str, Fault); 6] = [
