@@ -34,7 +34,8 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
     &topology::KINDS,
     |rng, plan| {
         combined::combine(rng, plan);
-        plan.has_standby = true;
+        // The checks of producer ids and committed offsets need records in the main topic.
+        (plan.has_standby, plan.producers, plan.large) = (true, 1, 0);
     },
 );
 
@@ -252,17 +253,15 @@ impl Standby {
         }
         if !self.is_forced.get() {
             for (key, log) in &source.logs {
-                let has_keys = |copy: &SeenLog| {
-                    key.0 != "changelog"
-                        || self.has_skipped.get()
-                        || copy.covered != log.covered
-                        || copy.table() == log.table()
-                };
-                if !standby.logs.get(key).is_some_and(|copy| copy.next == log.next && has_keys(copy)) {
-                    differs(format!("{key:?} was promoted, but ends elsewhere or has other keys"));
-                }
+                let copy = standby.logs.get(key).ok_or("it is missing".to_owned());
+                copy.and_then(|copy| self.check_complete(&key.0, log, copy))
+                    .unwrap_or_else(|what| differs(format!("{key:?} was promoted, but {what}")));
             }
             let (expected, found) = (source.committed().await, standby.committed().await);
+            self.context.count(
+                "standby: committed offsets compared",
+                expected.values().filter(|offset| **offset > 0).count() as u64,
+            );
             if expected.iter().any(|(key, offset)| found.get(key) != Some(offset)) {
                 differs(format!("the committed offsets are {found:?}, and not {expected:?}"));
             }
@@ -272,7 +271,32 @@ impl Standby {
             1,
         );
         self.context.count("standby: seeds that skipped records", self.has_skipped.get().into());
+        // Recovery and followers track producers in other code than a leader does.
+        for (node, process) in self.processes.borrow_mut().iter_mut().enumerate() {
+            process.kill();
+            *process = self.start(node);
+        }
         self.retry(async || self.produce_as_source_did(&mut standby).await).await;
+    }
+
+    /// Compares the ends of both logs, and the keys of a compacted topic.
+    fn check_complete(&self, topic: &str, source: &SeenLog, copy: &SeenLog) -> Result<(), String> {
+        if copy.next != source.next {
+            return Err(format!("it ends at offset {} instead of {}", copy.next, source.next));
+        }
+        if topic != "changelog" || self.has_skipped.get() || copy.covered != source.covered {
+            return Ok(());
+        }
+        let (theirs, ours) = (source.table(), copy.table());
+        let differing = theirs.keys().chain(ours.keys()).find(|key| theirs.get(*key) != ours.get(*key));
+        differing.map_or(Ok(()), |key| {
+            Err(format!(
+                "key {} has its value at offset {:?} instead of {:?}",
+                key.escape_ascii(),
+                ours.get(key),
+                theirs.get(key)
+            ))
+        })
     }
 
     /// `is_torn` is true for records that a forced promotion may have aborted.
@@ -318,6 +342,7 @@ impl Standby {
             return Ok(());
         };
         if log.records.values().any(|seen| seen.content.1.as_deref() == Some(b"promoted")) {
+            self.context.count("standby: producer ids reused", 1);
             return Ok(());
         }
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("the size is valid");
@@ -339,6 +364,17 @@ impl Standby {
         let response = exchange(&self.context.backend, log.leader, frame.into())
             .await
             .map(|frame| read_response::<ProduceResponse>(header, frame));
+        let mut acks = response
+            .iter()
+            .flatten()
+            .flat_map(|response| &response.responses)
+            .flat_map(|topic| &topic.partition_responses);
+        if let Some(ack) = acks.find(|ack| ack.error_code == 0 && ack.base_offset < log.next as i64) {
+            self.context.report(
+                Invariant::MirrorPromotes,
+                format!("a new batch is acknowledged as a duplicate of offset {}", ack.base_offset),
+            );
+        }
         Err(format!("a new batch is not stored after the promotion: {response:?}"))
     }
 }

@@ -266,6 +266,11 @@ fn a_shard_without_the_replica_reports_no_sequence_error() {
 fn a_standby_matches_its_source_and_is_promoted() {
     crate::compaction::holds_until(
         "standby",
-        vec!["standby: forced promotions", "standby: complete promotions"],
+        vec![
+            "standby: forced promotions",
+            "standby: complete promotions",
+            "standby: committed offsets compared",
+            "standby: producer ids reused",
+        ],
     );
 }
