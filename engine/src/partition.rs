@@ -360,9 +360,7 @@ impl<B: IoBackend> Partition<B> {
     ) -> Result<bool> {
         let term = self.check_writable(full)?;
         if self.is_mirrored() {
-            let message =
-                "the topic is a read-only mirror; produce to its source, or run `flumen mirror promote`";
-            return Err(self.error(Code::InvalidRequest, message));
+            return Err(self.error(Code::InvalidRequest, mirror_log::READ_ONLY));
         }
         let settings = self.settings.borrow();
         if self.is_full_queue() {

@@ -22,6 +22,7 @@ const CRATES: &[&str] = &[
     "_kafka",
     "_kafka_server",
     "_log",
+    "_mirror",
     "_model",
     "_native_server",
     "_node",

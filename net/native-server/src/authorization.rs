@@ -61,9 +61,7 @@ impl<B: IoBackend> RequestContext<B> {
             R::InitProducer(_) => access.authorize(IdempotentWrite, Cluster),
             R::InitTransactions(request) => access.authorize(Write, TransactionalId(&request.id)),
             R::AbortTransaction(request) => access.authorize(Write, TransactionalId(&request.id)),
-            R::AddToTransaction(request) => {
-                self.authorize_transaction(&request.id, &request.partitions, None)
-            }
+            R::AddToTransaction(add) => self.authorize_transaction(&add.id, &add.partitions, None),
             R::EndTransaction(end) => self.authorize_transaction(&end.id, &[], Some(&end.offsets)),
             R::DescribeTransaction(request) => access.authorize(Describe, TransactionalId(&request.id)),
             R::Fetch(request) => self.authorize_read(request.group),
@@ -102,11 +100,7 @@ impl<B: IoBackend> RequestContext<B> {
             R::Order(_) => access.authorize(Alter, Cluster),
             R::Copy(_) | R::CopyCompacted(_) | R::CopySnapshots(_) => access.authorize_super_user(),
             R::HoldRecords(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => access.authorize_super_user(),
-            R::Mirror(request) if flumen_mirror::api::Operation::parse(&request.json)?.is_read_only() => {
-                access.authorize(Describe, Cluster)
-            }
-            // A mirror makes the nodes connect to any address with their stored credentials.
-            R::Mirror(_) => access.authorize_super_user(),
+            R::Mirror(request) => self.authorize_mirror(&request.json),
             R::Recover(_) => access.authorize_super_user(),
 
             // `flumen security enforce` finds the nodes without security by this request.
@@ -125,6 +119,14 @@ impl<B: IoBackend> RequestContext<B> {
             R::ListQuotas(_) => access.authorize_security_admin(DescribeConfigs),
             R::AlterQuota(_) => access.authorize_security_admin(AlterConfigs),
         }
+    }
+
+    fn authorize_mirror(&self, operation: &str) -> Result<()> {
+        if flumen_mirror::api::Operation::parse(operation)?.is_read_only() {
+            return self.access.authorize(Describe, Cluster);
+        }
+        // A mirror makes the nodes connect to any address with their stored credentials.
+        self.access.authorize_super_user()
     }
 
     fn check_right(&self, request: &CheckRightRequest) -> Result<()> {

@@ -16,6 +16,7 @@ pub(crate) use backup::BackupCopy;
 pub(crate) use transactions::join_transaction;
 
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use crate::queue::{acknowledge, describe_queues};
 use crate::routes::replicas;
 use backup::CHUNK_BYTES_MAX;
@@ -321,14 +322,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<ReplicasRequest>(correlation, &replicas(&self.context, &request.topic)))
             }
             AnyRequest::Recover(request) => {
-                let lost: Vec<_> = distinct(request.lost).collect();
-                let losses =
-                    flumen_controller::recover(&self.context.router, &lost, request.is_confirmed).await?;
-                if request.is_confirmed {
-                    let nodes: Vec<_> = lost.iter().map(ToString::to_string).collect();
-                    self.context.access.audit("force recovery", &format!("lost nodes: {}", nodes.join(", ")));
-                }
-                Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
+                Ok(reply::<RecoverRequest>(correlation, &recover(&self.context, request).await?))
             }
             AnyRequest::Mirror(request) => {
                 Ok(reply::<node::MirrorRequest>(correlation, &mirrors::handle(&self.context, request).await?))
@@ -339,6 +333,16 @@ impl<B: IoBackend> Connection<B> {
             other => Err(unexpected(other.kind())),
         }
     }
+}
+
+async fn recover<B: IoBackend>(context: &RequestContext<B>, request: RecoverRequest) -> Result<RecoverReply> {
+    let lost: Vec<_> = distinct(request.lost).collect();
+    let losses = flumen_controller::recover(&context.router, &lost, request.is_confirmed).await?;
+    if request.is_confirmed {
+        let nodes: Vec<_> = lost.iter().map(ToString::to_string).collect();
+        context.access.audit("force recovery", &format!("lost nodes: {}", nodes.join(", ")));
+    }
+    Ok(RecoverReply { losses })
 }
 
 /// The error for a request that is not valid at this point.

@@ -225,11 +225,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     context.heal_links();
     context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
     topology_changed.await;
-    // Make removed machines refuse connections: the final checks try all nodes in turn, and would waste their
-    // time on timeouts.
-    for sim_node in context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used()) {
-        sim_node.machine.start(|_| vec![|_| async {}]);
-    }
+    refuse_on_removed_machines(context);
     verify::all_clients_served(context, &clients).await;
     context.end();
     verify::all_requests_resolved(context, &clients).await;
@@ -252,6 +248,13 @@ async fn run_script(context: &Rc<ClusterContext>) {
     verify::all_records_readable(context).await;
     if let Some(standby) = standby {
         standby.finish().await;
+    }
+}
+
+/// The final checks try all nodes in turn, and would otherwise waste their time on timeouts.
+fn refuse_on_removed_machines(context: &ClusterContext) {
+    for sim_node in context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used()) {
+        sim_node.machine.start(|_| vec![|_| async {}]);
     }
 }
 

@@ -167,11 +167,8 @@ impl<B: IoBackend> PartitionCopy<B> {
             let (offsets, bytes) = (batch.base_offset()..batch.next_offset(), batch.total_bytes());
             let (is_aborted, has_gaps) = (aborted.advance(&batch), batch.has_gaps());
             // Some clients cannot skip the empty batches that Kafka's cleaner leaves.
-            let is_stored = if batch.is_control() {
-                Decision::of_marker(&batch).is_some()
-            } else {
-                batch.record_count() > 0
-            };
+            let has_records = !batch.is_control() && batch.record_count() > 0;
+            let is_stored = has_records || (batch.is_control() && Decision::of_marker(&batch).is_some());
             batch.check_crc().map_err(at_end)?;
             last_time = Some(batch.max_timestamp()).filter(|time| time.0 >= 0).unwrap_or(last_time);
             let batch = records.split_to(bytes);

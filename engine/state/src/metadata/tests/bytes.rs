@@ -112,7 +112,7 @@ fn another_version_or_kind_is_refused_cleanly() {
         bytes[2] = 3;
         assert_eq!(Command::decode(&bytes).expect_err("version 3").code, Code::Unsupported);
     }
-    assert_eq!(Command::decode(&[37, 0, 1, 0]).expect_err("kind 37").code, Code::Unsupported);
+    assert_eq!(Command::decode(&[255, 0, 1, 0]).expect_err("kind 255").code, Code::Unsupported);
 }
 
 #[test]

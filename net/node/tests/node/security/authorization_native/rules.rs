@@ -246,7 +246,9 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
             | Code::TransactionalIdAuthorizationFailed,
         ) => false,
         // A standalone node refuses these after it has authorized them.
-        Some(Code::Unsupported | Code::InvalidRequest) if matches!(request, R::Order(_) | R::Recover(_)) => {
+        Some(Code::Unsupported | Code::InvalidRequest)
+            if matches!(request, R::Order(_) | R::Recover(_) | R::Mirror(_)) =>
+        {
             true
         }
         // The epoch is wrong, and there is no transaction.
