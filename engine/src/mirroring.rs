@@ -13,9 +13,11 @@ use flumen_state::mirrored::MirroredState;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// An upper bound for a command or a marker in the journal.
 const SMALL_ENTRY_BYTES: usize = 160;
+const CACHE_EXCESS_BYTES_MAX: usize = 4 << 20;
 
 /// Tracks the mirrored partitions, and appends to them.
 pub struct MirrorWriter<B: IoBackend> {
@@ -111,6 +113,13 @@ impl<B: IoBackend> MirrorWriter<B> {
     pub async fn wait_for_commit(&self, partition: &Partition<B>, end: flumen_model::Offset) {
         while partition.high_watermark() < end && partition.is_serving() && !self.shard.is_closing() {
             self.shard.wait_for_progress().await;
+        }
+    }
+
+    /// Waits while the cache is well over its size. The journal takes batches faster than many segments do.
+    pub async fn wait_for_flushes(&self) {
+        while self.shard.log.stats().cached_bytes > self.shard.limits.cache_bytes + CACHE_EXCESS_BYTES_MAX {
+            self.shard.backend.sleep(Duration::from_millis(2)).await;
         }
     }
 

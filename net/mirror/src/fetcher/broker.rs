@@ -24,6 +24,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// For this long after such a timeout, fetches are small, because more partitions may be unable to commit.
 const SMALL_FETCH_PERIOD: Duration = Duration::from_secs(10);
 const SMALL_FETCH_BYTES: usize = 64 << 10;
+/// How long a large response waits for the cache, which local producers may keep full.
+const FLUSH_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The epoch of a fetch without a session.
 const FINAL_EPOCH: i32 = -1;
 
@@ -97,6 +99,14 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
             let throttle = Duration::from_millis(response.throttle_ms.clamp(0, THROTTLE_MS_MAX) as u64);
             let next = requested.mono.plus(interval).max(context.now().plus(throttle));
             self.wait_for_commits().await;
+            if interval.is_zero() {
+                let _ = timeout(
+                    context.backend(),
+                    FLUSH_WAIT_MAX,
+                    context.shard.jobs().mirrors.wait_for_flushes(),
+                )
+                .await;
+            }
             let out_of_range = self.apply(response, &mut frame.bytes, requested).await?;
             drop(frame);
             for at in out_of_range {
