@@ -120,7 +120,8 @@ def copies_everything(version):
         target = Clients(cluster.kafka)
         for topic in "codecs", "aborts", "split", "trimmed", "empty", "month", "large", "late":
             expected = source.read(topic)
-            assert target.read(topic) == expected and target.batches(topic) == source.batches(topic), topic
+            ours, theirs = target.batches(topic), source.batches(topic)
+            assert target.read(topic) == expected and ours == theirs, (topic, ours[0], theirs[0])
             if topic != "large":
                 assert sorted((one.partition, one.offset) for one in stored(cluster, topic)) == [one[:2] for one in expected]
         assert {one[3]: one for one in target.read("compacted")} == {one[3]: one for one in source.read("compacted")}
