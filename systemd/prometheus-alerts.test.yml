@@ -268,3 +268,21 @@ tests:
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenMirrorStopped"}'}
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenMirrorStopped",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_tiering_partitions_failing_uploads{topic="t"}', values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenUploadsFailing"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenUploadsFailing",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_tiering_upload_lag_seconds{topic="t"}', values: 7200x40 7201x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenUploadsLagging"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenUploadsLagging",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_tiering_partitions_failing_reads{topic="t"}', values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenRemoteReadsFailing"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenRemoteReadsFailing",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}

@@ -83,6 +83,21 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "Mirror {{ $labels.mirror }} fails to copy a partition, a topic or offsets: flumen mirror status"}
+      - alert: FlumenUploadsFailing
+        expr: max by (job, topic) (flumen_tiering_partitions_failing_uploads) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "Topic {{ $labels.topic }} fails to write to the object store, so its drives fill up: flumen tiering status"}
+      - alert: FlumenUploadsLagging
+        expr: max by (job, topic) (flumen_tiering_upload_lag_seconds) > 7200
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Topic {{ $labels.topic }} has records that have waited over two hours for their upload: flumen tiering status"}
+      - alert: FlumenRemoteReadsFailing
+        expr: max by (job, topic) (flumen_tiering_partitions_failing_reads) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Objects of topic {{ $labels.topic }} are unreachable, missing or corrupt: flumen tiering status"}
       - alert: FlumenCoordinatorNearLimit
         # Early expiry holds transactional ids at 90%.
         expr: flumen_coordinator_usage{limit!~"transactional.*"} / flumen_coordinator_limit > 0.8 or flumen_coordinator_usage / flumen_coordinator_limit > 0.95

@@ -4,6 +4,7 @@
 
 mod compacted;
 mod holds;
+mod tiered;
 mod transactions;
 
 use crate::compacted_chunk::order_of;
@@ -24,6 +25,7 @@ pub use holds::BackupHolds;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+pub use tiered::without_tiering;
 use transactions::{PartialTransactions, check_may_advance};
 
 /// The empty range with which [`BackupSource::compacted_records`] only defers the leader's compaction orders.
@@ -76,6 +78,11 @@ pub trait BackupSource {
     /// Ends a hold, and returns whether it has lasted until now.
     fn release_markers(&mut self, _token: u64) -> impl Future<Output = Result<bool>> {
         async { Ok(false) }
+    }
+
+    /// Whether to leave out the records that are only in the object store.
+    fn is_local_only(&self) -> bool {
+        false
     }
 
     /// Announces how many more records will be copied, for progress reporting.

@@ -277,6 +277,11 @@ impl<B: IoBackend> Controller<B> {
             self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::LeaderPlacement).await?;
         }
+        if matches!(command, Command::Tiering(_)) {
+            // Adopted and restored records may have markers.
+            self.enable_feature(Feature::Tiering).await?;
+            self.enable_feature(Feature::Transactions).await?;
+        }
         let outcome = self.commit(command).await?;
         self.wait_until_applied().await?;
         Ok(outcome)

@@ -9,6 +9,7 @@ use crate::mirroring::MirrorWriter;
 use crate::retention::RetentionEnforcer;
 use crate::shard::ShardHandle;
 use crate::share_partitions::SharePartitions;
+use crate::tiering::TieredStorage;
 use flumen_io::IoBackend;
 use std::rc::Rc;
 
@@ -32,6 +33,8 @@ pub struct Jobs<B: IoBackend> {
     pub leaders: Rc<LeaderElection<B>>,
     /// Appends to mirrored partitions.
     pub mirrors: MirrorWriter<B>,
+    /// Moves old records to the object store, and reads them back.
+    pub tiering: Rc<TieredStorage<B>>,
 }
 
 impl<B: IoBackend> Jobs<B> {
@@ -46,6 +49,7 @@ impl<B: IoBackend> Jobs<B> {
             leaders: Rc::new(LeaderElection::new(shard)),
             shares: Rc::new(SharePartitions::new(shard)),
             mirrors: MirrorWriter::new(shard),
+            tiering: Rc::new(TieredStorage::new(shard)),
         }
     }
 }

@@ -30,11 +30,12 @@ pub mod stalls;
 pub mod state_machine;
 pub mod stored_offsets;
 pub mod table;
+pub mod tiering;
 
 pub use flumen_log::superblock::Feature;
 pub use flumen_state::{
     groups, metadata, mirrored, offsets, open_transactions, partition_snapshot, producers, security, shares,
-    transactions,
+    tiered, transactions,
 };
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};

@@ -73,6 +73,7 @@ impl<B: IoBackend> MirrorWriter<B> {
         epoch: u32,
         access: impl FnOnce(&MirrorLog<'_, B>) -> Result<T>,
     ) -> Result<T> {
+        partition.remote().check_adopted(flumen_model::Offset(0))?;
         let last_index = || partition.driver.borrow().as_ref().map_or(0, |driver| driver.last_index().0);
         let before = last_index();
         let result = access(&MirrorLog::of(partition, epoch)?);
@@ -91,6 +92,12 @@ impl<B: IoBackend> MirrorWriter<B> {
         if bytes > ORDINARY_BATCH_BYTES_MAX && !log.journal().allows_large_appends() {
             log.enable_feature(Feature::LargeBatches).await?;
             log.journal().allow_large_appends();
+        }
+        if self.shard.is_disk_low() && self.shard.tiering().is_behind(partition) {
+            return Err(Error::new(
+                Code::Busy,
+                "the disk is nearly full, so the copy waits for its uploads; see `flumen tiering status`",
+            ));
         }
         self.shard.wait_to_produce(partition, bytes).await?;
         if bytes > 0 && self.shard.is_full_for(partition.raft_group()) {

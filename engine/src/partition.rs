@@ -16,6 +16,7 @@ mod memory_acks;
 mod mirror_log;
 mod offset_gap;
 mod reading;
+mod remote_log;
 mod replica;
 mod scan_results;
 mod share_groups;
@@ -29,7 +30,9 @@ pub(crate) use early_acks::EarlyAcks;
 pub(crate) use expiry::StateExpiry;
 pub use follower_reads::ReadFrom;
 pub use mirror_log::MirrorLog;
+pub(crate) use offset_gap::epoch_base_after;
 pub use reading::TailRead;
+pub use remote_log::RemoteLog;
 pub(crate) use share_groups::unknown_share_group;
 pub(crate) use state::PartitionState;
 
@@ -40,6 +43,7 @@ use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::raft_replica::{Role, is_sole_replica};
 use crate::recent::RecentEntries;
+use crate::tiered::TieredState;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::{CorruptRange, RaftGroupLog};
@@ -84,6 +88,8 @@ pub struct Partition<B: IoBackend> {
     pub(crate) scans: scan_results::ScanResults,
     transactions: RefCell<TransactionState>,
     pub(crate) mirror: mirror_log::MirrorState,
+    /// `None` until the first command of tiered storage.
+    tiered: RefCell<Option<Box<TieredState>>>,
     /// `None` until the first compaction order.
     pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
     /// It has values whose tombstones other replicas may have removed.
@@ -145,6 +151,7 @@ impl<B: IoBackend> Partition<B> {
             transactions: RefCell::new(machine.transactions),
             mirror: mirror_log::MirrorState::new(machine.mirrored),
             orders: RefCell::new(machine.orders),
+            tiered: RefCell::new(machine.tiered),
             is_behind_horizon: Cell::new(false),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
@@ -202,7 +209,8 @@ impl<B: IoBackend> Partition<B> {
     /// log start offset.
     pub fn high_watermark(&self) -> Offset {
         let committed = self.log.high_watermark();
-        self.corruption().map_or(committed, |corruption| committed.min(corruption.from).max(self.log_start()))
+        self.corruption()
+            .map_or(committed, |corruption| committed.min(corruption.from).max(self.log.log_start()))
     }
 
     /// Marks the stored records from an offset on as corrupt, which makes the partition read-only and ends
@@ -218,7 +226,14 @@ impl<B: IoBackend> Partition<B> {
 
     /// The log start offset. Records below it are deleted.
     pub fn log_start(&self) -> Offset {
-        self.log.log_start()
+        let local = self.log.log_start();
+        self.tiered.borrow().as_ref().map_or(local, |state| state.visible_start(local))
+    }
+
+    /// The part of the log that is in the object store.
+    #[inline]
+    pub fn remote(&self) -> RemoteLog<'_, B> {
+        RemoteLog(self)
     }
 
     /// The offset after the last proposed record.
@@ -423,7 +438,7 @@ impl<B: IoBackend> Partition<B> {
             self.producers.borrow_mut().prepare(index.0, sequence, base_offset, timestamp);
         }
         if let Some(ack) = ack {
-            let appended = Appended { base_offset, append_time: stamp, log_start: self.log.log_start() };
+            let appended = Appended { base_offset, append_time: stamp, log_start: self.log_start() };
             self.waiters.append((index, term), appended, ack);
         }
         Ok(true)

@@ -71,3 +71,10 @@ fn front(bytes: &mut [u8], len: usize, seed: u32) {
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
     }
 }
+
+/// A document of tiered storage ends with its checksum.
+pub(crate) fn object(data: &mut [u8]) {
+    if let Some((rest, crc)) = data.split_last_chunk_mut() {
+        *crc = crc32c::crc32c(rest).to_le_bytes();
+    }
+}

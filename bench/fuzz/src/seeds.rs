@@ -7,6 +7,7 @@ mod kafka;
 mod logins;
 mod machines;
 mod native_security;
+mod objects;
 mod peers;
 pub(crate) mod transactions;
 
@@ -23,6 +24,7 @@ pub fn all() -> Vec<Seed> {
         peers::seeds(),
         machines::seeds(),
         files::seeds(),
+        objects::seeds(),
     ]
     .concat()
 }

@@ -90,6 +90,7 @@ pub static TARGETS: &[Target] = &[
     target("positions_snapshot", machines::offsets_snapshot),
     target("producers", machines::producers),
     target("share_command", machines::share_command),
+    Target { fix_checksums: checksums::object, ..target("object", machines::object) },
     target("partition_snapshot", machines::partition_snapshot),
     target("raft_conf", machines::raft_conf),
     target("group_state", machines::group_state),

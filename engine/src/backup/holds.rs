@@ -124,6 +124,10 @@ impl<B: IoBackend> BackupHolds<B> {
         self.table.borrow_mut().forget(raft_group);
     }
 
+    pub(crate) fn is_disk_low(&self) -> bool {
+        self.table.borrow().is_disk_low
+    }
+
     fn backup_lease_end(&self) -> Mono {
         self.shard
             .backend

@@ -65,7 +65,8 @@ impl<B: IoBackend> Scrubber<B> {
     async fn scrub(&self, raft_group: RaftGroupId, end: Offset) -> u64 {
         let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
         let budget = ReadBudget::idle(BACKFILL_CHUNK_BYTES);
-        while let Ok(from) = self.shard.partition(raft_group).map(|partition| partition.log_start().max(next))
+        while let Ok(from) =
+            self.shard.partition(raft_group).map(|partition| partition.log.log_start().max(next))
             && from < end
             && tries < TRIES_MAX
             && self.shard.live().limits.scrub_interval_ms > 0

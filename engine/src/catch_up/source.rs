@@ -32,6 +32,15 @@ impl<B: IoBackend> RecordSource<B> {
         let records = self.records_within(self.shard.log.budget(), raft_group, range).await;
         // Checked after the read, during which the first order may have been carried out.
         let partition = self.shard.partition(raft_group)?;
+        if (partition.log_start()..partition.remote().local_start()).contains(&range.0) {
+            // Files below the local start offset may have gaps.
+            let run =
+                Box::pin(self.shard.tiering().reader.read(&partition, range.0, BACKFILL_CHUNK_BYTES)).await?;
+            let batches = Batches::new(&run).take_while(|batch| batch.next_offset() <= range.1);
+            let (bytes, end) = batches
+                .fold((0, range.1), |(bytes, _), batch| (bytes + batch.total_bytes(), batch.next_offset()));
+            return Ok(Records { runs: Vec::from_iter((bytes > 0).then(|| run.slice(..bytes))), end });
+        }
         if partition.compaction_order().is_some() {
             let message =
                 "the partition is compacted, which this request does not support; upgrade `flumen backup`";

@@ -157,11 +157,11 @@ impl<B: IoBackend> Controller<B> {
         let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
         let new = normalize(&topic.name, old.changed(&self.shard().topic_defaults, changes)?)?;
-        if !validate_only {
-            let alter = AlterTopic::between(topic.id, &topic.settings, &new);
-            self.commit_and_wait(&Command::AlterTopic(alter)).await?;
+        let command = Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new));
+        match validate_only {
+            true => self.metadata.with(|metadata| metadata.validate(&command)).map(drop),
+            false => self.commit_and_wait(&command).await.map(drop),
         }
-        Ok(())
     }
 
     /// Deletes a topic. Clients no longer see it when this returns; its files are deleted in the background.
@@ -186,6 +186,7 @@ impl<B: IoBackend> Controller<B> {
 /// enough for its dead-letter topic's prefix.
 fn normalize(name: &TopicName, settings: TopicSettings) -> Result<TopicSettings> {
     settings.check_compaction()?;
+    settings.check_local_retention()?;
     let settings = settings.with_queue_presets();
     if settings.is_queue() {
         TopicName::new(&format!("{DEAD_LETTER_PREFIX}{}", name.as_str()))?;

@@ -3,6 +3,7 @@
 use crate::compaction::CompactionOrder;
 use crate::open_transactions::TransactionCommand;
 use crate::shares;
+use crate::tiered::TierCommand;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, EntryKind};
@@ -19,6 +20,7 @@ pub(crate) enum PartitionCommand {
     Share(shares::Command),
     Compaction(CompactionOrder),
     Mirror(MirrorCommand),
+    Tier(Box<TierCommand>),
 }
 
 impl PartitionCommand {
@@ -45,6 +47,8 @@ impl PartitionCommand {
             Ok(PartitionCommand::Compaction(order))
         } else if let Some(command) = MirrorCommand::decode(bytes)? {
             Ok(PartitionCommand::Mirror(command))
+        } else if let Some(command) = TierCommand::decode(bytes)? {
+            Ok(PartitionCommand::Tier(Box::new(command)))
         } else {
             let message =
                 "this release does not support a command in the partition's log; upgrade to a newer release";
@@ -52,9 +56,13 @@ impl PartitionCommand {
         }
     }
 
-    /// The new log start offset, if the command moves it.
+    /// The new start of the local log, if the command moves it.
     pub(crate) fn log_start(&self) -> Option<Offset> {
-        if let PartitionCommand::MoveLogStart(to) = self { Some(*to) } else { None }
+        match self {
+            PartitionCommand::MoveLogStart(to) => Some(*to),
+            PartitionCommand::Tier(command) => Some(command.local_start()),
+            _ => None,
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use std::cell::{Cell, RefCell, RefMut};
 pub(super) const READ_ONLY: &str =
     "the topic is a read-only mirror; produce to its source, or run `flumen mirror promote`";
 
-const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
+pub(super) const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
 
 /// A replica's part in a mirror. It allocates nothing unless the partition was mirrored.
 pub(crate) struct MirrorState {

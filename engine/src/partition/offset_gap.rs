@@ -19,10 +19,20 @@ const OFFSET_STEP: u64 = 1_000_000_000_000;
 /// Where the log resumes in `term`, if data was lost after its last batch. The result grows with the term,
 /// and so also exceeds the gaps of the lost log.
 fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offset> {
-    (term.0.saturating_sub(last_batch_term.0) >= Term::LOSS_STEP).then(|| {
-        let by_term = u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP;
-        Offset(by_term).max(after_gap(end))
-    })
+    (term.0.saturating_sub(last_batch_term.0) >= Term::LOSS_STEP)
+        .then(|| first_offset_in(term).max(after_gap(end)))
+}
+
+/// The lowest offset at which the log can resume in `term` after a loss.
+pub(super) fn first_offset_in(term: Term) -> Offset {
+    Offset(u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP)
+}
+
+/// The leader epoch base with which an empty partition continues a lost log. `None` if the epochs are exhausted.
+pub(crate) fn epoch_base_after(term: u32, end: Offset) -> Option<u32> {
+    let steps = (u64::from(term / Term::LOSS_STEP) + 1)
+        .max(end.0.checked_add(OFFSET_STEP / 2)?.div_ceil(OFFSET_STEP));
+    i32::try_from(steps * u64::from(Term::LOSS_STEP)).ok().map(i32::unsigned_abs)
 }
 
 /// An offset beyond those that the lost records after `end` may have had.
@@ -56,7 +66,7 @@ impl<B: IoBackend> Partition<B> {
             to = base_offset.0,
             "skipping offsets that lost records may have used"
         );
-        if self.log_start() >= end {
+        if self.log_start() >= end && !self.remote().awaits_adoption() {
             // If this is rejected, those counts merely include the gap.
             let _ = driver.propose(EntryKind::Command, move_log_start_command(base_offset));
         }

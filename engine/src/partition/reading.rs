@@ -16,7 +16,7 @@ pub enum TailRead {
     Hit,
     /// Nothing to read yet: the offset is the high watermark.
     AtEnd,
-    /// The records must be read from disk.
+    /// The records must be read from disk, or from the object store.
     OnDisk,
 }
 
@@ -29,6 +29,7 @@ impl<B: IoBackend> Partition<B> {
     /// at corrupt records, and [`Code::UnknownTopic`] if the topic was deleted.
     pub fn check_readable(&self, from: Offset, replica: ReadFrom) -> Result<()> {
         self.check_open()?;
+        self.remote().check_adopted(from)?;
         if replica == ReadFrom::AnyReplica && self.is_follower() {
             self.end_for(replica)?;
             return if self.effective_start(from) < self.log_start() {
@@ -40,7 +41,9 @@ impl<B: IoBackend> Partition<B> {
         let (start, end) = (self.log_start(), self.high_watermark());
         // A consumer that had read past the corruption before it was found gets this error too, not an offset
         // reset.
-        if let Some(corruption) = self.corruption().filter(|corruption| from >= corruption.from.max(start)) {
+        if let Some(corruption) =
+            self.corruption().filter(|corruption| from >= corruption.from.max(self.log.log_start()))
+        {
             return Err(self.error(
                 Code::Corrupt,
                 &format!("records from offset {} on are corrupt; run `flumen check`", corruption.from),
@@ -148,6 +151,9 @@ impl<B: IoBackend> Partition<B> {
         let (from, end) = (self.effective_start(from), self.high_watermark());
         if from >= end {
             return Ok(TailRead::AtEnd);
+        }
+        if self.remote().serves(from) {
+            return Ok(TailRead::OnDisk);
         }
         let segments = self.log.segments().expect("a partition with records has segments");
         match segments.cached(from, end, bytes_max, out) {

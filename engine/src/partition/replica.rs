@@ -192,6 +192,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         *self.orders.borrow_mut() = prepared.orders;
         *self.transactions.borrow_mut() = prepared.transactions;
         *self.mirror.committed.borrow_mut() = prepared.mirrored;
+        *self.tiered.borrow_mut() = prepared.tiered;
         let start = self.log.state().start.index;
         self.producers_index.set(start);
         self.follower_reads.snapshots.update(|count| count.wrapping_add(1));

@@ -6,6 +6,7 @@ use crate::compaction::CompactionOrders;
 use crate::partition_snapshot::{self, PartitionSnapshot};
 use crate::producers::{BatchSequence, Producers};
 use crate::shares::Shares;
+use crate::tiered::TieredState;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_model::Result;
@@ -21,6 +22,7 @@ pub(crate) struct PartitionState {
     pub(crate) orders: Option<Box<CompactionOrders>>,
     pub(super) transactions: TransactionState,
     pub(super) mirrored: Option<Box<MirroredState>>,
+    pub(super) tiered: Option<Box<TieredState>>,
 }
 
 impl PartitionState {
@@ -31,12 +33,13 @@ impl PartitionState {
             orders: None,
             transactions: TransactionState::default(),
             mirrored: None,
+            tiered: None,
         }
     }
 
     /// Decodes the state from a checkpoint.
     pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<PartitionState> {
-        let PartitionSnapshot { producers: encoded, shares, orders, transactions, mirrored } =
+        let PartitionSnapshot { producers: encoded, shares, orders, transactions, mirrored, tiered } =
             partition_snapshot::split(bytes)?;
         let mut producers = Producers::new(producers_max);
         let transactions = TransactionState::restored(transactions, &mut producers);
@@ -47,6 +50,7 @@ impl PartitionState {
             orders: orders.map(Box::new),
             transactions,
             mirrored: mirrored.map(Box::new),
+            tiered: tiered.map(Box::new),
         })
     }
 
@@ -58,8 +62,8 @@ impl PartitionState {
                 self.producers.replay(&sequence, batch.base_offset(), batch.max_timestamp());
             }
         }
-        let PartitionState { producers, shares, orders, transactions, mirrored } = self;
-        StateMut { producers, shares, orders, transactions, mirrored }.apply(entry, command)
+        let PartitionState { producers, shares, orders, transactions, mirrored, tiered } = self;
+        StateMut { producers, shares, orders, transactions, mirrored, tiered }.apply(entry, command)
     }
 }
 
@@ -70,6 +74,7 @@ struct StateMut<'a> {
     orders: &'a mut Option<Box<CompactionOrders>>,
     transactions: &'a mut TransactionState,
     mirrored: &'a mut Option<Box<MirroredState>>,
+    tiered: &'a mut Option<Box<TieredState>>,
 }
 
 impl StateMut<'_> {
@@ -84,8 +89,12 @@ impl StateMut<'_> {
                     self.producers.forget_all();
                 }
             }
-            // The log start offset belongs to the log.
-            None | Some(PartitionCommand::MoveLogStart(_)) => {}
+            None => {}
+            // The start of the local records belongs to the log.
+            Some(PartitionCommand::MoveLogStart(to)) => {
+                self.tiered.iter_mut().for_each(|tiered| tiered.log_start = tiered.log_start.max(*to))
+            }
+            Some(PartitionCommand::Tier(command)) => self.tiered.get_or_insert_default().apply(command),
             Some(PartitionCommand::Transaction(command)) => {
                 self.transactions.apply_command(*command, self.producers)
             }
@@ -114,6 +123,7 @@ impl<B: IoBackend> Partition<B> {
             orders: &mut self.orders.borrow_mut(),
             transactions: &mut self.transactions.borrow_mut(),
             mirrored: &mut self.mirror.committed.borrow_mut(),
+            tiered: &mut self.tiered.borrow_mut(),
         };
         state.producers.commit(entry.index.0);
         state.apply(entry, command)
@@ -133,6 +143,7 @@ impl<B: IoBackend> Partition<B> {
             orders.as_deref(),
             transactions.committed(),
             self.mirror.committed.borrow().as_deref(),
+            self.tiered.borrow().as_deref(),
         )
     }
 }

@@ -6,6 +6,7 @@ use crate::partition::{Partition, move_log_start_command};
 use crate::retention::{AppendTimes, Retention, RetentionPolicy};
 use crate::shard::ShardHandle;
 use crate::shard::event_summary::summarize;
+use crate::tiering::Expiry;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
@@ -130,7 +131,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         *self.status.borrow_mut() = pass.status;
     }
 
-    async fn retain(&self, partition: &Partition<B>, state: &mut ReplicaState, pass: &mut Pass) {
+    async fn retain(&self, partition: &Rc<Partition<B>>, state: &mut ReplicaState, pass: &mut Pass) {
         let (policy, view) = (self.shard.time.policy.borrow().clone(), self.shard.view());
         let (mono, local) = (self.shard.backend.now(), UnixMillis(self.shard.backend.wall_ms()));
         // Followers sample too, so that a failover does not restart the grace period.
@@ -141,14 +142,16 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         let segments = partition.log.segments().filter(|_| is_writable);
         let Some((segments, topic)) = segments.zip(view.topic_by_id(partition.topic())) else { return };
         let now = policy.time.for_expiry(mono, local);
-        self.count_held(partition, segments, topic, &policy, now, pass);
+        let tiering = self.shard.tiering();
+        let tiers = tiering.expiry(partition, segments);
+        self.count_held(partition, &tiers, topic, &policy, now, pass);
 
         let retention = retention_of(topic, policy.held_defaults(partition.raft_group()));
-        let mut to = retention.bytes.and_then(|bytes| segments.expired_by_size(bytes));
+        let mut to = retention.bytes.and_then(|bytes| tiers.expired_by_size(bytes));
         if let Some((now, ms)) = now.zip(retention.ms) {
             let past_grace = state.appends.older_than(mono, Duration::from_millis(ms.min(policy.grace_ms)));
             let cutoff = cutoff(now, ms);
-            to = to.max(segments.expired_by_age(cutoff, past_grace));
+            to = to.max(tiers.expired_by_age(cutoff, past_grace));
             if topic.settings.is_queue() && past_grace > partition.log_start() {
                 to = to.max(
                     self.expired_jobs(partition, segments, cutoff, state)
@@ -162,7 +165,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
             }
         }
         if let Some(to) = to.map(|to| partition.deletable_to(to)).filter(|to| *to > partition.log_start())
-            && !(partition.is_compacted() && self.shard.is_backup_reading(partition.raft_group()))
+            && !((partition.is_compacted() || partition.remote().has_records())
+                && self.shard.is_backup_reading(partition.raft_group()))
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
             summarize!(
@@ -172,7 +176,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
                 "retention moved the log start offset",
                 to = to.0
             );
-            self.shard.mark_dirty(partition);
+            self.shard.mark_dirty(&**partition);
         }
     }
 
@@ -202,7 +206,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
     fn count_held(
         &self,
         partition: &Partition<B>,
-        segments: &Segments<B>,
+        tiers: &Expiry<'_, B>,
         topic: &Topic,
         policy: &RetentionPolicy,
         cluster_time: Option<UnixMillis>,
@@ -214,11 +218,11 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         let held_defaults = policy.held_defaults(partition.raft_group());
         let deletable = |defaults, now: Option<UnixMillis>| {
             let retention = retention_of(topic, defaults);
-            let by_size = retention.bytes.and_then(|bytes| segments.expired_by_size(bytes));
+            let by_size = retention.bytes.and_then(|bytes| tiers.expired_by_size(bytes));
             let by_age = now
                 .zip(retention.ms)
-                .and_then(|(now, ms)| segments.expired_by_age(cutoff(now, ms), Offset(u64::MAX)));
-            by_size.max(by_age).map_or(0, |to| segments.bytes_below(to))
+                .and_then(|(now, ms)| tiers.expired_by_age(cutoff(now, ms), Offset(u64::MAX)));
+            by_size.max(by_age).map_or(0, |to| tiers.bytes_below(to))
         };
         let mut bytes = deletable(Retention::of(&self.shard.topic_defaults), Some(local));
         let rules = [
@@ -239,7 +243,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         }
         let horizon = cluster_time.unwrap_or(local).0.saturating_add(FUTURE_TIMESTAMP_MS);
         pass.status.future_timestamp_partitions +=
-            usize::from(segments.max_timestamp().is_some_and(|time| time.0 > horizon));
+            usize::from(tiers.max_timestamp().is_some_and(|time| time.0 > horizon));
     }
 
     fn warn_of_lowered_defaults(&self, lowered: &BTreeMap<TopicId, (u64, Retention)>) {

@@ -61,6 +61,11 @@ impl<B: IoBackend> ShardTime<B> {
         self.policy.borrow().time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))
     }
 
+    /// The retention of a partition whose topic sets none.
+    pub(crate) fn default_retention(&self, partition: flumen_model::RaftGroupId) -> super::Retention {
+        self.policy.borrow().held_defaults(partition)
+    }
+
     /// The longest `limits.retention_grace_ms` of all nodes.
     pub(crate) fn retention_grace_ms(&self) -> u64 {
         self.policy.borrow().grace_ms.max(self.own_grace_ms)

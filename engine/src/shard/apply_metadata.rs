@@ -106,6 +106,9 @@ impl<B: IoBackend> Shard<B> {
         if !view.mirrors().is_empty() {
             self.jobs.mirrors.changed.notify_one();
         }
+        if view.tiering().is_some() {
+            self.jobs.tiering.start();
+        }
         let has_new_settings = view.settings() != before.settings();
         *self.view.borrow_mut() = view;
         if has_new_settings {

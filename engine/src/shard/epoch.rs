@@ -26,14 +26,15 @@ impl<B: IoBackend> Shard<B> {
         if epoch > newest {
             return Ok(None);
         }
-        let mut search = EpochSearch::new(epoch, partition.log_start(), end);
+        // No offset is assigned twice, so an end that is too high is harmless, and the search needs no object.
+        let mut search = EpochSearch::new(epoch, partition.remote().local_start(), end);
         while epoch < newest
             && let Some(middle) = search.middle()
         {
             let run = match self.read(partition, middle, 1, ReadFrom::Leader).await {
                 // The log start offset has moved past it in the meantime.
                 Err(error) if error.code == Code::OffsetOutOfRange && partition.log_start() > middle => {
-                    search.low = partition.log_start();
+                    search.low = partition.remote().local_start();
                     continue;
                 }
                 run => run?,
@@ -44,7 +45,8 @@ impl<B: IoBackend> Shard<B> {
         Ok(Some((search.found, search.end.max(search.low))))
     }
 
-    /// The leader epoch of the batch that holds `offset`; at the end of the log, the current epoch.
+    /// The leader epoch of the batch that holds `offset`; at the end of the log, the current epoch. It is unknown
+    /// for a batch that is only in the object store.
     ///
     /// # Errors
     /// As [`Shard::read`].
@@ -55,6 +57,9 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<Option<u32>> {
         if offset >= partition.readable_end()? {
             return Ok(Some(partition.leader_epoch().0));
+        }
+        if partition.remote().serves(offset) {
+            return Ok(None);
         }
         if let Some((_, epoch)) = partition.start_epoch.get().filter(|(start, _)| *start == offset) {
             return Ok(Some(epoch));

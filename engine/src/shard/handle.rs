@@ -8,10 +8,11 @@ use crate::PartitionName;
 use crate::ReadFrom;
 use crate::activity::Traffic;
 use crate::compaction::CleanerPause;
-use crate::metadata::MetadataView;
+use crate::metadata::{Command, MetadataView};
 use crate::partition::Partition;
 use crate::raft_replica::RaftReplica;
 use crate::retention::ShardTime;
+use crate::tiering::TieredStorage;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::{LogEvents, RaftGroupLog, ShardLog};
@@ -64,6 +65,13 @@ impl<B: IoBackend> ShardHandle<B> {
 
     pub(crate) fn view(&self) -> MetadataView {
         self.shard().view()
+    }
+
+    /// Has the active controller commit an idempotent command. Only shard 0 can.
+    pub(crate) fn propose_metadata(&self, command: Command) {
+        if let Ok(controller) = self.shard().require_controller() {
+            let _ = controller.proposals().try_push(command);
+        }
     }
 
     pub(crate) fn live(&self) -> Rc<NodeSettings> {
@@ -232,6 +240,19 @@ impl<B: IoBackend> ShardHandle<B> {
 
     pub(crate) fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
         self.shard().jobs.backup_holds.is_backup_reading(raft_group)
+    }
+
+    pub(crate) fn is_disk_low(&self) -> bool {
+        self.shard().jobs.backup_holds.is_disk_low()
+    }
+
+    /// Whether a read at this offset would wait for the object store.
+    pub(crate) fn is_downloading(&self, partition: &Rc<Partition<B>>, from: Offset) -> Result<bool> {
+        Ok(partition.remote().serves(from) && !self.tiering().reader.is_ready(partition, from)?)
+    }
+
+    pub(crate) fn tiering(&self) -> Rc<TieredStorage<B>> {
+        self.shard().jobs.tiering.clone()
     }
 
     pub(crate) fn is_installing_snapshot(&self, raft_group: RaftGroupId) -> bool {

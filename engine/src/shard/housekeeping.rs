@@ -118,7 +118,7 @@ impl<B: IoBackend> Shard<B> {
         }
         for partition in self.partitions() {
             if let Some(segments) = partition.log.segments().filter(|_| !partition.closed.get()) {
-                self.log.trim_unreferenced(&partition.log, partition.log_start()).await?;
+                self.log.trim_unreferenced(&partition.log, partition.log.log_start()).await?;
                 segments.remove_orphans(&self.backend).await?;
                 self.log.delete_replaced(&partition.log, self).await?;
                 if let Some(index) = segments.last_referenced() {

@@ -22,6 +22,10 @@ const TIME_LATEST: i64 = -1;
 const TIME_EARLIEST: i64 = -2;
 /// The special timestamp for the record with the highest timestamp.
 const TIME_MAX: i64 = -3;
+/// The special timestamp for the first local record.
+const TIME_EARLIEST_LOCAL: i64 = -4;
+/// The special timestamp for the last uploaded record.
+const TIME_LATEST_TIERED: i64 = -5;
 
 /// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,12 +82,18 @@ impl<B: IoBackend> Shard<B> {
         let segments = partition.log.segments().expect("records are stored in segments");
         let mut first = partition.effective_start(from);
         let read = loop {
+            if partition.remote().serves(from) {
+                let read = Box::pin(self.jobs.tiering.reader.read(partition, from, bytes_max)).await;
+                partition.check_readable(from, replica)?;
+                sink(&mut vec![read?]).await;
+                return Ok(());
+            }
             let end = partition.high_watermark();
             let read =
                 segments.read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink).await;
             let is_gone = matches!(&read, Err(error) if error.code == Code::OffsetOutOfRange);
             // Retry at the new log start if a queue's records were consumed during the read.
-            if !is_gone || partition.effective_start(from) <= first {
+            if !is_gone || (partition.effective_start(from) <= first && !partition.remote().serves(from)) {
                 break read;
             }
             first = partition.effective_start(from);
@@ -125,7 +135,7 @@ impl<B: IoBackend> Shard<B> {
         let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
             let found =
-                segments.find_corruption(&shard.backend, shard.log.budget(), partition.log_start()).await;
+                segments.find_corruption(&shard.backend, shard.log.budget(), partition.log.log_start()).await;
             let Some(found) = found.filter(|_| !partition.closed.get()) else { return };
             if !is_sole_replica(&partition.log) {
                 return shard.fail_over_corrupt_replica(&partition, &found);
@@ -159,9 +169,20 @@ impl<B: IoBackend> Shard<B> {
         time: i64,
     ) -> Result<OffsetAndTimestamp> {
         let (none, end) = (UnixMillis(-1), partition.readable_end()?);
+        partition.remote().check_adopted(if time == TIME_LATEST { end } else { Offset(0) })?;
         match time {
             TIME_LATEST => Ok(OffsetAndTimestamp { offset: Some(end), timestamp: none }),
             TIME_EARLIEST => Ok(OffsetAndTimestamp { offset: Some(partition.log_start()), timestamp: none }),
+            TIME_EARLIEST_LOCAL => {
+                Ok(OffsetAndTimestamp { offset: Some(partition.remote().local_start()), timestamp: none })
+            }
+            TIME_LATEST_TIERED => {
+                let end = partition.remote().end();
+                Ok(OffsetAndTimestamp {
+                    offset: (end > partition.log_start()).then(|| Offset(end.0 - 1)),
+                    timestamp: none,
+                })
+            }
             _ if time < TIME_MAX => Err(Error::new(
                 Code::InvalidRequest,
                 format!(
@@ -187,7 +208,7 @@ impl<B: IoBackend> Shard<B> {
         let (none, end) = (UnixMillis(-1), partition.visible_end(isolation, partition.high_watermark()));
         Ok(match time {
             TIME_LATEST => OffsetAndTimestamp { offset: Some(end), timestamp: none },
-            _ if time == TIME_EARLIEST || found.offset < Some(end) => found,
+            _ if matches!(time, TIME_EARLIEST | TIME_EARLIEST_LOCAL) || found.offset < Some(end) => found,
             _ => OffsetAndTimestamp { offset: None, timestamp: none },
         })
     }
@@ -199,8 +220,12 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<OffsetAndTimestamp> {
         let nothing = OffsetAndTimestamp { offset: None, timestamp: UnixMillis(-1) };
         let Some(segments) = partition.log.segments() else { return Ok(nothing) };
+        let remote = partition.remote();
+
+        let remote_max =
+            remote.manifest().filter(|_| remote.has_records()).map(|manifest| manifest.max_timestamp);
         let time = match time {
-            TIME_MAX => match segments.max_timestamp() {
+            TIME_MAX => match segments.max_timestamp().max(remote_max) {
                 Some(highest) => highest,
                 None => return Ok(nothing),
             },
@@ -208,10 +233,17 @@ impl<B: IoBackend> Shard<B> {
         };
         let mut from = partition.log_start();
         loop {
-            let found = segments.offset_for_time(&self.backend, self.log.budget(), from, time).await;
-            let found = self.check_read(partition, found).await?;
+            let mut found = Box::pin(self.jobs.tiering.reader.find_time(partition, from, time)).await?;
+            if found.is_none() {
+                let start = from.max(remote.local_start());
+                let local = segments.offset_for_time(&self.backend, self.log.budget(), start, time).await;
+                if remote.has_records() && remote.local_start() > start {
+                    continue;
+                }
+                found = self.check_read(partition, local).await?.map(|(offset, _)| offset.max(start));
+            }
             // The log start may have moved meanwhile.
-            let found = found.map(|(offset, _)| offset.max(partition.log_start()));
+            let found = found.map(|offset| offset.max(partition.log_start()));
             let Some(offset) = found.filter(|offset| *offset < partition.high_watermark()) else {
                 return Ok(nothing);
             };

@@ -27,6 +27,17 @@ pub struct StableRead {
     pub aborted: Vec<AbortedTransaction>,
 }
 
+impl StableRead {
+    fn new(runs: Vec<Bytes>, aborted: Vec<AbortedTransaction>, isolation: Isolation) -> StableRead {
+        match isolation {
+            Isolation::Filtered if !aborted.is_empty() => {
+                StableRead { runs: without_aborted(&runs, &AbortedSet::new(&aborted)), aborted: Vec::new() }
+            }
+            _ => StableRead { runs, aborted },
+        }
+    }
+}
+
 impl<B: IoBackend> Shard<B> {
     /// Ends a transaction in partitions that this shard leads, and waits until that is committed. Repeating it
     /// has no effect. The results are in the order of the partitions.
@@ -157,22 +168,27 @@ impl<B: IoBackend> Shard<B> {
         if let Some(end) = end_of_exhausted_batch(self.backend(), &runs, from).await {
             return self.read_gap(partition, from..end, replica).await.map(Some);
         }
+        if partition.remote().serves(from) {
+            let last = runs.last().and_then(|run| Batches::new(run).last()).unwrap_or(first);
+            let found =
+                self.jobs.tiering.reader.aborted_in(partition, first.last_offset()..last.next_offset()).await;
+            partition.check_readable(from, replica)?;
+            // The batches may have come from a segment that was deleted since, and span two objects.
+            let (aborted, end) = found?;
+            truncate_at(&mut runs, end);
+            return Ok(Some(StableRead::new(runs, aborted, partition.isolation(isolation))));
+        }
         let segments = partition.log.segments().expect("records are stored in segments");
         let aborted = segments.aborted_in(&self.backend, self.log.budget(), &runs).await;
         let is_compacted =
             segments.replacements() != replacements && first.base_offset() < segments.tombstone_horizon();
-        if is_compacted || first.next_offset() <= segments.start_offset() {
+        if is_compacted || first.next_offset() <= segments.start_offset() || partition.remote().serves(from) {
             return Ok(None);
         }
         // A replica that has started to install a snapshot may lack markers.
         partition.end_for(replica)?;
         let aborted = self.check_read(partition, aborted).await?;
-        Ok(Some(match partition.isolation(isolation) {
-            Isolation::Filtered if !aborted.is_empty() => {
-                StableRead { runs: without_aborted(&runs, &AbortedSet::new(&aborted)), aborted: Vec::new() }
-            }
-            _ => StableRead { runs, aborted },
-        }))
+        Ok(Some(StableRead::new(runs, aborted, partition.isolation(isolation))))
     }
 }
 

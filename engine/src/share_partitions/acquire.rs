@@ -190,11 +190,13 @@ impl<B: IoBackend> SharePartitions<B> {
             let first =
                 match first_available.ok_or_else(|| partition.named(unknown_share_group(&share.name)))? {
                     Err(retry_at) => return Ok(AcquireResult::Nothing(retry_at)),
-                    Ok(_) if limits.records_max == 0 => {
-                        return Ok(AcquireResult::Records(Vec::new(), Vec::new()));
+                    Ok(_) if limits.records_max == 0 => return Ok(AcquireResult::Records(vec![], vec![])),
+                    Ok(first) if self.shard.is_downloading(partition, first)? => {
+                        return Ok(AcquireResult::Nothing(None));
                     }
                     Ok(first) => first,
                 };
+
             let isolation = share.terms.isolation();
             let records = match self.shard.read_stable(partition, first, isolation, bytes_max).await {
                 Err(error) if error.code == Code::OffsetOutOfRange && first < partition.log_start() => {

@@ -16,4 +16,5 @@ pub mod producers;
 pub mod security;
 mod shared_map;
 pub mod shares;
+pub mod tiered;
 pub mod transactions;

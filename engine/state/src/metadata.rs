@@ -24,6 +24,7 @@ mod standalone;
 mod state_replica;
 #[cfg(test)]
 mod tests;
+mod tiering;
 mod topic;
 mod topology;
 mod view;
@@ -41,6 +42,7 @@ pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, Thrott
 pub use settings::{SettingOverrides, SettingsChange};
 pub use shards::ShardsChange;
 pub use state_replica::{node_of_state_replica, state_replica};
+pub use tiering::{Tiering, TieringChange};
 pub use topic::{
     InitialReplicas, Partition, PartitionReassignment, PartitionRef, Places, Replica, Replicas, ShardAddress,
     Tombstone, Topic, Unpurged,
@@ -84,7 +86,7 @@ pub enum Outcome {
         /// The ACLs that the change deleted.
         deleted_acls: Vec<Acl>,
     },
-    /// The live settings changed.
+    /// The live settings or the object store changed.
     SettingsChanged,
     /// The list of mirrors changed.
     MirrorsChanged,

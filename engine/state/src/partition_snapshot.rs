@@ -6,6 +6,7 @@ use crate::metadata::flat::{ReadContext, Reader, put_count};
 use crate::mirrored::MirroredState;
 use crate::open_transactions::OpenTransactions;
 use crate::shares::{self, Shares};
+use crate::tiered::TieredState;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Result};
 
@@ -15,6 +16,7 @@ const SHARE_GROUPS: u16 = 2;
 const COMPACTION: u16 = 3;
 const TRANSACTIONS: u16 = 4;
 const MIRRORED: u16 = 5;
+const TIERED: u16 = 6;
 
 const READING: ReadContext = ReadContext { what: "partition snapshot", malformed: Code::Corrupt };
 
@@ -31,6 +33,8 @@ pub struct PartitionSnapshot {
     pub transactions: Option<OpenTransactions>,
     /// `None` if the partition was never mirrored.
     pub mirrored: Option<MirroredState>,
+    /// `None` if the partition was never tiered.
+    pub tiered: Option<TieredState>,
 }
 
 impl PartitionSnapshot {
@@ -42,6 +46,7 @@ impl PartitionSnapshot {
             self.orders.as_ref(),
             self.transactions.as_ref(),
             self.mirrored.as_ref(),
+            self.tiered.as_ref(),
         )
     }
 }
@@ -53,23 +58,26 @@ pub fn join(
     orders: Option<&CompactionOrders>,
     transactions: Option<&OpenTransactions>,
     mirrored: Option<&MirroredState>,
+    tiered: Option<&TieredState>,
 ) -> Bytes {
-    if orders.is_none() && transactions.is_none() && mirrored.is_none() {
+    if orders.is_none() && transactions.is_none() && mirrored.is_none() && tiered.is_none() {
         return shares::join(producers, shares);
     }
-    let [mut ledgers, mut compaction, mut open, mut mirror] = <[BytesMut; 4]>::default();
+    let [mut ledgers, mut compaction, mut open, mut mirror, mut remote] = <[BytesMut; 5]>::default();
     if !shares.is_empty() {
         shares::put_ledgers(&mut ledgers, shares);
     }
     orders.inspect(|orders| orders.put(&mut compaction));
     transactions.inspect(|transactions| transactions.put(&mut open));
     mirrored.inspect(|mirrored| mirrored.put(&mut mirror));
+    tiered.inspect(|tiered| tiered.put(&mut remote));
     let parts = [
         (PRODUCERS, &producers[..]),
         (SHARE_GROUPS, &ledgers[..]),
         (COMPACTION, &compaction[..]),
         (TRANSACTIONS, &open[..]),
         (MIRRORED, &mirror[..]),
+        (TIERED, &remote[..]),
     ];
     let parts = parts.iter().filter(|(_, part)| !part.is_empty());
     let mut out =
@@ -108,11 +116,16 @@ pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
             COMPACTION => snapshot.orders = Some(CompactionOrders::read(&mut part)?),
             TRANSACTIONS => snapshot.transactions = Some(OpenTransactions::read(&mut part)?),
             MIRRORED => snapshot.mirrored = Some(MirroredState::read(&mut part)?),
+            TIERED => snapshot.tiered = Some(TieredState::read(&mut part)?),
             _ => return Err(reader.unsupported(tag, VERSION)),
         }
         part.end()?;
     }
-    if snapshot.orders.is_none() && snapshot.transactions.is_none() && snapshot.mirrored.is_none() {
+    if snapshot.orders.is_none()
+        && snapshot.transactions.is_none()
+        && snapshot.mirrored.is_none()
+        && snapshot.tiered.is_none()
+    {
         return Err(reader.malformed("it has only producers and share groups, so it must be version 1 or 2"));
     }
     reader.end()?;

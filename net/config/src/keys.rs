@@ -11,7 +11,8 @@ use super::units::{
 use crate::Config;
 use flumen_model::node::racks::LEADER_RACKS;
 use flumen_model::node::topic::{
-    CLEANUP_POLICY, COMPACTION_KEYS, REPLICATED_MEMORY, SETTINGS, Setting, SettingType, includes_compact,
+    CLEANUP_POLICY, COMPACTION_KEYS, REPLICATED_MEMORY, SETTINGS, Setting, SettingType, TIERING_KEYS,
+    includes_compact,
 };
 
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
@@ -155,6 +156,7 @@ pub(crate) fn keys() -> Vec<Key> {
     keys.extend(security());
     keys.extend(machine());
     keys.extend(topic());
+    keys.extend(tiering());
     keys.extend(client_limits());
     keys.extend(limits());
     keys.extend(disk_limits());
@@ -341,6 +343,7 @@ fn topic() -> impl Iterator<Item = Key> {
             && !NODE_LEVEL_TOPIC_SETTINGS.contains(&setting.key)
             && !setting.key.starts_with("queue")
             && !COMPACTION_KEYS.contains(&setting.key)
+            && !TIERING_KEYS.contains(&setting.key)
     };
     SETTINGS.iter().filter(has_node_default).map(|setting| Key {
         table: "topic",
@@ -360,6 +363,23 @@ pub(super) fn topic_kind(setting: &Setting) -> &'static str {
         SettingType::Boolean => "true or false",
         SettingType::String | SettingType::List => "word",
     }
+}
+
+fn tiering() -> Vec<Key> {
+    vec![
+        key!("tiering" "credentials", OneOf, tiering_credentials,
+            "The source of the S3 credentials. auto uses credentials_file or the AWS_* variables. Only instance \
+             and container contact a cloud metadata service."),
+        key!("tiering" "credentials_file", PathOrAuto, tiering_credentials_file,
+            "A file with aws_access_key_id and aws_secret_access_key, which is reloaded when it changes. auto \
+             uses the AWS_* variables."),
+        key!("tiering" "object_bytes", Size, limits.tiering_object_bytes,
+            "Size at which a partition uploads its new records. A node's uploads use twice this much memory."),
+        key!("tiering" "upload_ms", Duration, limits.tiering_upload_ms,
+            "Age at which records are uploaded even if they fill no object. It bounds what a restore lacks."),
+        key!("tiering" "read_cache_bytes", Size, limits.tiering_cache_bytes,
+            "A node's memory for records that it downloads for consumers."),
+    ]
 }
 
 fn client_limits() -> Vec<Key> {

@@ -60,6 +60,17 @@ pub enum LogFormat {
     Json,
 }
 
+/// The source of the credentials for S3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreCredentials {
+    /// A file or environment variables.
+    Auto,
+    /// The instance metadata service.
+    Instance,
+    /// The metadata service of an ECS task or an EKS pod.
+    Container,
+}
+
 /// What an idle core does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CpuProfile {
@@ -148,6 +159,10 @@ pub struct Config {
     pub peer_secret_file: Option<PathBuf>,
     /// The folder with the credentials for the sources of mirrors.
     pub mirror_credentials: Option<PathBuf>,
+    /// The source of the credentials for S3.
+    pub tiering_credentials: StoreCredentials,
+    /// The file with the access key for S3.
+    pub tiering_credentials_file: Option<PathBuf>,
     /// The address advertised to the other nodes.
     pub peer_advertised: Option<Advertised>,
     /// The address advertised to native clients.
@@ -227,6 +242,8 @@ impl Default for Config {
             node: None,
             peer_secret_file: None,
             mirror_credentials: None,
+            tiering_credentials: StoreCredentials::Auto,
+            tiering_credentials_file: None,
             peer_advertised: None,
             native_advertised: None,
             broker_per_core: false,
@@ -403,7 +420,7 @@ impl Config {
     }
 
     /// The constraints on the limits, in the same form.
-    fn limit_rules(&self) -> [(bool, String); 9] {
+    fn limit_rules(&self) -> [(bool, String); 11] {
         let limits = &self.limits;
         [
             (
@@ -421,6 +438,14 @@ impl Config {
                     JOURNAL_BYTES_MIN >> 20,
                     JOURNAL_BYTES_MAX.div_ceil(1 << 30)
                 ),
+            ),
+            (
+                (64 << 10..=256 << 20).contains(&limits.tiering_object_bytes),
+                "tiering.object_bytes must be from 64 KiB to 256 MiB".to_owned(),
+            ),
+            (
+                (100..=86_400_000).contains(&limits.tiering_upload_ms),
+                "tiering.upload_ms must be from 100 ms to 1 day".to_owned(),
             ),
             (
                 limits.compaction_map_bytes >= 64 << 10,

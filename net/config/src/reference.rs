@@ -95,6 +95,11 @@ fn page() -> String {
         INTRODUCTION.to_owned(),
         section("Node settings", NODE, node_rows("")),
         section("Limits", LIMITS, node_rows("limits")),
+        section(
+            "Tiered storage",
+            "These node settings are in the table `[tiering]`; see [Tiered storage](tiering.md).",
+            node_rows("tiering"),
+        ),
         topic_section(),
         section("Consumer group settings", CONSUMER_GROUP, consumer),
         section("Share group settings", SHARE_GROUP, share),

@@ -133,6 +133,7 @@ pub fn sample() -> String {
         if key.table != table {
             table = key.table;
             let about = match table {
+                "tiering" => "Tiered storage. `flumen tiering set URL` sets the object store.",
                 "topic" => {
                     "Defaults for topic settings. A topic can override them (`flumen topic create --set`)."
                 }

@@ -2,6 +2,7 @@
 //! from text and prints as a TOML literal that parses back to the same value.
 
 use super::ConsoleChoice;
+use crate::StoreCredentials;
 use crate::{BackendChoice, Cores, CpuProfile, DurableChoice, LogFormat};
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
 use flumen_node::{Advertised, DataPaths};
@@ -433,6 +434,12 @@ impl Enumerated for ConsoleChoice {
         ("true", Self::On),
         ("false", Self::Off),
     ];
+}
+
+impl Enumerated for StoreCredentials {
+    const NAME: &'static str = "auto, instance or container";
+    const ALL: &'static [(&'static str, Self)] =
+        &[("auto", Self::Auto), ("instance", Self::Instance), ("container", Self::Container)];
 }
 
 impl Enumerated for LogFormat {

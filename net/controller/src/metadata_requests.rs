@@ -63,6 +63,7 @@ impl<B: IoBackend> ControllerService<B> {
             Command::Security(change) => self.controller()?.change_security(change.clone()).await.map(|_| ()),
             Command::Settings(change) => self.controller()?.change_settings(change.clone()).await,
             Command::Shards(change) => self.controller()?.change_shards(change.clone()).await,
+            command @ Command::Tiering(_) => self.controller()?.commit_and_wait(command).await.map(drop),
             Command::Drive(change) => self.controller()?.change_drive(change.clone()).await,
             command => self.controller()?.commit(command).await.map(|_| ()),
         }

@@ -9,6 +9,7 @@ mod mirrors;
 mod process;
 mod security;
 mod stalls;
+mod tiering;
 mod topics;
 mod transactions;
 
@@ -137,6 +138,7 @@ pub(super) fn text(
     families.extend(stalls::families(cores));
     families.extend(transactions::families(cores));
     families.extend(mirrors::families(cores));
+    families.extend(tiering::families(cores));
     families.extend(limits::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));

@@ -9,6 +9,7 @@ mod mirrors;
 mod operations;
 mod partition_health;
 mod security_admin;
+pub(crate) mod tiering;
 mod topics;
 mod transactions;
 
@@ -324,6 +325,10 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Recover(request) => {
                 Ok(reply::<RecoverRequest>(correlation, &recover(&self.context, request).await?))
             }
+            AnyRequest::Tiering(request) => Ok(reply::<node::TieringRequest>(
+                correlation,
+                &tiering::handle(&self.context, request).await?,
+            )),
             AnyRequest::Mirror(request) => {
                 Ok(reply::<node::MirrorRequest>(correlation, &mirrors::handle(&self.context, request).await?))
             }

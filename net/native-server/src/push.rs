@@ -286,8 +286,8 @@ impl<B: IoBackend> Connection<B> {
             return self
                 .end(&round, &self.context.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
-        if partition.has_transactions() {
-            // The shard's own fetch leaves out open and aborted transactions.
+        if partition.has_transactions() || partition.remote().serves(round.from) {
+            // The shard's own fetch leaves out open and aborted transactions, and is retried while the object store is down.
             return self.push_from_leader(round, Ok((self.context.shard.node(), self.context.shard.id())));
         }
         match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices, ReadFrom::Leader) {
@@ -298,7 +298,10 @@ impl<B: IoBackend> Connection<B> {
             Ok(TailRead::AtEnd) => self.skip(&round, partition.high_watermark()),
             Ok(TailRead::OnDisk) => self.push_from_disk(round, partition),
             // This replica has just lost or won leadership.
-            Err(error) if is_retriable(&error) && !self.context.router.is_alone() => {
+            Err(error)
+                if is_retriable(&error)
+                    && (!self.context.router.is_alone() || error.code == Code::ReadFailed) =>
+            {
                 self.push_from_leader(round, Err(error));
             }
             Err(error) => self.end(&round, &error),
@@ -393,7 +396,11 @@ impl<B: IoBackend> Connection<B> {
                 Ok(()) => this.requeue(round.handle),
                 // The log start offset has passed the start of the read, but the subscription may have
                 // advanced too. The next round decides.
-                Err(error) if error.code == Code::OffsetOutOfRange || error.code == Code::NotLeader => {
+                Err(error)
+                    if error.code == Code::OffsetOutOfRange
+                        || error.code == Code::NotLeader
+                        || partition.remote().serves(round.from) =>
+                {
                     this.requeue(round.handle);
                 }
                 Err(error) => this.end(&round, &error),

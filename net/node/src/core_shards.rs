@@ -160,6 +160,7 @@ impl<B: IoBackend> Drop for CoreShards<B> {
 /// Starts a shard's RPC service and, on shard 0, the controller.
 fn start_services<B: IoBackend>(context: &NodeContext, router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
     let controller = (shard.id() == CONTROLLER).then(|| ControllerService::new(shard.clone(), router));
+    shard.jobs().tiering.connect(context.handle.store.clone());
     let mirrors = MirrorService::start(
         shard.clone(),
         router,

@@ -46,6 +46,7 @@ use arc_swap::ArcSwapOption;
 use crossbeam_queue::ArrayQueue;
 use flumen_access::NodeSecurity;
 use flumen_engine::security::SecurityTables;
+use flumen_engine::tiering::{NodeStore, ObjectStore};
 use flumen_mirror::{NodeMirrors, SourceAccess};
 use flumen_model::Error;
 use flumen_model::node::limits::Limits;
@@ -122,6 +123,7 @@ pub struct Handle {
     configured: ArcSwapOption<NodeSettings>,
     log_level: ArcSwapOption<String>,
     mirrors: Arc<NodeMirrors>,
+    store: Arc<NodeStore>,
     source_access: Option<Arc<dyn SourceAccess>>,
 }
 
@@ -144,6 +146,7 @@ impl Handle {
             configured: ArcSwapOption::empty(),
             log_level: ArcSwapOption::empty(),
             mirrors: Arc::default(),
+            store: Arc::default(),
             source_access: None,
         }
     }
@@ -151,6 +154,11 @@ impl Handle {
     /// Lets the node's mirrors resolve host names and read credentials.
     pub fn with_source_access(self, access: Arc<dyn SourceAccess>) -> Handle {
         Handle { source_access: Some(access), ..self }
+    }
+
+    /// Lets the node use tiered storage.
+    pub fn with_object_store(self, store: Box<dyn ObjectStore>) -> Handle {
+        Handle { store: Arc::new(NodeStore::new(store)), ..self }
     }
 
     /// Requests a clean shutdown. Acked records are already durable, and queued ones are written.

@@ -14,6 +14,7 @@ use flumen_engine::group_coordinator::LimitUsage;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::Counts;
 use flumen_engine::stalls::StallCounts;
+use flumen_engine::tiering::api::TierTotals;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
 use flumen_log::LogStats;
@@ -45,6 +46,8 @@ pub struct CoreReport {
     pub metadata: Option<MetadataView>,
     /// The mirrors, on the controller's core only.
     pub mirrors: Vec<MirrorStatus>,
+    /// The tiered partitions that each shard leads, by topic.
+    pub tiers: Vec<(String, TierTotals)>,
     /// Open connections of the whole node.
     pub connections: usize,
 }
@@ -133,6 +136,8 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
     let mut report = CoreReport { connections: open.load(Ordering::Relaxed), ..CoreReport::default() };
     for shard in shards() {
         report.shards.push(of_shard(&shard).await);
+        let named = |(id, totals)| Some((shard.view().topic_by_id(id)?.name.to_string(), totals));
+        report.tiers.extend(shard.jobs().tiering.totals().into_iter().filter_map(named));
         if shard.controller().is_some() {
             report.metadata = Some(shard.view());
             report.mirrors = Vec::clone(&handle.mirrors.statuses());

@@ -2,6 +2,10 @@
 //! instead of the generic functions, which each binary would otherwise spend minutes instantiating. They add
 //! no behaviour.
 
+mod store;
+
+pub use store::{SimulatedStore, StoreAccess, StoreFault};
+
 use crate::DataPaths;
 use crate::check::Report;
 use crate::directory::{on_one_core, shard_spec};

@@ -202,6 +202,8 @@ kinds! {
     54 DescribeCopies;
     55 CheckSource;
     56 MirrorAdmin;
+    57 CheckStore;
+    58 DescribeTiers;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

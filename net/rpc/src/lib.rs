@@ -27,6 +27,7 @@ mod request;
 mod router;
 mod security;
 mod share;
+pub mod tiering;
 pub mod transactions;
 mod watched_fetch;
 

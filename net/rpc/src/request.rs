@@ -13,6 +13,7 @@ use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::tiering::{CheckStore, DescribeTiers};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::health::HealthReport;
@@ -20,6 +21,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
+use flumen_engine::tiering::api::TierReport;
 use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
@@ -385,8 +387,10 @@ requests! {
     WriteMarkers(WriteMarkers) -> Vec<Result<()>>;
     OpenTransactions(OpenTransactions) -> Vec<Result<Vec<OpenTransaction>>>;
     DescribeCopies(DescribeCopies) -> Vec<Result<CopyReport>>;
+    DescribeTiers(DescribeTiers) -> Vec<Result<TierReport>>;
     // Handled by shard 0 of any node.
     CheckSource(CheckSource) -> ();
+    CheckStore(CheckStore) -> ();
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
     // Handled by the controller.
     AdminOperation(AdminOperation) -> ReassignmentProgress;

@@ -11,24 +11,104 @@ use std::rc::Rc;
 
 macro_rules! dispatch {
     (
-        $service:ident, $request:ident,
         reads { $($read_kind:ident => $read_handler:ident,)* }
         shard { $($kind:ident => $handler:ident,)* }
         $($role:ident { $($role_kind:ident => $role_handler:ident,)* })*
     ) => {
-        match $request {
-            AnyRequest::Append(request) => $service.append(request),
-            $(AnyRequest::$read_kind(request) => {
-                let (shard, response) = ($service.shard.clone(), Box::pin($service.$read_handler(request)));
-                PendingResponse::boxed(async move { shard.wait_for_acked().await; response.await }, AnyResponse::$read_kind)
-            })*
-            $(AnyRequest::$kind(request) => PendingResponse::boxed($service.$handler(request), AnyResponse::$kind),)*
-            $($(AnyRequest::$role_kind(request) => match $service.$role.clone() {
-                Some(role) => PendingResponse::boxed(role.$role_handler(request), AnyResponse::$role_kind),
-                None => wrong_shard(),
-            },)*)*
+        #[inline]
+        fn dispatch<B: IoBackend>(service: Rc<ShardService<B>>, request: AnyRequest) -> PendingResponse<B> {
+            match request {
+                AnyRequest::Append(request) => service.append(request),
+                $(AnyRequest::$read_kind(request) => {
+                    let (shard, response) = (service.shard.clone(), Box::pin(service.$read_handler(request)));
+                    PendingResponse::boxed(async move { shard.wait_for_acked().await; response.await }, AnyResponse::$read_kind)
+                })*
+                $(AnyRequest::$kind(request) => PendingResponse::boxed(service.$handler(request), AnyResponse::$kind),)*
+                $($(AnyRequest::$role_kind(request) => match service.$role.clone() {
+                    Some(role) => PendingResponse::boxed(role.$role_handler(request), AnyResponse::$role_kind),
+                    None => wrong_shard(),
+                },)*)*
+            }
         }
     };
+}
+
+dispatch! {
+    reads {
+        OffsetsByTime => offsets_by_time,
+        EpochEnds => epoch_ends,
+        EpochsAt => epochs_at,
+        CommittedEnds => committed_ends,
+        DeleteRecords => delete_records,
+        Producers => producers,
+        DescribePartitions => describe,
+        FetchSnapshot => fetch_snapshot,
+        Acquire => acquire,
+        CountQueues => count_queues,
+        AcquireShared => acquire_shared,
+        CountShared => count_shared,
+        ResetShared => reset_shared,
+        Compact => compact,
+        OpenTransactions => open_transactions,
+    }
+    shard {
+        Fetch => fetch,
+        CompleteFetch => complete_fetch,
+        LeaderEpochs => leader_epochs,
+        DiskBytes => disk_bytes,
+        DescribeDrive => describe_drive,
+        TransferLeadership => transfer_leadership,
+        DescribeHealth => describe_health,
+        MissingRecords => missing_records,
+        CompactedRecords => compacted_records,
+        HoldRecords => hold_records,
+        Acknowledge => acknowledge,
+        LeaveQueue => leave_queue,
+        AcknowledgeShared => acknowledge_shared,
+        ReplicaReport => replica_report,
+        ElectPreferred => elect,
+        ForceReconfigure => force_reconfigure,
+        PollLeaderships => leaderships,
+        OutOfSync => out_of_sync,
+        DescribeCompaction => describe_compaction,
+        ExchangeDefaults => exchange_defaults,
+        Groups => coordinator_request,
+        JoinTransaction => join_transaction,
+        WriteMarkers => write_markers,
+        CheckStore => check_store,
+        DescribeTiers => describe_tiers,
+    }
+    transactions {
+        InitTransactions => init,
+        AddToTransaction => add,
+        StageOffsets => stage_offsets,
+        EndTransaction => end,
+        AbortTransaction => abort,
+        FindOrphans => find_orphans,
+        ListTransactions => list,
+        DescribeTransaction => describe,
+        FetchStableOffsets => fetch_stable_offsets,
+        HoldMarkers => hold_markers,
+        ReleaseMarkers => release_markers,
+    }
+    mirrors {
+        DescribeCopies => describe_copies,
+        CheckSource => check_source,
+        MirrorAdmin => admin,
+    }
+    controller {
+        AdminOperation => admin_operation,
+        Reassign => reassign,
+        ReaderHeartbeat => reader_heartbeat,
+        CreateTopic => create_topic,
+        GrowTopic => grow_topic,
+        AlterTopic => alter_topic,
+        DeleteTopic => delete_topic,
+        NewProducer => new_producer,
+        ChangeMetadata => change_metadata,
+        MetadataVersion => metadata_version,
+        ChangeSecurity => change_security,
+    }
 }
 
 impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
@@ -39,82 +119,7 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
     fn handle(self: Rc<Self>, request: AnyRequest) -> PendingResponse<B> {
         // Reads that rely on the leader lease must account for a pause of the process.
         self.shard.detect_pause();
-        dispatch! {
-            self, request,
-            reads {
-                OffsetsByTime => offsets_by_time,
-                EpochEnds => epoch_ends,
-                EpochsAt => epochs_at,
-                CommittedEnds => committed_ends,
-                DeleteRecords => delete_records,
-                Producers => producers,
-                DescribePartitions => describe,
-                FetchSnapshot => fetch_snapshot,
-                Acquire => acquire,
-                CountQueues => count_queues,
-                AcquireShared => acquire_shared,
-                CountShared => count_shared,
-                ResetShared => reset_shared,
-                Compact => compact,
-                OpenTransactions => open_transactions,
-            }
-            shard {
-                Fetch => fetch,
-                CompleteFetch => complete_fetch,
-                LeaderEpochs => leader_epochs,
-                DiskBytes => disk_bytes,
-                DescribeDrive => describe_drive,
-                TransferLeadership => transfer_leadership,
-                DescribeHealth => describe_health,
-                MissingRecords => missing_records,
-                CompactedRecords => compacted_records,
-                HoldRecords => hold_records,
-                Acknowledge => acknowledge,
-                LeaveQueue => leave_queue,
-                AcknowledgeShared => acknowledge_shared,
-                ReplicaReport => replica_report,
-                ElectPreferred => elect,
-                ForceReconfigure => force_reconfigure,
-                PollLeaderships => leaderships,
-                OutOfSync => out_of_sync,
-                DescribeCompaction => describe_compaction,
-                ExchangeDefaults => exchange_defaults,
-                Groups => coordinator_request,
-                JoinTransaction => join_transaction,
-                WriteMarkers => write_markers,
-            }
-            transactions {
-                InitTransactions => init,
-                AddToTransaction => add,
-                StageOffsets => stage_offsets,
-                EndTransaction => end,
-                AbortTransaction => abort,
-                FindOrphans => find_orphans,
-                ListTransactions => list,
-                DescribeTransaction => describe,
-                FetchStableOffsets => fetch_stable_offsets,
-                HoldMarkers => hold_markers,
-                ReleaseMarkers => release_markers,
-            }
-            mirrors {
-                DescribeCopies => describe_copies,
-                CheckSource => check_source,
-                MirrorAdmin => admin,
-            }
-            controller {
-                AdminOperation => admin_operation,
-                Reassign => reassign,
-                ReaderHeartbeat => reader_heartbeat,
-                CreateTopic => create_topic,
-                GrowTopic => grow_topic,
-                AlterTopic => alter_topic,
-                DeleteTopic => delete_topic,
-                NewProducer => new_producer,
-                ChangeMetadata => change_metadata,
-                MetadataVersion => metadata_version,
-                ChangeSecurity => change_security,
-            }
-        }
+        dispatch(self, request)
     }
 
     fn propose(&self, proposal: Proposal) {

@@ -19,6 +19,7 @@ mod read_ahead;
 mod sequence_gaps;
 mod service;
 mod share;
+mod tiering;
 mod transaction_coordinator;
 mod transactions;
 mod watches;

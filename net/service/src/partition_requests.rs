@@ -41,10 +41,23 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: OffsetsByTime,
     ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
-        self.each(request.0, async |(raft_group, leader_epoch, time)| {
-            let partition = self.partition(raft_group, leader_epoch)?;
-            let found = self.shard.visible_offset_for_time(&partition, time, request.1).await?;
-            Ok((found.offset, found.timestamp))
+        let look_up = |(raft_group, leader_epoch, time)| {
+            let this = self.clone();
+            async move {
+                let partition = this.partition(raft_group, leader_epoch)?;
+                let found = this.shard.visible_offset_for_time(&partition, time, request.1).await?;
+                Ok((found.offset, found.timestamp))
+            }
+        };
+        // Searches in the object store run in parallel.
+        let start = |query: &(_, _, i64)| {
+            let is_remote =
+                query.2 >= 0 && self.shard.partition(query.0).is_ok_and(|one| one.remote().has_records());
+            (*query, is_remote.then(|| self.shard.backend().spawn(look_up(*query))))
+        };
+        self.each(request.0.iter().map(start).collect(), async |(query, started)| match started {
+            Some(search) => search.await,
+            None => look_up(query).await,
         })
         .await
     }

@@ -53,7 +53,11 @@ impl ReadAhead {
             partition.read_tail(from, 1, &mut Vec::new(), part.source.replica()),
             Ok(TailRead::OnDisk)
         );
-        if is_on_disk && !self.contains(&part) && self.make_space(shard, bytes_max) {
+        if is_on_disk
+            && !partition.remote().serves(from)
+            && !self.contains(&part)
+            && self.make_space(shard, bytes_max)
+        {
             let replacements = partition.segment_replacements();
             let (reader, partition) = (shard.clone(), partition.clone());
             let read = shard

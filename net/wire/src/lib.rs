@@ -33,6 +33,7 @@ mod rights;
 mod routes;
 mod security;
 mod subscribe;
+mod tiering;
 mod topics;
 mod transactions;
 

@@ -16,6 +16,7 @@ pub use crate::mirror::*;
 pub use crate::operations::*;
 pub use crate::rights::*;
 pub use crate::security::*;
+pub use crate::tiering::*;
 pub use crate::transactions::*;
 
 /// The feature bit with which a client accepts [`Skip`] frames.
@@ -39,6 +40,8 @@ pub const FEATURE_BACKUP: u64 = 128;
 pub const FEATURE_RIGHTS: u64 = 256;
 /// The feature bit of a node that knows Mirror.
 pub const FEATURE_MIRRORS: u64 = 512;
+/// The feature bit of a node that knows Tiering.
+pub const FEATURE_TIERING: u64 = 1024;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -50,7 +53,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_CONDITIONAL_APPEND
     | FEATURE_BACKUP
     | FEATURE_RIGHTS
-    | FEATURE_MIRRORS;
+    | FEATURE_MIRRORS
+    | FEATURE_TIERING;
 
 kinds! {
     requests {
@@ -116,6 +120,8 @@ kinds! {
         CheckRight = 65, CheckRightRequest => Empty, Answered, Any, since 1;
         /// Describes or changes mirrors.
         Mirror = 66, MirrorRequest => MirrorReply, Answered, First, since 1;
+    /// Describes or changes tiered storage.
+    Tiering = 67, TieringRequest => TieringReply, Answered, First, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

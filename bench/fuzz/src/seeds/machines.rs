@@ -334,7 +334,7 @@ fn queues() -> Vec<Seed> {
     seeds.push(seed(
         "partition_snapshot",
         "compacted",
-        partition_snapshot::join(producers(), &state, Some(&orders), None, None),
+        partition_snapshot::join(producers(), &state, Some(&orders), None, None, None),
     ));
     seeds
 }

@@ -79,7 +79,14 @@ pub(super) fn seeds() -> Vec<Seed> {
     seeds.push(seed(
         "partition_snapshot",
         "transactions",
-        partition_snapshot::join(super::machines::producers(), &Default::default(), None, Some(&state), None),
+        partition_snapshot::join(
+            super::machines::producers(),
+            &Default::default(),
+            None,
+            Some(&state),
+            None,
+            None,
+        ),
     ));
     seeds
 }

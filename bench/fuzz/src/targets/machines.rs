@@ -163,6 +163,9 @@ pub(super) fn share_command(data: &[u8]) {
     if let Ok(Some(order)) = CompactionOrder::decode(data) {
         assert_eq!(order.encode(), data, "the encoding is canonical");
     }
+    if let Ok(Some(command)) = flumen_engine::tiered::TierCommand::decode(data) {
+        assert_eq!(command.encode(), data, "the encoding is canonical");
+    }
     if let Ok(Some(command)) = flumen_engine::mirrored::MirrorCommand::decode(data) {
         assert_eq!(command.encode(), data, "the encoding is canonical");
     }
@@ -201,4 +204,16 @@ pub(super) fn group_state(data: &[u8]) {
             "the state survives a round trip"
         );
     }
+}
+
+pub(super) fn object(data: &[u8]) {
+    use flumen_engine::tiered::{Document, Manifest, ObjectIndex, ObjectName, Page};
+    fn check<D: Document + PartialEq>(data: &[u8], name: ObjectName) {
+        if let Ok(document) = D::decode(data, name) {
+            assert!(D::decode(&document.encode(name), name) == Ok(document), "it survives a round trip");
+        }
+    }
+    [check::<Manifest>, check::<Page>, check::<ObjectIndex>]
+        .iter()
+        .for_each(|check| check(data, ObjectName::default()));
 }

@@ -13,8 +13,8 @@ const LARGE_TYPES: [(&str, usize); 4] = [
     ("engine Partition", 110),
 ];
 /// The sources of the background jobs.
-const JOBS: [&str; 6] =
-    ["backup/holds", "catch_up", "compaction", "mirroring", "retention", "share_partitions"];
+const JOBS: [&str; 7] =
+    ["backup/holds", "catch_up", "compaction", "mirroring", "retention", "share_partitions", "tiering"];
 
 /// The type of a line that opens an inherent `impl` block.
 fn implemented_type(line: &str) -> Option<&str> {

@@ -90,6 +90,10 @@ features! {
     /// Mirrors in the metadata, and their commands in the logs of partitions.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     Mirroring = 2097152, Cluster, "mirrors";
+    /// An object store in the metadata, tiered topics, and their commands in the logs of partitions.
+    ///
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    Tiering = 4194304, Cluster, "tiered storage";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

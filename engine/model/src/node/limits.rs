@@ -179,6 +179,14 @@ pub struct Limits {
     pub mirror_bytes_per_second_max: u64,
     /// The rate at which a shard copies a mirror's backlog while the node has producers; 0 is unlimited.
     pub mirror_backlog_bytes_per_second: u64,
+    /// The size at which a tiered partition uploads an object.
+    pub tiering_object_bytes: usize,
+    /// The age in milliseconds at which it uploads a smaller one.
+    pub tiering_upload_ms: u64,
+    /// A node's memory for records from the object store.
+    pub tiering_cache_bytes: usize,
+    /// The objects in one page of a manifest.
+    pub tiering_page_objects: usize,
     /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
     /// between replicas are multiples of it.
     pub compaction_check_ms: u64,
@@ -255,6 +263,10 @@ impl Limits {
             slow_drive_ms_min: 3,
             mirror_bytes_per_second_max: 0,
             mirror_backlog_bytes_per_second: 16 << 20,
+            tiering_object_bytes: 64 << 20,
+            tiering_upload_ms: 3_600_000,
+            tiering_cache_bytes: 96 << 20,
+            tiering_page_objects: 1024,
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
@@ -309,6 +321,10 @@ impl Limits {
             group_initial_rebalance_delay_ms: 50,
             retention_grace_ms: 0,
             scrub_interval_ms: 2_000,
+            tiering_object_bytes: 64 << 10,
+            tiering_upload_ms: 400,
+            tiering_cache_bytes: 256 << 10,
+            tiering_page_objects: 4,
             compaction_map_bytes: 4096,
             compaction_check_ms: 100,
             reassignment_bytes_max: 4 << 20,

@@ -8,6 +8,7 @@ mod effective;
 mod keys;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
 pub use change::Change;
 pub use compaction::{
@@ -15,6 +16,7 @@ pub use compaction::{
 };
 pub use effective::{Effective, Source};
 pub use keys::{SETTINGS, Setting, SettingType};
+pub use tiering::{REMOTE_STORAGE_ENABLE, TIERING_KEYS};
 
 use crate::error::{Code, Error, Result};
 use crate::node::limits::{Limits, NAME_BYTES_MAX, QUEUE_SEGMENT_BYTES};

@@ -57,16 +57,26 @@ fn many_passes_take_bounded_memory_and_are_never_dated_early_or_much_too_late() 
 fn a_checkpoint_changes_its_format_only_with_the_first_order() {
     let (producers, mut shares) = (Bytes::from_static(&[1, 0, 0, 0, 0, 0]), Shares::default());
     let orders = applied([order(10, 0, 1), order(20, 4, 2)]);
-    let bytes = join(producers.clone(), &shares, Some(&orders), None, None);
+    let bytes = join(producers.clone(), &shares, Some(&orders), None, None, None);
     let expected = "0300 02000000 0100 06000000 010000000000 0300 2c000000 \
         1400000000000000 0400000000000000 0200000000000000 01000000 0a00000000000000 0200000000000000";
     assert_eq!(hex(&bytes), expected.replace(' ', ""));
     shares.apply(&shares::Command::Open { name: "g".into(), start: Offset(3), deletes_acknowledged: false });
-    assert_eq!(join(producers.clone(), &shares, None, None, None), shares::join(producers.clone(), &shares));
-    let bytes = join(producers.clone(), &shares, Some(&orders), None, None);
+    assert_eq!(
+        join(producers.clone(), &shares, None, None, None, None),
+        shares::join(producers.clone(), &shares)
+    );
+    let bytes = join(producers.clone(), &shares, Some(&orders), None, None, None);
     assert_eq!(
         split(&bytes),
-        Ok(PartitionSnapshot { producers, shares, orders: Some(orders), transactions: None, mirrored: None })
+        Ok(PartitionSnapshot {
+            producers,
+            shares,
+            orders: Some(orders),
+            transactions: None,
+            mirrored: None,
+            tiered: None
+        })
     );
     assert!((2..bytes.len()).all(|len| split(&bytes.slice(..len)).is_err()));
 }

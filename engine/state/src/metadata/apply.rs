@@ -6,6 +6,7 @@ mod mirrors;
 mod nodes;
 mod reassignments;
 mod replace;
+mod tiering;
 
 use super::MirrorLink;
 use super::command::{AlterTopic, Command, CreateTopic};
@@ -55,6 +56,7 @@ impl Metadata {
             Command::Settings(change) => self.change_settings(change),
             Command::Shards(change) => self.change_shards(change),
             Command::Drive(change) => self.change_drive(change),
+            Command::Tiering(change) => self.change_tiering(change),
             Command::Mirror(change) => self.change_mirrors(change),
         }
     }
@@ -105,6 +107,7 @@ impl Metadata {
         if create.partitions == 0 {
             return Err(invalid_partitions("a topic needs at least one partition".to_string()));
         }
+        self.check_tiering(None, &create.settings)?;
         create.replication.check(self.tables.size())?;
         if !self.tables.is_cluster() && create.replication != ReplicationFactor::Cluster {
             return Err(invalid("a standalone node does not store a replication factor; omit it"));
@@ -199,7 +202,15 @@ impl Metadata {
 
     fn put(&mut self, topic: Topic) -> Outcome {
         let topic = Arc::new(topic);
-        self.tables_mut().put(topic.clone());
+        let tables = self.tables_mut();
+        tables.put(topic.clone());
+        if let Some(tiering) = tables
+            .tiering
+            .as_mut()
+            .filter(|all| topic.settings.is_tiered() && !all.topics.contains_key(&topic.id))
+        {
+            Arc::make_mut(tiering).topics.insert(topic.id, topic.name.to_string());
+        }
         Outcome::Topic(topic)
     }
 
@@ -213,6 +224,7 @@ impl Metadata {
         if settings.is_queue() {
             topic.check_not_mirrored(Code::InvalidSetting, "make it a queue")?;
         }
+        self.check_tiering(Some(&topic), &settings)?;
         if settings == topic.settings {
             return Ok(Outcome::Unchanged);
         }

@@ -3,6 +3,7 @@
 //! the layouts.
 
 use super::MirrorChange;
+use super::TieringChange;
 use super::drives::DriveChange;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
@@ -111,6 +112,8 @@ pub enum Command {
     Drive(DriveChange),
     /// Changes a mirror or a mirrored topic.
     Mirror(Box<MirrorChange>),
+    /// Changes tiered storage.
+    Tiering(TieringChange),
 }
 
 /// The initialization of the metadata.
@@ -241,6 +244,7 @@ impl Command {
             Command::CreateTopic(create) => Some(&create.settings),
             Command::AlterTopic(alter) => Some(&alter.set),
             Command::Mirror(change) => change.settings(),
+            Command::Tiering(TieringChange::Restore(create, ..)) => Some(&create.settings),
             _ => None,
         }
     }
@@ -255,6 +259,7 @@ impl Command {
             Command::Mirror(change) => {
                 matches!(&**change, MirrorChange::CreateTopic(create, _) if create.replication.is_above_three())
             }
+            Command::Tiering(TieringChange::Restore(create, ..)) => create.replication.is_above_three(),
             Command::Topology(TopologyChange::SetVoters(voters)) => voters.len() > FAILOVER_REPLICAS,
             Command::Topology(TopologyChange::Assign(all)) => {
                 all.iter().any(|(_, one)| one.places.len() > FAILOVER_REPLICAS)
@@ -301,6 +306,7 @@ impl Command {
             Command::Shards(change) => change.put(&mut out),
             Command::Drive(change) => change.put(&mut out),
             Command::Mirror(change) => change.put(&mut out),
+            Command::Tiering(change) => change.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -354,6 +360,7 @@ impl Command {
             (34, 1) => Command::Settings(SettingsChange::read(&mut reader)?),
             (35, 1) => Command::Shards(ShardsChange::read(&mut reader)?),
             (36, 1) => Command::Drive(DriveChange::read(&mut reader)?),
+            (42..=44, 1) => Command::Tiering(TieringChange::read(&mut reader, kind)?),
             (37..=41, 1) => Command::Mirror(Box::new(MirrorChange::read(&mut reader, kind)?)),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)
@@ -402,6 +409,7 @@ impl Command {
             Command::Shards(_) => 35,
             Command::Drive(_) => 36,
             Command::Mirror(change) => change.kind(),
+            Command::Tiering(change) => change.kind(),
         }
     }
 }

@@ -5,10 +5,10 @@ mod restore;
 mod rows;
 
 use super::drives::DriveState;
-use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
+use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list, put_option};
 use super::node::{MEMBER_BYTES, Node};
 use super::{Metadata, SettingOverrides};
-use super::{Mirror, MirrorLink};
+use super::{Mirror, MirrorLink, Tiering};
 use crate::security::SecurityTables;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::features::Feature;
@@ -22,7 +22,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// select, followed by the security tables.
 const WITH_SECURITY: u16 = 4;
 /// The version that is written while a live setting is overridden, a shard is low on space, a drive has failed or
-/// was replaced, or a mirror was used. These lists precede the optional security tables.
+/// was replaced, or a mirror or an object store was used. These lists precede the optional security tables.
 const VERSION: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
@@ -101,6 +101,9 @@ impl Metadata {
                     link.put(out);
                 });
             }
+            if Feature::Tiering.is_in(tables.features) {
+                put_option(&mut out, tables.tiering.as_ref(), |out, tiering| tiering.put(out));
+            }
             out.put_u8((tables.security.feature() != 0).into());
         }
         tables.security.put(&mut out);
@@ -164,6 +167,9 @@ impl Metadata {
                     .sorted(|reader| Ok((reader.topic_id()?, MirrorLink::read(reader)?)), |row| &row.0)?;
                 restoring.mirrors(mirrors, links).map_err(|why| reader.malformed(why))?;
             }
+            if Feature::Tiering.is_in(head.features.get()) {
+                restoring.tiering(reader.option(Tiering::read)?);
+            }
         }
         if format == WITH_SECURITY || (format == VERSION && reader.flag()?) {
             let security = SecurityTables::read(&mut reader)?;
@@ -183,7 +189,7 @@ impl Metadata {
     fn format(&self) -> u16 {
         match self.tables.security.feature() {
             _ if !self.tables.settings.is_empty() || !self.tables.low_on_space.is_empty() => VERSION,
-            _ if !self.tables.drives.is_empty() => VERSION,
+            _ if !self.tables.drives.is_empty() || self.tables.tiering.is_some() => VERSION,
             _ if !self.tables.mirrors.is_empty() || self.links().next().is_some() => VERSION,
             1.. => WITH_SECURITY,
             0 => layout(self.tables.features),

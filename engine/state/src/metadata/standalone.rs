@@ -75,6 +75,7 @@ impl Metadata {
             tables.put(Arc::new(Topic {
                 partitions,
                 replication: ReplicationFactor::Cluster,
+                settings: topic.settings.clone().without_tiering(),
                 ..Topic::clone(topic)
             }));
         }

@@ -1,13 +1,13 @@
 //! The immutable view of the metadata that other cores read. It costs one pointer to share and never changes;
 //! a newer view has a higher version.
 
-use super::Mirror;
 use super::drives::DriveState;
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
 use super::settings::SettingOverrides;
 use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
+use super::{Mirror, Tiering};
 use crate::security::SecurityTables;
 use flumen_model::node::features::Feature;
 use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
@@ -51,6 +51,7 @@ pub(super) struct Tables {
     /// Only the shards whose drive has failed or was replaced.
     pub(super) drives: Arc<BTreeMap<ShardAddress, DriveState>>,
     pub(super) mirrors: Arc<Vec<Mirror>>,
+    pub(super) tiering: Option<Arc<Tiering>>,
 }
 
 impl Tables {

@@ -131,7 +131,8 @@ impl Connection {
                 | node::FEATURE_HEALTH
                 | node::FEATURE_BACKUP
                 | node::FEATURE_RIGHTS
-                | node::FEATURE_MIRRORS,
+                | node::FEATURE_MIRRORS
+                | node::FEATURE_TIERING,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

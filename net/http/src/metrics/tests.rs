@@ -135,6 +135,14 @@ fn example() -> String {
                 is_reached: false,
             },
         )),
+        tiers: vec![(
+            "orders".into(),
+            flumen_engine::tiering::api::TierTotals {
+                remote_bytes: 9,
+                upload_lag_ms: 1500,
+                ..Default::default()
+            },
+        )],
         mirrors: Vec::from_iter((number == 0).then(|| MirrorStatus {
             name: "old".into(),
             seconds_left: Some(4),

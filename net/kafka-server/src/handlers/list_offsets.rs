@@ -64,8 +64,10 @@ pub(super) async fn list_offsets<B: IoBackend>(
                 }
                 Ok((shard, raft_group)) => {
                     let known = known_epoch(part.current_leader_epoch);
-                    requested.push((shard, (raft_group, known, without_tiering(part.timestamp))));
-                    times.push((part.timestamp, shard, raft_group));
+                    let is_tiered = context.shard().with_view(|view| view.tiering().is_some());
+                    let time = if is_tiered { part.timestamp } else { without_tiering(part.timestamp) };
+                    requested.push((shard, (raft_group, known, time)));
+                    times.push((part.timestamp == LATEST_TIERED && !is_tiered, shard, raft_group));
                 }
                 Err(code) => response.error_code = code,
             }
@@ -81,7 +83,7 @@ pub(super) async fn list_offsets<B: IoBackend>(
             continue;
         }
         match found.next().expect("every known partition was queried") {
-            ((LATEST_TIERED, ..), Ok(_)) => {}
+            ((true, ..), Ok(_)) => {}
             ((_, shard, raft_group), Ok((offset, timestamp))) => {
                 part.offset = offset.map_or(-1, |offset| signed(offset.0));
                 part.timestamp = timestamp.0;
@@ -149,7 +151,7 @@ pub(super) async fn epoch_ends<B: IoBackend>(
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
-/// Maps the special timestamps of tiered storage to their local equivalents.
+/// Maps the special timestamps of tiered storage to their local equivalents, which older nodes know too.
 fn without_tiering(time: i64) -> i64 {
     match time {
         EARLIEST_LOCAL => EARLIEST,

@@ -329,7 +329,7 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             ),
             (
                 plan.bytes_needed > plan.bytes_free,
-                "the topics need more disk space than is free; add drives, or shorten the source's retention",
+                "the topics need more disk space than is free; tier them, add drives, or shorten the source's retention",
             ),
             (
                 partitions * replicas

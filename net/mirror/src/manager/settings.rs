@@ -73,7 +73,7 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
         }
         ("compression.type", _) => "Flumen stores new batches as their producer has compressed them",
         ("remote.storage.enable", _) => {
-            "the remote records are copied too, and the size here does not include them"
+            "the remote records are copied too, and the size here does not include them; set it here to tier the copy"
         }
         ("unclean.leader.election.enable", _) => {
             "Flumen never elects a stale replica; such an election at the source stops the partition"

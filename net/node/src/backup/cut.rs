@@ -10,6 +10,7 @@
 //! the hold too, if it allows: read later, they may have the results of a transaction that a restore aborts.
 
 use bytes::Bytes;
+use flumen_engine::backup::without_tiering;
 use flumen_engine::backup::{BackupSource, with_consumption_of};
 use flumen_engine::metadata::{Metadata, MetadataView};
 use flumen_engine::partition_snapshot;
@@ -97,8 +98,9 @@ impl Cut {
         let rest =
             view.partitions().map(|partition| partition.raft_group).filter(|id| !later.contains_key(id));
         let rest = read(source, rest).await?;
+        let flatten = |snapshot| without_tiering(snapshot, &view, source.is_local_only());
         let rewind = |raft_group, later: RaftGroupState| match earlier.get(&raft_group) {
-            Some(Ok(earlier)) => with_consumption_of(earlier, later),
+            Some(Ok(earlier)) => with_consumption_of(&flatten(earlier.clone())?, later),
             _ => with_consumption_of(
                 &RaftGroupState { log_start: Offset(0), machine: Bytes::new(), ..later.clone() },
                 later,
@@ -107,7 +109,7 @@ impl Cut {
         let partitions = later
             .into_iter()
             .chain(rest)
-            .map(|(id, later)| (id, later.and_then(|later| rewind(id, later))))
+            .map(|(id, later)| (id, later.and_then(|later| rewind(id, flatten(later)?))))
             .collect();
         Ok(Cut {
             offsets,

@@ -70,6 +70,7 @@ impl<'a, B: IoBackend, S: BackupSource> Run<'a, B, S> {
         let Destination { backend, config, superblock, previous, shards } = self.destination;
         let Cut { offsets, metadata, machine, partitions, mut transactional } = cut;
         let committed = Offsets::restore(&offsets.machine)?;
+        self.check_tiered(&machine.view(), &partitions)?;
         let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
         let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
         transactional
@@ -79,7 +80,10 @@ impl<'a, B: IoBackend, S: BackupSource> Run<'a, B, S> {
         if super::is_enforcing(&view) && !self.destination.is_staged() {
             marker::store(*backend, &config.data, Some(Marker::Enforced)).await?;
         }
-        for feature in features(&view, &committed) {
+        // Restored and adopted records may have markers.
+        for feature in
+            features(&view, &committed).chain(machine.view().tiering().map(|_| Feature::Transactions))
+        {
             shards[0].log().enable_feature(feature).await?;
         }
         shards[0].store_state_machine(RaftGroupId::METADATA, &metadata).await?;
@@ -113,6 +117,24 @@ impl<'a, B: IoBackend, S: BackupSource> Run<'a, B, S> {
             is_committed,
             previous: previous.moment,
         })
+    }
+
+    /// A backup only grows at its end, so one without the older tiered records cannot become a full one.
+    fn check_tiered(&self, view: &MetadataView, partitions: &Snapshots) -> Result<()> {
+        for log in self.destination.shards.iter().flat_map(|shard| shard.log().raft_groups()) {
+            if let (Some((topic, _)), Some(Ok(snapshot))) =
+                (view.partition(log.raft_group()), partitions.get(&log.raft_group()))
+                && topic.settings.is_tiered()
+                && snapshot.log_start < log.log_start()
+            {
+                let message = format!(
+                    "this backup lacks older records of the tiered topic {}; pass --local-only, or back up into an empty directory",
+                    topic.name
+                );
+                return Err(Error::new(Code::InvalidRequest, message));
+            }
+        }
+        Ok(())
     }
 
     /// Announces the number of records, and orders the partitions so that the most costly holds end first.

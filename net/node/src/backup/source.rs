@@ -128,6 +128,10 @@ impl<B: IoBackend, S: BackupSource> BackupSource for HoldingSource<'_, B, S> {
         self.source.release_markers(token).await
     }
 
+    fn is_local_only(&self) -> bool {
+        self.source.is_local_only()
+    }
+
     fn expect_records(&mut self, records: u64) {
         self.source.expect_records(records);
     }

@@ -73,7 +73,7 @@ pub(super) async fn find<B: IoBackend>(
         return Ok(Vec::new());
     };
     let (mut scan, mut lost) = (MarkerScan::default(), lost.iter().peekable());
-    let (mut next, end) = (partition.log_start(), segments.end_offset());
+    let (mut next, end) = (partition.remote().local_start(), segments.end_offset());
     while segments.after_loss(next) < end {
         let runs =
             segments.read(shard.backend(), shard.log().budget(), next, end, BACKFILL_CHUNK_BYTES).await?;

@@ -26,6 +26,7 @@ mod reassignment_log;
 mod recover;
 mod retention;
 mod slow_drives;
+mod tiering;
 
 use client::{commit, committed, create, describe, heartbeat, join, produce, sync};
 use flumen_io::IoBackend;

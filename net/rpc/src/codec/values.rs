@@ -19,6 +19,7 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::tiering::{CheckStore, DescribeTiers};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
@@ -35,6 +36,7 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Acquired;
+use flumen_engine::tiering::api::TierReport;
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
@@ -98,9 +100,9 @@ archived! {
     CommittedEnds, DescribeDrive, DescribeHealth, HoldRecords,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
-    DescribeCopies, CheckSource, MirrorAdmin,
+    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers,
     // Responses.
-    String, Vec<Result<CopyReport>>,
+    String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
     Option<(u64, u64)>, StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,

@@ -20,6 +20,7 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::tiering::{CheckStore, DescribeTiers};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
@@ -40,6 +41,7 @@ use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
+use flumen_engine::tiering::api::{TierReport, TierTotals};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_io::rng::Rng;
@@ -126,7 +128,7 @@ wrappers! {
     LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
     TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
-    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource
+    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers
 }
 structs! {
     CompactionReport {
@@ -135,6 +137,9 @@ structs! {
     }
     MirrorSource { servers credentials topics groups }
     DescribeCopies { raft_groups accept_loss }
+    CheckStore { url marker checks_rights }
+    TierReport { local_start remote_end totals problem }
+    TierTotals { local_bytes remote_bytes upload_lag_bytes upload_lag_ms partitions_failing_uploads partitions_failing_reads }
     CopyReport { log_start end source_end source_epoch age_ms quiet_ms lag_ms has_open_transaction problem is_stopped promoted }
     DriveReport { directory free_bytes low_bytes full_bytes }
     DefaultsRequest { announcement digest }

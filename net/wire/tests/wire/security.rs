@@ -98,6 +98,7 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
     ),
     (FrameKind::CheckRight, "03 02 01 01000000 74 01", "0000"),
     (FrameKind::Mirror, "01000000 31", "0000 01000000 32"),
+    (FrameKind::Tiering, "01000000 31", "0000 01000000 32"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -323,4 +324,5 @@ fn the_messages_for_backups_have_these_bytes() {
     let (operation, resource_type) = (Operation::Read, ResourceType::Topic);
     check(CheckRightRequest { operation, resource_type, name: Some("t".into()), is_required: true }, Empty);
     check(MirrorRequest { json: "1".into() }, MirrorReply { json: "2".into() });
+    check(TieringRequest { json: "1".into() }, TieringReply { json: "2".into() });
 }

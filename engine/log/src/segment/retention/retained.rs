@@ -24,6 +24,11 @@ impl<B: IoBackend> Segments<B> {
         Offset(self.inner().lost.skip(offset.0))
     }
 
+    /// Whether a repair has accepted the loss of a record in a range.
+    pub fn has_loss_in(&self, from: Offset, to: Offset) -> bool {
+        from < to && self.inner().lost.next_from(from.0).is_some_and(|lost| lost < to.0)
+    }
+
     /// The size of the batches that have records at or after `log_start`. Too high if `deleted` is out of date, never too low.
     pub fn retained_bytes(&self, log_start: Offset, deleted: DeletedPrefix) -> u64 {
         let inner = self.inner();

@@ -48,6 +48,7 @@ impl Metadata {
                         format!("the mirror of topic {} has just changed; retry", topic.name),
                     ));
                 }
+                self.check_tiering(Some(&topic), &settings.over(&topic.settings))?;
                 return Ok(self.put(Topic {
                     link: Some(Arc::new(link.clone())),
                     settings: settings.over(&topic.settings),

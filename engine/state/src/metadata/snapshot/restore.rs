@@ -6,7 +6,7 @@ use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{ClusterIdentity, Tables};
 use crate::metadata::{DriveState, Metadata, SettingOverrides};
-use crate::metadata::{Mirror, MirrorLink};
+use crate::metadata::{Mirror, MirrorLink, Tiering};
 use crate::security::SecurityTables;
 use flumen_model::TopicId;
 use flumen_model::node::features::Feature;
@@ -185,6 +185,10 @@ impl Restorer {
             self.tables.put(Arc::new(Topic { link: Some(Arc::new(link)), ..topic }));
         }
         Ok(())
+    }
+
+    pub(super) fn tiering(&mut self, tiering: Option<Tiering>) {
+        self.tables.tiering = tiering.map(Arc::new);
     }
 
     pub(super) fn finish(self) -> Checked<Metadata> {

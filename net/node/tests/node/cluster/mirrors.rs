@@ -125,7 +125,8 @@ impl Sites {
     async fn read(&self, partition: i32, mut from: i64) -> (String, i64, i64) {
         let mut values = Vec::new();
         loop {
-            let request = fetch("t", partition, from).with_isolation_level(1);
+            let request =
+                fetch("t", partition, from).with_isolation_level(1).with_min_bytes(1).with_max_wait_ms(100);
             let first = |mut response: FetchResponse| {
                 response.responses[0].partitions.pop().filter(|part| part.error_code == 0)
             };
@@ -136,7 +137,7 @@ impl Sites {
                 return (values.join(" "), part.log_start_offset, part.high_watermark);
             }
             for batch in Batches::new(&records) {
-                assert!(batch.record_count() > 0 && batch.leader_epoch() < 77);
+                assert!(batch.record_count() > 0 && batch.leader_epoch() != 77);
                 let (producer, next) = (batch.producer_id().map(|id| id.0), batch.next_offset().0 as i64);
                 match aborted
                     .iter()
@@ -545,5 +546,28 @@ fn retention_passes_the_gap_of_a_forced_promotion() {
         sites.alter("retention.ms", "1000").await.unwrap();
         sites.wait(20).await;
         assert_eq!(sites.read(0, GAP).await.1, GAP);
+    });
+}
+
+#[test]
+fn a_tiered_mirror_keeps_what_its_source_and_its_only_replica_have_lost() {
+    with_kafka(|sites| async move {
+        let nodes = &sites.nodes;
+        let _store = flumen_node::simulated::SimulatedStore::install(&nodes.backend);
+        nodes.tiering(flumen_engine::tiering::api::Operation::Set("s3://simulated".into())).await.unwrap();
+        sites.log(0).write(&["a"]).transact(7, "x").abort(7, 1).write(&["b"]);
+        sites.create().await;
+        let settings = [("remote.storage.enable", "true"), ("local.retention.ms", "0")]
+            .map(|(key, value)| (key.into(), value.into()))
+            .into();
+        nodes.call_with_retry(&AlterTopicRequest { name: "t".into(), settings }).await.unwrap();
+        nodes.run_operation(nodes.reassignment_of("t", &[3]).await).await;
+        sites.wait(3).await;
+        (1..3).for_each(|node| nodes.kill(node));
+        sites.log(0).write(&["c"]).start = 4;
+        nodes.recover(&[2, 3], true).await.unwrap();
+        sites.wait(10).await;
+        sites.promote(false).await.unwrap();
+        assert_eq!(sites.read(0, 0).await, ("0=a 3=b 4=c".to_owned(), 0, 5));
     });
 }

@@ -56,6 +56,15 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             ]
             .concat()
         }
+        K::Tiering => {
+            let tiering = |json| R::Tiering(node::TieringRequest { json: text(json) });
+            [
+                on_cluster(tiering(r#""status""#), Describe),
+                on_topic(tiering(r#"{"topic":"t"}"#), Describe),
+                vec![(tiering(r#"{"set":"file:///x"}"#), None)],
+            ]
+            .concat()
+        }
         K::Ping => needs(R::Ping(PingRequest {}), &[]),
         K::Unsubscribe => needs(R::Unsubscribe(UnsubscribeRequest { handle: 1 }), &[]),
         K::Metadata => on_topic(R::Metadata(MetadataRequest { topics: vec![text("t")] }), Describe),
@@ -247,7 +256,7 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
         ) => false,
         // A standalone node refuses these after it has authorized them.
         Some(Code::Unsupported | Code::InvalidRequest)
-            if matches!(request, R::Order(_) | R::Recover(_) | R::Mirror(_)) =>
+            if matches!(request, R::Order(_) | R::Recover(_) | R::Mirror(_) | R::Tiering(_)) =>
         {
             true
         }

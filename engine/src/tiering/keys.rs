@@ -1,0 +1,44 @@
+//! The layout of the store. `engine/state/FORMAT-objects.md` specifies it.
+
+use crate::tiered::{Extent, ObjectName};
+use flumen_model::{Offset, TopicId};
+use uuid::Uuid;
+
+/// The folder with a cluster's topics of one name.
+pub(super) fn topics_named(cluster: Uuid, name: &str) -> String {
+    format!("{cluster}/topics/{name}")
+}
+
+pub(super) fn topic(cluster: Uuid, name: &str, id: TopicId) -> String {
+    format!("{}/{id}", topics_named(cluster, name))
+}
+
+/// The two folders of a partition.
+pub(super) struct PartitionKeys {
+    pub(super) manifests: String,
+    pub(super) data: String,
+}
+
+impl PartitionKeys {
+    pub(super) fn new(topic: &str, partition: u32) -> PartitionKeys {
+        PartitionKeys {
+            manifests: format!("{topic}/{partition}/manifests"),
+            data: format!("{topic}/{partition}/data"),
+        }
+    }
+
+    pub(super) fn manifest(&self, name: ObjectName) -> String {
+        format!("{}/{name}", self.manifests)
+    }
+
+    /// The key of a data object or a page.
+    pub(super) fn extent(&self, extent: &Extent) -> String {
+        format!("{}/{:020}-{}", self.data, extent.base.0, extent.name)
+    }
+}
+
+/// Parses a name in the data folder. A directory store appends `#` and a number while it writes a file.
+pub(super) fn parse_extent(name: &str) -> Option<(Offset, ObjectName)> {
+    let (base, name) = name.split('#').next()?.split_once('-')?;
+    Some((Offset(base.parse().ok()?), ObjectName::parse(name)?))
+}

@@ -1,0 +1,225 @@
+//! One attempt of a leader to replace its partition's manifest. A partition has one at a time.
+//!
+//! The manifest is written before its name is committed, and always extends the committed one. So the newest manifest in
+//! the store has every committed object, and is all that a restore or a leader after a data loss needs.
+
+use super::catalog::Catalog;
+use super::keys::PartitionKeys;
+use super::object_builder::ObjectBuilder;
+use super::{Context, StoreClient};
+use crate::Partition;
+use crate::metadata::Topic;
+use crate::tiered::{
+    Document, Extent, Manifest, ManifestSummary, ObjectName, Stamp, TierCommand, TieredState,
+};
+use flumen_io::IoBackend;
+use flumen_io::local::timeout;
+use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
+use flumen_model::{Code, Offset, Result};
+use flumen_replication::Term;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A manifest that describes a topic, and has no objects.
+pub(super) fn describe<B: IoBackend>(
+    context: &Context<B>,
+    partition: &Partition<B>,
+    topic: &Topic,
+) -> Manifest {
+    let (mut settings, defaults) =
+        (topic.settings.clone(), context.shard.time.default_retention(partition.raft_group()));
+    // The defaults of a restoring cluster must not delete what this one keeps.
+    let retention = defaults.for_topic(&settings);
+    for (key, value) in [("retention.ms", retention.ms), ("retention.bytes", retention.bytes)] {
+        settings
+            .set(key, &value.map_or(-1, |value| value as i64).to_string())
+            .expect("it is the value of a setting");
+    }
+    Manifest { partitions: topic.partitions.len() as u32, settings, ..Manifest::default() }
+}
+
+pub(super) struct Publication<'a, B: IoBackend> {
+    context: &'a Rc<Context<B>>,
+    partition: &'a Rc<Partition<B>>,
+    client: StoreClient<B>,
+    keys: PartitionKeys,
+    term: Term,
+    stamp: Stamp,
+}
+
+impl<'a, B: IoBackend> Publication<'a, B> {
+    pub(super) fn begin(
+        context: &'a Rc<Context<B>>,
+        partition: &'a Rc<Partition<B>>,
+        term: Term,
+    ) -> Result<Self> {
+        partition.remote().check_leads(term)?;
+        let (client, keys) = context.client_for(partition)?;
+        context.sequence.update(|sequence| sequence.max(partition.remote().state().stamp.sequence) + 1);
+        Ok(Publication {
+            context,
+            partition,
+            client,
+            keys,
+            term,
+            stamp: Stamp { term: term.0, sequence: context.sequence.get() },
+        })
+    }
+
+    fn new_name(&self) -> ObjectName {
+        ObjectName { stamp: self.stamp, random: self.context.shard.backend.entropy() }
+    }
+
+    /// Adopts a newer manifest than the committed one, which an earlier leader or a restore has left.
+    pub(super) async fn adopt(self) -> Result<()> {
+        self.client.check_marker().await?;
+        let (remote, newest) = (self.partition.remote(), self.client.newest_manifest(&self.keys).await?);
+        self.client.check_marker().await?;
+        // After a loss, the local log may also lack records of the committed manifest.
+        let committed = remote.manifest().filter(|_| remote.awaits_adoption()).map(|manifest| manifest.name);
+        let Some(name) = newest.filter(|name| name.stamp > remote.state().stamp).or(committed) else {
+            return if remote.awaits_adoption() { self.extend(None).await } else { Ok(()) };
+        };
+        if name.stamp >= self.stamp {
+            let cause = "a later leader has written it; if this node runs on an old copy of its data, use `flumen topic restore`";
+            return Err(self.client.error("adopt", &self.keys.manifest(name), cause));
+        }
+        let manifest = self.client.manifest(&self.keys, name).await?;
+        let (end, time) = (manifest.end(), manifest.max_timestamp());
+        let has_loss =
+            end > remote.local_start() && (remote.awaits_adoption() || end > self.partition.log_end());
+        if !has_loss {
+            return self.publish(manifest, Offset(0)).await;
+        }
+        self.context.shard.mark_dirty(&**self.partition);
+        remote.extend_to(
+            self.term,
+            end,
+            if time.0 < 0 { self.context.shard.time.timestamp() } else { time },
+        )?;
+        // This creates the state, which tracks the log start offset from then on.
+        self.commit(TierCommand::MoveLocalStart { log_start: Offset(0), local_start: Offset(0) }).await?;
+        self.publish(manifest, end).await
+    }
+
+    /// Drops the expired objects, and adds one of about `bytes`.
+    pub(super) async fn extend(self, bytes: Option<usize>) -> Result<()> {
+        self.client.check_marker().await?;
+        let catalog = Catalog::of(self.context, self.partition);
+        let mut manifest = Manifest::clone(&*self.context.wait(|| catalog.manifest()).await?);
+        if let Some(bytes) = bytes {
+            let position = manifest.extents.last().map_or(0, |last| last.end_position);
+            manifest.extents.extend(self.upload(bytes, position).await?);
+        }
+        self.publish(manifest, Offset(0)).await
+    }
+
+    /// Forgets all objects, and with them the records that are not local.
+    pub(super) async fn disable(self) -> Result<()> {
+        self.commit(TierCommand::Publish(self.state(None, Offset(0)))).await
+    }
+
+    async fn upload(&self, bytes: usize, position: u64) -> Result<Option<Extent>> {
+        let (partition, Context { shard, disk_budget, .. }) = (self.partition, &**self.context);
+        let _memory = self.context.upload_memory(bytes).await;
+        let segments = partition.log.segments().expect("a partition has segments");
+        let mut builder = ObjectBuilder::new(partition.remote().end(), shard.limits.tiering_object_bytes);
+        let end = partition.last_stable_offset();
+        while builder.end() < end && builder.bytes() < bytes {
+            let (from, bytes_max) = (builder.end(), BACKFILL_CHUNK_BYTES.min(bytes - builder.bytes()));
+            let read = async {
+                let runs = segments.read(&shard.backend, disk_budget, from, end, bytes_max).await?;
+                Ok((segments.aborted_in(&shard.backend, disk_budget, &runs).await?, runs))
+            }
+            .await;
+            partition.remote().check_leads(self.term)?;
+            // Retention has overtaken the upload, and may have deleted markers.
+            if from < partition.log_start() {
+                return Ok(None);
+            }
+            let (aborted, runs) = shard.check_read(partition, read).await?;
+            if runs.is_empty() {
+                break;
+            }
+            builder.add_aborted(aborted);
+            for run in &runs {
+                builder.add(run);
+                shard.backend.yield_now().await;
+            }
+        }
+        let Some((object, parts)) = builder.finish(self.new_name(), position) else { return Ok(None) };
+        self.client.put(&self.keys.extent(&object), parts).await?;
+        Ok(Some(object))
+    }
+
+    /// Writes and commits a manifest with the unexpired objects of `source`.
+    async fn publish(&self, source: Manifest, local_start: Offset) -> Result<()> {
+        let (context, partition, view) = (self.context, self.partition, self.context.shard.view());
+        let topic = view.topic_by_id(partition.topic()).ok_or_else(|| partition.topic_deleted())?;
+        let log_start = partition.log_start().max(source.log_start);
+        let mut manifest =
+            Manifest { log_start, extents: source.extents, ..describe(context, partition, topic) };
+        manifest.extents.retain(|extent| extent.end > log_start);
+        if manifest.end() < partition.remote().end() {
+            return Err(partition.error(Code::ReadFailed, "the newest manifest in the store lacks committed records; does a copy of this cluster use the same store?"));
+        }
+        let catalog = Catalog::of(context, partition);
+        let oldest = match catalog.summary.and_then(|old| old.oldest).filter(|oldest| oldest.end > log_start)
+        {
+            None => context.wait(|| catalog.find_in(&manifest, log_start, |_| true)).await?,
+            known => known,
+        };
+        if let Some((extent, page)) =
+            manifest.take_page(context.shard.limits.tiering_page_objects, self.new_name())
+        {
+            self.client.put(&self.keys.extent(&extent), vec![page.encode(extent.name)]).await?;
+        }
+        let summary = ManifestSummary {
+            name: self.new_name(),
+            log_start,
+            end: manifest.end(),
+            end_position: manifest.extents.last().map_or(0, |last| last.end_position),
+            max_timestamp: manifest.max_timestamp(),
+            topic_digest: manifest.topic_digest(),
+            oldest,
+        };
+        let bytes = manifest.encode(summary.name);
+        partition.remote().check_leads(self.term)?;
+        self.client.put(&self.keys.manifest(summary.name), vec![bytes.clone()]).await?;
+        self.client.check_marker().await?;
+        context.cache.insert(
+            (partition.raft_group(), summary.name, None),
+            Rc::new(manifest),
+            size_of::<Manifest>() + bytes.len(),
+            context.shard.backend.now(),
+        );
+        self.commit(TierCommand::Publish(self.state(Some(summary), local_start))).await?;
+        catalog.summary.inspect(|old| context.cache.release((partition.raft_group(), old.name, None)));
+        Ok(())
+    }
+
+    fn state(&self, manifest: Option<ManifestSummary>, local_start: Offset) -> TieredState {
+        let (view, old) = (self.context.shard.view(), self.partition.remote().state().metadata_version);
+        let is_tiered =
+            view.topic_by_id(self.partition.topic()).is_some_and(|topic| topic.settings.is_tiered());
+        TieredState {
+            log_start: manifest.map_or(Offset(0), |manifest| manifest.log_start),
+            local_start,
+            stamp: self.stamp,
+            metadata_version: if is_tiered { view.version().max(old) } else { old },
+            manifest,
+        }
+    }
+
+    /// Waits until this replica has applied the command. An ack can come before that, and the next attempt needs the new state.
+    async fn commit(&self, command: TierCommand) -> Result<()> {
+        let (shard, remote) = (&self.context.shard, self.partition.remote());
+        let index = remote.propose(self.term, &command)?;
+        shard.mark_dirty(&**self.partition);
+        shard.flush();
+        while self.partition.log.state().start.index < index && remote.check_leads(self.term).is_ok() {
+            let _ = timeout(&shard.backend, Duration::from_millis(100), shard.wait_for_progress()).await;
+        }
+        remote.check_leads(self.term)
+    }
+}

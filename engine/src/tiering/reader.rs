@@ -1,0 +1,161 @@
+//! Reads of records that are only in the store. A result is within one block, so it never spans a restore's gap, after
+//! which producer ids can repeat.
+
+use super::Context;
+use super::cache::{Lookup, Miss};
+use super::catalog::Catalog;
+use crate::Partition;
+use crate::tiered::{Block, Extent};
+use bytes::Bytes;
+use flumen_io::IoBackend;
+use flumen_model::batch::Batches;
+use flumen_model::node::transactions::AbortedTransaction;
+use flumen_model::{Code, Offset, Result, UnixMillis};
+use std::ops::Range;
+use std::rc::Rc;
+
+const READ_AHEAD_BLOCKS: usize = 24;
+/// Smaller reads are lookups, and start no read-ahead.
+const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
+
+/// Reads from the store. Its methods fail with [`Code::ReadFailed`].
+pub struct RemoteReader<B: IoBackend>(pub(super) Rc<Context<B>>);
+
+impl<B: IoBackend> RemoteReader<B> {
+    /// Whether a read at this offset would not wait. Otherwise the partition's watchers are woken when it is worth retrying.
+    pub fn is_ready(&self, partition: &Rc<Partition<B>>, from: Offset) -> Result<bool> {
+        match self.block_at(partition, partition.effective_start(from)) {
+            Ok(_) => Ok(true),
+            Err(Miss::Loading) => Ok(false),
+            Err(Miss::Failed(error)) => Err(error),
+        }
+    }
+
+    fn object_at(&self, partition: &Rc<Partition<B>>, from: Offset) -> Lookup<Extent> {
+        let found = Catalog::of(&self.0, partition).find(from, |_| true)?;
+        found.filter(|object| object.base <= from).ok_or_else(|| unlisted(partition, from))
+    }
+
+    fn block_at(&self, partition: &Rc<Partition<B>>, from: Offset) -> Lookup<(Extent, Block, Rc<Bytes>)> {
+        let (catalog, object) = (Catalog::of(&self.0, partition), self.object_at(partition, from)?);
+        let block = catalog
+            .index(object)?
+            .blocks
+            .iter()
+            .copied()
+            .find(|block| block.end > from)
+            .ok_or_else(|| unlisted(partition, from))?;
+        Ok((object, block, catalog.block(object, block, false)?))
+    }
+
+    /// Whole batches from the one that contains `from`: at most `bytes_max`, but at least one.
+    pub(crate) async fn read(
+        &self,
+        partition: &Rc<Partition<B>>,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Bytes> {
+        let from = partition.effective_start(from);
+        let (object, block, bytes) = self.0.wait(|| self.block_at(partition, from)).await?;
+        let mut taken = 0..0;
+        for batch in Batches::new(&bytes) {
+            if !taken.is_empty() && taken.len() + batch.total_bytes() > bytes_max {
+                break;
+            }
+            taken.end += batch.total_bytes();
+            if batch.next_offset() <= from {
+                taken.start = taken.end;
+            }
+        }
+        if bytes_max >= SEQUENTIAL_BYTES_MIN {
+            let _ = self.read_ahead(partition, block.end);
+            if taken.end == bytes.len() {
+                self.0.cache.release((partition.raft_group(), object.name, Some(block.position)));
+            }
+        }
+        Ok(bytes.slice(taken))
+    }
+
+    fn read_ahead(&self, partition: &Rc<Partition<B>>, mut from: Offset) -> Lookup<()> {
+        let (catalog, mut left) = (Catalog::of(&self.0, partition), READ_AHEAD_BLOCKS);
+        while from < partition.remote().local_start() {
+            let object = self.object_at(partition, from)?;
+            let index = catalog.index(object);
+            if left == 0 {
+                break;
+            }
+            let before = left;
+            for block in
+                index.iter().flat_map(|index| &index.blocks).filter(|block| block.end > from).take(left)
+            {
+                let _ = catalog.block(object, *block, true);
+                left -= 1;
+            }
+            // The indexes of small objects are downloaded in parallel.
+            if left == before {
+                left = left.saturating_sub(1 + (object.bytes() >> 20) as usize);
+            }
+            from = object.end;
+        }
+        Ok(())
+    }
+
+    /// The aborted transactions that overlap some offsets, and the offset up to which that list is complete.
+    pub(crate) async fn aborted_in(
+        &self,
+        partition: &Rc<Partition<B>>,
+        offsets: Range<Offset>,
+    ) -> Result<(Vec<AbortedTransaction>, Offset)> {
+        self.0
+            .wait(|| {
+                let object = self.object_at(partition, offsets.start)?;
+                let index = Catalog::of(&self.0, partition).index(object)?;
+                let begun = index.aborted.iter().take_while(|one| one.first_offset < offsets.end);
+                Ok((begun.filter(|one| one.marker_offset >= offsets.start).copied().collect(), object.end))
+            })
+            .await
+    }
+
+    /// The first offset from `from` on, and below the local start offset, whose batch has at least this timestamp.
+    pub(crate) async fn find_time(
+        &self,
+        partition: &Rc<Partition<B>>,
+        from: Offset,
+        time: UnixMillis,
+    ) -> Result<Option<Offset>> {
+        self.0
+            .wait(|| {
+                let (catalog, mut from, end) = (
+                    Catalog::of(&self.0, partition),
+                    from.max(partition.log_start()),
+                    partition.remote().local_start(),
+                );
+                while from < end
+                    && catalog.summary.is_some_and(|all| all.max_timestamp >= time)
+                    && let Some(object) =
+                        catalog.find(from, |one| one.max_timestamp >= time && one.base < end)?
+                {
+                    for block in catalog
+                        .index(object)?
+                        .blocks
+                        .iter()
+                        .filter(|block| block.end > from && block.max_timestamp >= time)
+                    {
+                        let bytes = catalog.block(object, *block, false)?;
+                        if let Some(batch) = Batches::new(&bytes)
+                            .find(|batch| batch.next_offset() > from && batch.max_timestamp() >= time)
+                        {
+                            return Ok(Some(batch.base_offset().max(from)));
+                        }
+                    }
+                    from = object.end;
+                }
+                Ok(None)
+            })
+            .await
+    }
+}
+
+fn unlisted<B: IoBackend>(partition: &Partition<B>, offset: Offset) -> Miss {
+    Miss::Failed(partition.error(Code::ReadFailed, &format!("no object has offset {offset}; retry")))
+}

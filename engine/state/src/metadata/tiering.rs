@@ -1,0 +1,96 @@
+//! The cluster's object store, and the topics that may have objects in it.
+
+use super::command::{CreateTopic, put_create, read_create};
+use super::flat::{Reader, put_list, put_string};
+use super::{MetadataView, ReplicationFactor};
+use bytes::{BufMut, BytesMut};
+use flumen_model::{Result, TopicId};
+use std::collections::BTreeMap;
+
+/// The state of tiered storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tiering {
+    /// The store's URL. It has no credentials.
+    pub url: String,
+    /// The random part of the marker object, by which a node recognizes the store.
+    pub marker: u64,
+    /// The names of the topics that were ever tiered. A deleted topic stays until its objects are deleted.
+    pub topics: BTreeMap<TopicId, String>,
+}
+
+impl MetadataView {
+    /// `None` until a store is set.
+    pub fn tiering(&self) -> Option<&Tiering> {
+        self.tables.tiering.as_deref()
+    }
+}
+
+impl Tiering {
+    /// Whether a URL has the same bucket and path, whatever its options.
+    pub fn is_at(&self, url: &str) -> bool {
+        self.url.split('?').next() == url.split('?').next()
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        put_string(out, &self.url);
+        out.put_u64_le(self.marker);
+        put_list(out, &Vec::from_iter(&self.topics), |out, (id, name)| {
+            out.put_slice(id.0.as_bytes());
+            put_string(out, name);
+        });
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Tiering> {
+        let (url, marker) = (reader.string()?.to_owned(), reader.u64()?);
+        let topics =
+            reader.sorted(|reader| Ok((reader.topic_id()?, reader.string()?.to_owned())), |row| &row.0)?;
+        Ok(Tiering { url, marker, topics: topics.into_iter().collect() })
+    }
+}
+
+/// A change of tiered storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TieringChange {
+    /// Sets the URL and the marker.
+    SetStore(String, u64),
+    /// Records that a deleted topic has no objects left. Idempotent.
+    Purged(TopicId),
+    /// Creates a topic whose objects are in the store with the marker. Its leader epochs start above the last field.
+    Restore(Box<CreateTopic>, u64, u32),
+}
+
+impl TieringChange {
+    pub(super) fn kind(&self) -> u16 {
+        match self {
+            TieringChange::SetStore(..) => 42,
+            TieringChange::Purged(_) => 43,
+            TieringChange::Restore(..) => 44,
+        }
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        match self {
+            TieringChange::SetStore(url, marker) => {
+                put_string(out, url);
+                out.put_u64_le(*marker);
+            }
+            TieringChange::Purged(topic) => out.put_slice(topic.0.as_bytes()),
+            TieringChange::Restore(create, marker, epoch_base) => {
+                put_create(out, create);
+                if create.replication == ReplicationFactor::Cluster {
+                    out.put_u16_le(create.replication.number());
+                }
+                out.put_u64_le(*marker);
+                out.put_u32_le(*epoch_base);
+            }
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>, kind: u16) -> Result<TieringChange> {
+        Ok(match kind {
+            42 => TieringChange::SetStore(reader.string()?.to_owned(), reader.u64()?),
+            43 => TieringChange::Purged(reader.topic_id()?),
+            _ => TieringChange::Restore(Box::new(read_create(reader, 2)?), reader.u64()?, reader.u32()?),
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! The simulated object store. A request takes effect after a delay, even if its node has died by then.
+
+use bytes::Bytes;
+use flumen_engine::oneshot::oneshot;
+use flumen_engine::tiering::{LIST_NAMES_MAX, ObjectStore, StoreFuture};
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+thread_local! {
+    /// All machines of a simulation run on one thread.
+    static CURRENT: RefCell<Weak<SimulatedStore>> = RefCell::default();
+}
+
+type Objects = BTreeMap<String, Bytes>;
+
+/// What happens to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreFault {
+    /// It fails without an effect.
+    Refused,
+    /// It takes effect, and fails.
+    LostResponse,
+    /// It takes up to two seconds.
+    Slow,
+    /// It takes effect after its timeout.
+    Hang,
+    /// A read has a flipped bit, is cut short, or has the bytes of another object.
+    WrongBytes,
+    /// A write is acknowledged and not stored.
+    LostWrite,
+    /// It meets an empty directory.
+    Unmounted,
+}
+
+/// The contents and the faults of the store. It has the same contents at every URL.
+pub struct SimulatedStore {
+    backend: MemBackend,
+    /// The objects, by key.
+    pub objects: RefCell<Objects>,
+    /// A fault, and the percentage of the requests that it affects.
+    pub fault: Cell<Option<(StoreFault, u64)>>,
+    /// The time of any other request.
+    pub latency: Cell<Duration>,
+}
+
+impl SimulatedStore {
+    /// Makes an empty store that of all nodes, until it is dropped.
+    pub fn install(backend: &MemBackend) -> Rc<SimulatedStore> {
+        let store = Rc::new(SimulatedStore {
+            backend: backend.clone(),
+            objects: RefCell::default(),
+            fault: Cell::new(None),
+            latency: Cell::new(Duration::from_millis(3)),
+        });
+        CURRENT.set(Rc::downgrade(&store));
+        store
+    }
+}
+
+fn request<T: 'static>(
+    effect: impl FnOnce(&mut Objects, Option<StoreFault>, usize) -> Option<T> + 'static,
+) -> StoreFuture<T> {
+    let (sender, receiver) = oneshot();
+    if let Some(store) = CURRENT.with_borrow(Weak::upgrade) {
+        drop(store.backend.clone().spawn(async move {
+            let random = store.backend.entropy();
+            let fault = store
+                .fault
+                .get()
+                .filter(|(_, percent)| store.backend.entropy() % 100 < *percent)
+                .map(|(fault, _)| fault);
+            let delay = match fault {
+                Some(StoreFault::Slow) => Duration::from_millis(random % 2000),
+                Some(StoreFault::Hang) => Duration::from_secs(10),
+                _ => store.latency.get(),
+            };
+            store.backend.sleep(delay).await;
+            let result = match fault {
+                Some(StoreFault::Refused) => return,
+                Some(StoreFault::Unmounted) => effect(&mut Objects::new(), fault, 0),
+                _ => effect(&mut store.objects.borrow_mut(), fault, random as usize),
+            };
+            if fault != Some(StoreFault::LostResponse) {
+                sender.send(result.ok_or_else(|| "no such object".to_owned()));
+            }
+        }));
+    }
+    Box::pin(async { receiver.receive().await.unwrap_or_else(|| Err("connection reset".to_owned())) })
+}
+
+fn names_in<'a>(objects: &'a Objects, folder: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+    objects.range(prefix.clone()..).map_while(move |(key, _)| key.strip_prefix(&prefix))
+}
+
+/// A node's access to the installed store.
+#[derive(Debug)]
+pub struct StoreAccess;
+
+impl ObjectStore for StoreAccess {
+    fn put(&self, _: &str, key: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
+        let (key, bytes) = (key.to_owned(), Bytes::from(parts.concat()));
+        request(move |objects, fault, _| {
+            assert!(objects.get(&key).is_none_or(|old| *old == bytes), "{key} is never changed");
+            objects.extend((fault != Some(StoreFault::LostWrite)).then_some((key, bytes)));
+            Some(())
+        })
+    }
+
+    fn get(&self, _: &str, key: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
+        let key = key.to_owned();
+        request(move |objects, fault, random| {
+            let wrong = (fault == Some(StoreFault::WrongBytes)).then_some(random % 4);
+            let object =
+                if wrong == Some(0) { objects.range(..key).next_back()?.1 } else { objects.get(&key)? };
+            let mut bytes = object
+                .get(range.map_or(0..object.len(), |range| range.start as usize..range.end as usize))?
+                .to_vec();
+            let at = (random / 4).checked_rem(bytes.len())?;
+            // The first bytes of a batch are outside its own checksum.
+            match wrong {
+                Some(1) => bytes.truncate(at),
+                Some(2) => bytes[at] ^= 1,
+                Some(3) => bytes[at.min(7)] ^= 1,
+                _ => {}
+            }
+            Some(bytes.into())
+        })
+    }
+
+    fn list(&self, _: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>> {
+        let (folder, after) = (folder.to_owned(), after.to_owned());
+        request(move |objects, _, _| {
+            Some(
+                names_in(objects, &folder)
+                    .filter(|name| **name > *after)
+                    .take(LIST_NAMES_MAX)
+                    .map(str::to_owned)
+                    .collect(),
+            )
+        })
+    }
+
+    fn folders(&self, _: &str, folder: &str) -> StoreFuture<Vec<String>> {
+        let folder = folder.to_owned();
+        request(move |objects, _, _| {
+            Some(
+                BTreeSet::from_iter(
+                    names_in(objects, &folder).filter_map(|name| Some(name.split_once('/')?.0)),
+                )
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            )
+        })
+    }
+
+    fn delete(&self, _: &str, keys: Vec<String>) -> StoreFuture<()> {
+        request(move |objects, _, _| {
+            keys.iter().for_each(|key| drop(objects.remove(key)));
+            Some(())
+        })
+    }
+}

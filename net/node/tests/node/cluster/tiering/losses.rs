@@ -1,0 +1,141 @@
+//! Lost leaders, lost replicas and lost clusters.
+
+use super::*;
+use flumen_engine::tiering::api::RestoreRequest;
+use flumen_io::local::join2;
+use flumen_model::cluster::AdminOperation;
+
+const GAP: i64 = 1_000_000_000_000;
+
+impl Tiered {
+    async fn replace_cluster(&self) {
+        for node in 0..3 {
+            self.nodes.kill(node);
+            self.nodes.machine(node).replace_disk();
+        }
+        (0..3).for_each(|node| self.nodes.start(node));
+        self.nodes.wait_ready().await;
+        self.nodes.tiering(Operation::Set(URL.into())).await.unwrap();
+    }
+
+    async fn restore(&self, id: Option<String>) -> Result<Value> {
+        let request = RestoreRequest {
+            name: "t".into(),
+            new_name: "t".into(),
+            from: URL.into(),
+            id,
+            settings: Vec::new(),
+        };
+        loop {
+            let mut progress = self.nodes.tiering(Operation::Restore(request.clone())).await?;
+            if progress["done"] == true {
+                return Ok(progress["partitions"].take());
+            }
+            self.wait(1).await;
+        }
+    }
+}
+
+#[test]
+fn leaders_that_die_during_uploads_lose_nothing_and_leave_no_orphan() {
+    with_store(3, |t| async move {
+        t.store.latency.set(ms(40));
+        for start in (0..240).step_by(40) {
+            t.write_at(start..start + 40, 1000).await;
+            let leader = t.leader().await;
+            t.nodes.backend.sleep(ms(t.nodes.backend.entropy() % 900)).await;
+            t.nodes.lose_power(leader);
+            t.wait(1).await;
+            t.nodes.start(leader);
+            t.nodes.wait_ready().await;
+        }
+        t.wait(40).await;
+        assert_eq!((t.read().await, t.stored_records(), t.keys("/manifests/").len()), (all(0..240), 240, 1));
+    });
+}
+
+#[test]
+fn a_forced_recovery_finds_the_uploads_that_the_survivor_has_missed() {
+    for (known, is_sole, writes_first) in
+        [(0, false, true), (40, false, true), (40, false, false), (40, true, true), (40, true, false)]
+    {
+        with_store(1, move |t| async move {
+            if is_sole {
+                t.nodes.run_operation(t.nodes.reassignment_of("t", &[3]).await).await;
+            }
+            t.write(0..known).await;
+            t.nodes.kill(0);
+            t.write(known..140).await;
+            (1..3).for_each(|node| t.nodes.kill(node));
+            t.fail(StoreFault::Unmounted);
+            t.nodes.start(0);
+            t.nodes.recover(&[2, 3], true).await.unwrap();
+            t.nodes.run_operation(AdminOperation::Look).await;
+            let end = if writes_first { 150 } else { 140 };
+            t.write(140..end).await;
+            let (read, ()) = join2(t.read(), async {
+                t.wait(3).await;
+                t.fail(None);
+            })
+            .await;
+            assert_eq!(read, all(0..end));
+            assert!(t.write(end..160).await >= GAP);
+            t.wait(25).await;
+            assert_eq!((t.read().await, t.stored_records()), (all(0..160), 160));
+        });
+    }
+}
+
+#[test]
+fn a_topic_is_restored_twice_from_the_store_alone_and_no_old_object_changes() {
+    with_store(1, |t| async move {
+        t.write(0..200).await;
+        t.trim(21).await;
+        t.wait(2).await;
+        let old = t.store.objects.borrow().clone();
+        t.replace_cluster().await;
+        let key = t.keys("/data/").remove(7);
+        t.store.objects.borrow_mut().remove(&key);
+        assert!(t.restore(None).await.unwrap_err().message.contains(&key));
+        t.store.objects.borrow_mut().extend(old.clone());
+        assert_eq!(t.restore(None).await.unwrap(), json!([{"partition": 0, "log_start": 21, "end": 200}]));
+        assert_eq!(t.keys("/data/").len(), 2 * old.keys().filter(|key| key.contains("/data/")).count());
+        assert_eq!(t.write(200..202).await, GAP);
+        t.restart().await;
+        assert_eq!((t.read().await, t.offset_at(1100).await), (all(21..202), 100));
+
+        let newer = t
+            .keys("/data/")
+            .into_iter()
+            .find(|key| !old.contains_key(key))
+            .unwrap()
+            .split('/')
+            .nth(3)
+            .unwrap()
+            .to_owned();
+        t.replace_cluster().await;
+        assert!(t.restore(None).await.unwrap_err().message.contains(&newer));
+        t.restore(Some(newer)).await.unwrap();
+        assert_eq!((t.write(202..204).await, t.read().await), (2 * GAP, all(21..204)));
+        t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
+        t.wait(5).await;
+        assert!(old.iter().all(|(key, bytes)| t.store.objects.borrow().get(key) == Some(bytes)));
+    });
+}
+
+#[test]
+fn a_forced_recovery_onto_a_partial_replica_keeps_the_uploaded_records() {
+    with_store(1, |t| async move {
+        t.nodes.run_operation(t.nodes.reassignment_of("t", &[3]).await).await;
+        t.write(0..40).await;
+        t.alter("t", "local.retention.ms=-2").await.unwrap();
+        t.write(40..240).await;
+        t.nodes.throttle(1, Some("1000")).await;
+        t.nodes.admin_operation(t.nodes.reassignment_of("t", &[1]).await).await.unwrap();
+        t.wait(3).await;
+        (1..3).for_each(|node| t.nodes.kill(node));
+        t.nodes.recover(&[2, 3], true).await.unwrap();
+        t.write(240..250).await;
+        assert_eq!(t.read().await, all(0..250));
+    });
+}

@@ -1,0 +1,19 @@
+//! The requests of tiered storage.
+
+use flumen_model::RaftGroupId;
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// Checks that a node finds the marker in a store.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct CheckStore {
+    /// The store.
+    pub url: String,
+    /// The marker.
+    pub marker: u64,
+    /// The node also writes, lists and deletes an object.
+    pub checks_rights: bool,
+}
+
+/// Requests the state of tiered partitions from their leader.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct DescribeTiers(pub Vec<RaftGroupId>);

@@ -1,0 +1,27 @@
+//! Handlers for the requests of tiered storage.
+
+use crate::ShardService;
+use flumen_engine::tiering::api::TierReport;
+use flumen_io::IoBackend;
+use flumen_model::Result;
+use flumen_rpc::tiering::{CheckStore, DescribeTiers};
+use std::rc::Rc;
+
+impl<B: IoBackend> ShardService<B> {
+    pub(crate) async fn check_store(self: Rc<Self>, request: CheckStore) -> Result<()> {
+        let client = self.shard.jobs().tiering.client(&request.url, request.marker);
+        client.check_marker().await?;
+        if request.checks_rights { client.check_rights().await } else { Ok(()) }
+    }
+
+    pub(crate) async fn describe_tiers(
+        self: Rc<Self>,
+        request: DescribeTiers,
+    ) -> Result<Vec<Result<TierReport>>> {
+        self.each(request.0, async |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
+            partition.readable_end().map(|_| self.shard.jobs().tiering.report(&partition))
+        })
+        .await
+    }
+}
