@@ -13,6 +13,7 @@ pub mod monitor;
 pub mod node_client;
 pub mod selectors;
 pub mod status;
+pub mod tiering;
 
 use std::io::{self, Write};
 

@@ -33,6 +33,7 @@ const CRATES: &[&str] = &[
     "_secrets",
     "_service",
     "_state",
+    "_store",
     "_tls",
     "_tuning",
     "_wire",

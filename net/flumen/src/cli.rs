@@ -14,6 +14,7 @@ pub(crate) mod quota;
 pub(crate) mod records;
 pub(crate) mod security;
 pub(crate) mod security_mode;
+pub(crate) mod tiering;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 pub(crate) mod user;
@@ -114,6 +115,9 @@ pub(crate) enum Command {
     /// Copy topics from Kafka or another Flumen cluster, to migrate or as a standby site.
     #[command(subcommand, alias = "mirrors")]
     Mirror(mirror::MirrorCommand),
+    /// Keep the older records of topics in S3 or in a directory.
+    #[command(subcommand)]
+    Tiering(tiering::TieringCommand),
     /// Show the status of a running node and its shards.
     Status,
     /// Watch the load, latency and free disk space of all nodes, and the busiest topics and clients.

@@ -26,6 +26,7 @@ mod recover;
 mod rights;
 pub(crate) mod security;
 pub(crate) mod status;
+mod tiering;
 mod top;
 mod topic;
 mod transaction;
@@ -57,6 +58,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::User(command) => user::run(command, &servers()?, credentials::path(cli).as_deref(), output)?,
         Command::Acl(command) => acl::run(command, &servers()?, output)?,
         Command::Transaction(command) => transaction::run(command, &servers()?, output)?,
+        Command::Tiering(command) => tiering::run(command, &servers()?, output)?,
         Command::Mirror(command) => mirror::run(command, &servers()?, output)?,
         Command::Quota(command) => quota::run(command, &servers()?, output)?,
         Command::Backup(args) => return backup::run(args, &servers()?, output),

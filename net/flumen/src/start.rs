@@ -135,7 +135,8 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
     };
     let cores = cpus.len();
     let sources = mirror_sources::MirrorSources::start(config).map_err(|error| machine_failed(&error))?;
-    let handle = Arc::new(Handle::new(cores).with_source_access(sources));
+    let stores = flumen_store::Stores::start(config).map_err(|error| machine_failed(&error))?;
+    let handle = Arc::new(Handle::new(cores).with_source_access(sources).with_object_store(Box::new(stores)));
     let initial_settings = config.live_settings();
     handle.configure(initial_settings.clone());
     let (sender, events) = sync_channel(16);

@@ -108,6 +108,19 @@ export function topics(view, data) {
   ];
 }
 
+function tiers(reports) {
+  const known = reports.filter(Boolean);
+  const total = (key) => (known.length < reports.length ? null : known.reduce((sum, row) => sum + row[key], 0));
+  const problem = known.find((row) => row.problem)?.problem;
+  return card("Tiered storage", [
+    problem && banner("bad", problem),
+    tiles(
+      ["Local", bytes(total("local_bytes")), "on the leaders' drives"],
+      ["Remote", bytes(total("remote_bytes")), "in the object store"],
+      ["Upload lag", seconds(Math.max(0, ...known.map((row) => row.upload_lag_ms)) / 1000), `${bytes(total("upload_lag_bytes"))} not uploaded`]),
+  ]);
+}
+
 export function topic(view, data) {
   const { load, partitions, settings } = data;
   const fields = [
@@ -131,6 +144,7 @@ export function topic(view, data) {
       ["Produced", rate(load.per_second.bytes_in), `${count(load.per_second.records_in)} records/s`],
       ["Consumed", rate(load.per_second.bytes_out), `${count(load.per_second.records_out)} records/s`]),
     card("Partitions", list(view, fields, partitions)),
+    data.tiering.length > 0 && tiers(data.tiering),
     settings && card("Settings", table([text("Key", (row) => row[0]), text("Value", (row) => row[1])], settings, "All settings have their defaults.")),
     commands({
       "Change the retention": `flumen topic alter --set retention.ms=DURATION ${argument(view.name)}`,

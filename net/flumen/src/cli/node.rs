@@ -227,6 +227,9 @@ pub(crate) struct BackupArgs {
     /// Rate limit, in bytes per second.
     #[arg(long, value_name = "BYTES", default_value = "32MiB", value_parser = rate)]
     pub(crate) rate: u64,
+    /// Leave out the records of tiered topics that are only in the object store.
+    #[arg(long)]
+    pub(crate) local_only: bool,
 }
 
 /// `flumen check`

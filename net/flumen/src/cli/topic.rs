@@ -45,6 +45,14 @@ Examples:
 Examples:
   flumen topic trim orders --partition 0 --before 100000")]
     Trim(TrimTopic),
+    /// Bring back a tiered topic from an object store alone, with its offsets.
+    #[command(after_help = "\
+Copies the objects into this cluster's store, and changes none of the old ones. If it is interrupted, run it again.
+
+Examples:
+  flumen topic restore orders --from s3://archive/flumen
+  flumen topic restore orders --from file:///mnt/archive --as old-orders --set retention.ms=-1")]
+    Restore(super::tiering::RestoreTopic),
     /// Permanently delete a topic and all its records.
     #[command(alias = "rm")]
     Delete(DeleteTopics),

@@ -54,6 +54,7 @@ struct RemoteSource {
     connection: Option<RawConnection>,
     retry_timeout: Duration,
     bytes_per_second: u64,
+    is_local_only: bool,
     /// When the rate limit allows the next fetch.
     due: Instant,
     bar: ProgressBar,
@@ -210,6 +211,10 @@ impl BackupSource for RemoteSource {
         Ok(self.with_retries(|connection| connection.call_node(&ReleaseMarkersRequest { token }))?.has_lasted)
     }
 
+    fn is_local_only(&self) -> bool {
+        self.is_local_only
+    }
+
     fn expect_records(&mut self, records: u64) {
         self.bar.set_length(self.bar.position().saturating_add(records));
     }
@@ -224,6 +229,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         connection: None,
         retry_timeout: RETRY_TIMEOUT,
         bytes_per_second: args.rate,
+        is_local_only: args.local_only,
         due: began,
         bar: progress::fraction("copying"),
         copied: BackupSummary::default(),

@@ -143,6 +143,7 @@ impl Rights<'_> {
             TopicCommand::Create(args) => self.require(&[(Create, Topic(&args.name))]),
             TopicCommand::Delete(_) if self.has(Delete, Cluster)? => Ok(()),
             TopicCommand::Delete(args) => self.require_on_topics(Delete, &args.topics, args.regex),
+            TopicCommand::Restore(_) => Ok(()),
             TopicCommand::Compact(args) => self.require(&[(Delete, Topic(&args.name))]),
             TopicCommand::Trim(args) => self.require(&[(Delete, Topic(&args.name))]),
             TopicCommand::Alter(args) => {

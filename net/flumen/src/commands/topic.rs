@@ -16,12 +16,14 @@ use compaction_state::{Replica, State};
 use flumen_access::Resource;
 use flumen_admin::health::partitions::{PartitionView, PartitionViews};
 use flumen_admin::node_client::{self, NodeClient};
+use flumen_admin::tiering;
 use flumen_client::Servers;
 use flumen_engine::health::{PartitionStatus, StatusCounts};
+use flumen_engine::tiering::api::TierReport;
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
 use flumen_model::node::topic::{
-    CLEANUP_POLICY, COMPACTION_KEYS, Effective, TopicSettings, includes_compact,
+    CLEANUP_POLICY, COMPACTION_KEYS, Effective, TIERING_KEYS, TopicSettings, includes_compact,
 };
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
@@ -65,6 +67,9 @@ struct TopicDetails {
     /// The replicas of a compacted topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     compaction: Option<Vec<Replica>>,
+    /// The partitions of a tiered topic.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tiering: Vec<Option<TierReport>>,
 }
 
 #[derive(Serialize)]
@@ -166,6 +171,7 @@ pub(crate) fn run(command: &TopicCommand, servers: &Servers, output: OutputForma
         TopicCommand::Describe { name } => describe(&mut node_client, name.as_ref(), output),
         TopicCommand::Alter(args) => alter(&mut node_client, args, output),
         TopicCommand::Compact(args) => compact::run(&mut node_client, servers, args, output),
+        TopicCommand::Restore(args) => super::tiering::restore(args, servers, output),
         TopicCommand::Trim(args) => trim(&mut node_client, args, output),
         TopicCommand::Delete(args) => delete(&mut node_client, args, output),
     }
@@ -385,6 +391,7 @@ fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicD
         })
     });
     Ok(TopicDetails {
+        tiering: tiering::reports(node_client, topic)?,
         compaction: compaction.map(|all| all.iter().map(|one| Replica::new(one, State::of(one))).collect()),
         name: topic.name.clone(),
         id: topic.id.to_string(),
@@ -397,6 +404,7 @@ fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicD
 fn settings(set: &[(String, String)]) -> Vec<Setting> {
     let none = TopicSettings::default();
     let is_compacted = set.iter().any(|(key, value)| key == CLEANUP_POLICY && includes_compact(value));
+    let is_tiered = tiering::is_tiered(set);
     let (some, others) =
         (Limits::production(), Limits { segment_bytes: 1, batch_bytes_max: 1, ..Limits::small() });
     let defaults = none.effective(&some).into_iter().zip(none.effective(&others));
@@ -409,7 +417,9 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
             None if is_known => "default",
             None => "node",
         };
-        let applies = one.has_effect && (is_compacted || !COMPACTION_KEYS.contains(&one.key));
+        let applies = one.has_effect
+            && (is_compacted || !COMPACTION_KEYS.contains(&one.key))
+            && (is_tiered || !TIERING_KEYS.contains(&one.key));
         (applies || set.is_some()).then(|| Setting {
             key: one.key,
             value: set.or_else(|| is_known.then_some(one.value)),
@@ -560,9 +570,10 @@ impl TopicDetails {
         }
         let compaction =
             self.compaction.as_ref().map(|replicas| format!("\n{}", compaction_state::table(replicas)));
-        let compaction = compaction.unwrap_or_default();
+        let (compaction, tiering) =
+            (compaction.unwrap_or_default(), super::tiering::partitions_text(&self.tiering));
         format!(
-            "{}  {}\n\n{settings}\n{partitions}{compaction}{}",
+            "{}  {}\n\n{settings}\n{partitions}{compaction}{tiering}{}",
             self.name,
             self.id,
             self.future_timestamps()

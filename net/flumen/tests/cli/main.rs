@@ -43,6 +43,7 @@ mod stale_memory;
 mod start;
 mod stop;
 mod systemd;
+mod tiering;
 mod topic_compact;
 mod transactions;
 mod tune;

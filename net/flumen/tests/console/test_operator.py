@@ -135,6 +135,25 @@ def test_promtool_accepts_the_metrics_the_alerts_and_the_dashboard(cluster, tmp_
     subprocess.run(["promtool", "test", "rules", "systemd/prometheus-alerts.test.yml"], check=True)
 
 
+def test_a_tiered_topic_shows_its_tiers_and_a_failed_read(page, cluster, screenshot, tmp_path):
+    (store := tmp_path / "store").mkdir()
+    cluster.run(f"tiering set file://{store}")
+    cluster.run("topic create history --partitions 1 --set remote.storage.enable=true --set local.retention.ms=0")
+    cluster.run("produce history", feed=b"archived\n")
+    page.goto("#topic?name=history")
+    shows(page, r"Local\s+0 B[\s\S]*Remote\s+76 B")
+    screenshot("tiered")
+    assert 'flumen_tiering_remote_bytes{topic="history"} 76' in "".join(cluster.get("/metrics", node) for node in cluster.nodes)
+    unmounted = store.rename(tmp_path / "unmounted")
+    page.goto("#records?name=history")
+    shows(page, "failed to read")
+    unmounted.rename(store)
+    cluster.run("consume history --from start --to-end")
+    page.reload()
+    shows(page, "archived")
+    cluster.run("topic delete history")
+
+
 def test_ten_thousand_partitions_are_paged(page, cluster):
     cluster.run("topic create wide --partitions 10000 --replicas 1")
     page.goto("#topics")

@@ -122,6 +122,7 @@ impl Api<'_> {
     fn topic(&self, name: &str) -> Result<Value> {
         self.viewer.require(Describe, Topic(name))?;
         self.with_topic(name, |client, topic| {
+            let tiering = flumen_admin::tiering::reports(client, &topic)?;
             let views = PartitionViews::fetch(client, std::slice::from_ref(&topic))?;
             let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name })?.map(|reply| reply.partitions).unwrap_or_default();
             let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| {
@@ -144,6 +145,7 @@ impl Api<'_> {
             Ok(json!({
                 "partitions": partitions,
                 "mirror": mirror,
+                "tiering": tiering,
                 "load": cluster.overview.topics.iter().find(|row| row.name == name),
                 "nodes_missing": cluster.overview.nodes_missing(),
                 "settings": self.viewer.may(DescribeConfigs, Topic(name)).then_some(&topic.settings),

@@ -88,7 +88,10 @@ fn each_subcommand_works_with_exactly_its_documented_rights() {
     source.ok(&words("topic create trades --partitions 1"));
 
     for (example, rights) in rows() {
-        let example = &example.replace("kafka1:9092", source.kafka());
+        let example = &example
+            .replace("kafka1:9092", source.kafka())
+            .replace("/mnt/archive", files.dir().to_str().unwrap())
+            .replace("/mnt/old", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/objects-1"));
         let run = |rights: &[String]| {
             let mut command = node.command_as(Some(&users[rights]), &words(example));
             command.current_dir(files.dir());

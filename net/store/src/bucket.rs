@@ -1,0 +1,238 @@
+//! The clients of `object_store`, by URL.
+
+use crate::credentials::{self, Key, Source};
+use crate::location::{Location, check_endpoint, is_name};
+use crate::{Result, directory};
+use bytes::{Bytes, BytesMut};
+use flumen_config::{Config, StoreCredentials};
+use flumen_engine::tiered::DOCUMENT_BYTES_MAX;
+use flumen_engine::tiering::LIST_NAMES_MAX;
+use futures_lite::{StreamExt, stream};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ClientOptions, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, RetryConfig};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The credentials are read again after this time.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_MAX: Duration = Duration::from_secs(600);
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+/// No server can listen here. It replaces the library's default unless instance credentials are configured.
+const NO_METADATA_SERVICE: &str = "http://127.0.0.1:0";
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// The innermost cause of an error. The outer ones repeat the URL.
+fn cause(error: impl std::error::Error) -> String {
+    let text = std::iter::successors(error.source(), |error| error.source())
+        .last()
+        .map_or_else(|| error.to_string(), ToString::to_string);
+    // The rest of an error document can repeat the request's session token.
+    let field = |name| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    field("Code")
+        .map_or_else(|| text.clone(), |code| format!("{code}: {}", field("Message").unwrap_or_default()))
+        .replace(char::is_control, " ")
+}
+
+struct OpenBucket {
+    bucket: Bucket,
+    source: Option<Source>,
+    checked: Instant,
+}
+
+pub(crate) struct Buckets {
+    setting: StoreCredentials,
+    file: Option<PathBuf>,
+    open: Mutex<BTreeMap<String, OpenBucket>>,
+}
+
+impl Buckets {
+    pub(crate) fn new(config: &Config) -> Buckets {
+        Buckets {
+            setting: config.tiering_credentials,
+            file: config.tiering_credentials_file.clone(),
+            open: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn open(&self, url: &str) -> Result<Bucket> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|_, one| one.checked.elapsed() < IDLE_MAX);
+        if let Some(one) = open.get(url).filter(|one| one.checked.elapsed() < RELOAD_INTERVAL) {
+            return Ok(one.bucket.clone());
+        }
+        let location = Location::parse(url)?;
+        let source = matches!(location, Location::S3 { .. }).then(|| self.source()).transpose()?;
+        let bucket = match (open.remove(url).filter(|old| old.source == source), location) {
+            (Some(old), _) => old.bucket,
+            (None, Location::Directory(root)) => {
+                let store = LocalFileSystem::new_with_prefix(&root)
+                    .map_err(|error| format!("{}; create or mount the directory", cause(error)))?;
+                Bucket { store: Arc::new(store.with_fsync(true)), prefix: Path::default(), root: Some(root) }
+            }
+            (None, Location::S3 { bucket, prefix, options }) => {
+                let builder = with_credentials(s3(&bucket, &options)?, source.clone())?;
+                Bucket { store: Arc::new(builder.build().map_err(cause)?), prefix, root: None }
+            }
+        };
+        open.insert(url.to_owned(), OpenBucket { bucket: bucket.clone(), source, checked: Instant::now() });
+        Ok(bucket)
+    }
+
+    /// The credentials, with a file replaced by its key.
+    fn source(&self) -> Result<Source> {
+        let (source, mut bytes) =
+            (credentials::choose(self.setting, self.file.as_deref(), variable)?, Vec::new());
+        let Source::File { path, profile } = source else { return Ok(source) };
+        let read = std::fs::File::open(&path)
+            .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes))
+            .map_err(cause);
+        let key = read.and_then(|_| credentials::parse_file(&String::from_utf8_lossy(&bytes), &profile));
+        key.map(Source::Key)
+            .map_err(|why| format!("failed to read the credentials in {}: {why}", path.display()))
+    }
+}
+
+fn s3(bucket: &str, options: &BTreeMap<String, String>) -> Result<AmazonS3Builder> {
+    #[expect(deprecated, reason = "all TLS here uses ring")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let option = |name, variables: &[&str]| {
+        options.get(name).cloned().or_else(|| variables.iter().find_map(|name| variable(name)))
+    };
+    let endpoint = option("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+        .map(|text| check_endpoint(&text))
+        .transpose()?;
+    let region = option("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
+    if region.as_ref().is_some_and(|region| !is_name(region)) {
+        return Err("the region is invalid; write it as in eu-west-1".to_owned());
+    }
+    let is_plain = endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http:"));
+    // The engine has the timeouts, and repeats what still fails.
+    let mut builder = AmazonS3Builder::new()
+        .with_bucket_name(bucket)
+        .with_checksum_algorithm(Checksum::SHA256)
+        .with_client_options(ClientOptions::new().with_allow_http(is_plain).with_timeout_disabled())
+        .with_retry(RetryConfig { max_retries: 2, ..RetryConfig::default() });
+    let sse = option("sse", &[]).or_else(|| options.get("sse_kms_key").map(|_| "aws:kms".to_owned()));
+    let settings = [
+        ("aws_endpoint", endpoint),
+        ("aws_region", region),
+        ("aws_server_side_encryption", sse),
+        ("aws_sse_kms_key_id", option("sse_kms_key", &[])),
+        ("aws_endpoint_url_sts", variable("AWS_ENDPOINT_URL_STS")),
+        ("aws_role_session_name", variable("AWS_ROLE_SESSION_NAME")),
+    ];
+    for (key, value) in settings.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+        builder = builder.with_config(key.parse().map_err(cause)?, value);
+    }
+    Ok(builder)
+}
+
+fn with_credentials(builder: AmazonS3Builder, source: Option<Source>) -> Result<AmazonS3Builder> {
+    let metadata = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")
+        .or((source != Some(Source::Instance)).then(|| NO_METADATA_SERVICE.to_owned()));
+    let builder = metadata.into_iter().fold(builder, AmazonS3Builder::with_metadata_endpoint);
+    Ok(match source {
+        Some(Source::Key(Key { id, secret, token })) => token
+            .into_iter()
+            .fold(builder.with_access_key_id(id).with_secret_access_key(secret), AmazonS3Builder::with_token),
+        Some(Source::WebIdentity { token_file, role }) => {
+            builder.with_config(S3Key::WebIdentityTokenFile, token_file).with_config(S3Key::RoleArn, role)
+        }
+        Some(Source::Task { path }) => builder.with_config(S3Key::ContainerCredentialsRelativeUri, path),
+        Some(Source::Pod { url, token_file }) => builder
+            .with_config(S3Key::ContainerCredentialsFullUri, url)
+            .with_config(S3Key::ContainerAuthorizationTokenFile, token_file),
+        Some(Source::Instance) => builder,
+        Some(Source::File { .. }) | None => return Err("the credentials were not read".to_owned()),
+    })
+}
+
+/// An open store.
+#[derive(Clone)]
+pub(crate) struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    prefix: Path,
+    /// Set for a directory.
+    root: Option<PathBuf>,
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(cause)?.map_err(cause)
+}
+
+impl Bucket {
+    fn path(&self, key: &str) -> Path {
+        self.prefix.parts().chain(Path::from(key).parts()).collect()
+    }
+
+    pub(crate) async fn put(self, key: String, parts: Vec<Bytes>) -> Result<()> {
+        self.store.put(&self.path(&key), parts.into_iter().collect()).await.map(drop).map_err(cause)
+    }
+
+    pub(crate) async fn get(self, key: String, range: Option<Range<u64>>) -> Result<Bytes> {
+        let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
+        let found = self.store.get_opts(&self.path(&key), options).await.map_err(cause)?;
+        let (size, too_large) = (found.range.end.saturating_sub(found.range.start), || {
+            Err("the response is too large".to_owned())
+        });
+        if size > DOCUMENT_BYTES_MAX.into() {
+            return too_large();
+        }
+        let GetResultPayload::Stream(mut pieces) = found.payload else {
+            return found.bytes().await.map_err(cause);
+        };
+        let mut bytes = BytesMut::with_capacity(size as usize);
+        while let Some(piece) = pieces.try_next().await.map_err(cause)? {
+            if bytes.len() + piece.len() > size as usize {
+                return too_large();
+            }
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(bytes.freeze())
+    }
+
+    pub(crate) async fn list(self, folder: String, after: String) -> Result<Vec<String>> {
+        if let Some(root) = self.root {
+            return blocking(move || directory::list(&root.join(folder), &after)).await;
+        }
+        let objects = match after.is_empty() {
+            true => self.store.list(Some(&self.path(&folder))),
+            false => self
+                .store
+                .list_with_offset(Some(&self.path(&folder)), &self.path(&format!("{folder}/{after}"))),
+        };
+        let names = objects
+            .take(LIST_NAMES_MAX)
+            .map(|object| object.map(|object| object.location.filename().unwrap_or_default().to_owned()));
+        let names: Vec<String> = names.try_collect().await.map_err(cause)?;
+        Ok(names.into_iter().filter(|name| *name > after).collect())
+    }
+
+    pub(crate) async fn folders(self, folder: String) -> Result<Vec<String>> {
+        let found = self.store.list_with_delimiter(Some(&self.path(&folder))).await.map_err(cause)?;
+        Ok(found.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    pub(crate) async fn delete(self, keys: Vec<String>) -> Result<()> {
+        if let Some(root) = self.root {
+            return blocking(move || keys.iter().try_for_each(|key| directory::delete(&root, key))).await;
+        }
+        let paths = Vec::from_iter(keys.iter().map(|key| Ok(self.path(key))));
+        self.store
+            .delete_stream(stream::iter(paths).boxed())
+            .try_for_each(|result| result.map(drop))
+            .await
+            .map_err(cause)
+    }
+}
