@@ -14,6 +14,7 @@
 //! - `combined` lets a seed choose any combination of those features.
 //! - `hardware` adds slow and failed drives, racks and five replicas.
 //! - `standby` adds a second cluster, which mirrors the first and is promoted.
+//! - `tiering` adds an object store.
 //! - `sequenced` adds a topic with memory acks or conditional appends, written through `native_client`.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
@@ -51,6 +52,7 @@ pub mod shrink;
 mod sim_node;
 mod standby;
 mod targeted;
+mod tiering;
 pub mod topology;
 mod transactions;
 mod verify;

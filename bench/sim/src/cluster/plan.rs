@@ -93,6 +93,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&sequenced::SCENARIOS)
         .chain([&native_workers::SCENARIO, &combined::SCENARIO, &super::standby::SCENARIO])
         .chain(&hardware::SCENARIOS)
+        .chain([&super::tiering::SCENARIO])
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -107,6 +108,9 @@ impl ClusterScenario {
         }
         if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d3).one_in(10) {
             return &super::standby::SCENARIO;
+        }
+        if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d4).one_in(8) {
+            return &super::tiering::SCENARIO;
         }
         let mut rng = rng::stream(seed, 0xc5d2);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {

@@ -183,6 +183,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
         return;
     }
     hardware::begin(context).await;
+    let tiering = super::tiering::Tiering::begin(context).await;
     let queue = Queue::begin(context).await;
     let tenants = security::begin(context).await;
     let compacted = CompactedTopic::begin(context).await;
@@ -221,9 +222,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     if let Some(workload) = workload {
         workload.await;
     }
-    context.log(|| "all faults have ended".to_string());
-    context.heal_links();
-    context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
+    end_faults(context);
     topology_changed.await;
     refuse_on_removed_machines(context);
     verify::all_clients_served(context, &clients).await;
@@ -249,6 +248,15 @@ async fn run_script(context: &Rc<ClusterContext>) {
     if let Some(standby) = standby {
         standby.finish().await;
     }
+    if let Some(tiering) = tiering {
+        tiering.finish().await;
+    }
+}
+
+fn end_faults(context: &ClusterContext) {
+    context.log(|| "all faults have ended".to_string());
+    context.heal_links();
+    context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
 }
 
 /// The final checks try all nodes in turn, and would otherwise waste their time on timeouts.

@@ -220,7 +220,10 @@ fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     let security = config.security.as_ref().map(|_| security(LoginConfig::default()));
     let config = NodeConfig { security, ..config.clone() };
     let cores = usize::from(config.shards);
-    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(cores)));
+    let (seen, handle) = (
+        Arc::new(NodeObserver::default()),
+        Arc::new(Handle::new(cores).with_object_store(Box::new(flumen_node::simulated::StoreAccess))),
+    );
     let process =
         machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));
     Running { process, handle, seen }

@@ -32,6 +32,10 @@ pub enum Invariant {
     MirrorMatchesSource,
     /// A mirror of a quiet source can be promoted, and then stores what producers send.
     MirrorPromotes,
+    /// A read from the object store, or of a restored topic, returns the records that were written.
+    TiersMatch,
+    /// A quiet partition is uploaded completely, and the store keeps no garbage.
+    StoreConverges,
     /// A consumer group's offset is the one committed last.
     GroupOffsetKept,
     /// A consumer group rebalances only for a cause, and a node restart is not one.

@@ -274,3 +274,20 @@ fn a_standby_matches_its_source_and_is_promoted() {
         ],
     );
 }
+
+#[test]
+fn a_tiered_topic_survives_a_faulty_store_and_is_restored() {
+    crate::compaction::holds_until(
+        "tiering",
+        vec![
+            "tiering: records only in the store",
+            "tiering: records of payments compared",
+            "tiering: records of receipts compared",
+        ],
+    );
+}
+
+#[test]
+fn an_upload_that_is_acked_ahead_of_the_leaders_disk_does_not_stall_the_next() {
+    assert_eq!(verdict(13, "tiering").violation, None);
+}

@@ -21,27 +21,28 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The topics that are never recreated.
-pub(super) const TOPICS: [&str; 6] = ["orders", "payments", "receipts", "changelog", "jobs", "dlq.jobs"];
+pub(in crate::cluster) const TOPICS: [&str; 6] =
+    ["orders", "payments", "receipts", "changelog", "jobs", "dlq.jobs"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
-    pub(super) key: Option<Vec<u8>>,
+pub(in crate::cluster) struct Seen {
+    pub(in crate::cluster) key: Option<Vec<u8>>,
     /// Its timestamp, and the start of its value.
-    pub(super) content: (i64, Option<Vec<u8>>),
-    pub(super) is_aborted: bool,
+    pub(in crate::cluster) content: (i64, Option<Vec<u8>>),
+    pub(in crate::cluster) is_aborted: bool,
 }
 
 #[derive(Default)]
-pub(super) struct SeenLog {
-    pub(super) records: BTreeMap<u64, Seen>,
+pub(in crate::cluster) struct SeenLog {
+    pub(in crate::cluster) records: BTreeMap<u64, Seen>,
     /// The offsets that were read, including those without a record.
-    pub(super) covered: RangeSet<u64>,
-    pub(super) next: u64,
+    pub(in crate::cluster) covered: RangeSet<u64>,
+    pub(in crate::cluster) next: u64,
     /// The producer, sequence and record count of the last idempotent batch.
-    pub(super) last_batch: Option<(Sequence, u32)>,
-    pub(super) leader: usize,
+    pub(in crate::cluster) last_batch: Option<(Sequence, u32)>,
+    pub(in crate::cluster) leader: usize,
     /// How far it had read before the operator began to force a promotion.
-    pub(super) stable_before_gap: u64,
+    pub(in crate::cluster) stable_before_gap: u64,
 }
 
 impl SeenLog {
@@ -88,7 +89,7 @@ impl SeenLog {
     }
 
     /// The newest committed value of each key.
-    pub(super) fn table(&self) -> BTreeMap<&[u8], u64> {
+    pub(in crate::cluster) fn table(&self) -> BTreeMap<&[u8], u64> {
         let committed = self.records.iter().filter(|(_, seen)| !seen.is_aborted);
         let mut newest =
             BTreeMap::from_iter(committed.filter_map(|(offset, seen)| Some((seen.key.as_deref()?, *offset))));
@@ -97,15 +98,19 @@ impl SeenLog {
     }
 }
 
-pub(super) struct SiteReader {
+pub(in crate::cluster) struct SiteReader {
     backend: MemBackend,
     machines: Range<usize>,
     turn: usize,
-    pub(super) logs: BTreeMap<(String, i32), SeenLog>,
+    pub(in crate::cluster) logs: BTreeMap<(String, i32), SeenLog>,
 }
 
 /// Sends one request over a new connection.
-pub(super) async fn exchange(backend: &MemBackend, machine: usize, request: Bytes) -> Option<Bytes> {
+pub(in crate::cluster) async fn exchange(
+    backend: &MemBackend,
+    machine: usize,
+    request: Bytes,
+) -> Option<Bytes> {
     let call = async {
         let (stream, mut received) = (backend.connect(sim_node::kafka(machine)).await.ok()?, BytesMut::new());
         stream.write(vec![request]).await.0.ok()?;
@@ -131,12 +136,12 @@ async fn call<R: SourceRequest>(
 }
 
 impl SiteReader {
-    pub(super) fn new(backend: &MemBackend, machines: Range<usize>) -> SiteReader {
+    pub(in crate::cluster) fn new(backend: &MemBackend, machines: Range<usize>) -> SiteReader {
         SiteReader { backend: backend.clone(), machines, turn: 0, logs: BTreeMap::new() }
     }
 
     /// Fetches once from each partition. Returns whether all are at their end.
-    pub(super) async fn advance(&mut self) -> bool {
+    pub(in crate::cluster) async fn advance(&mut self) -> bool {
         self.turn += 1;
         let (backend, machine) = (&self.backend, self.machines.start + self.turn % self.machines.len());
         let Some((metadata, _)) = call(backend, machine, Metadata(Some(&TOPICS))).await else { return false };
@@ -180,7 +185,7 @@ impl SiteReader {
     }
 
     /// The committed offsets of the main topic.
-    pub(super) async fn committed(&self) -> BTreeMap<(String, i32), i64> {
+    pub(in crate::cluster) async fn committed(&self) -> BTreeMap<(String, i32), i64> {
         let mut all = BTreeMap::new();
         for machine in self.machines.clone() {
             for (group, _) in

@@ -80,7 +80,10 @@ impl TransactionalTopic {
                     if missing.is_none() {
                         break;
                     }
-                    consumer.poll(500).await;
+                    // Rereading a tiered partition after each poll would use up the time.
+                    for _ in 0..if self.plan.local_retention.is_some() { 20 } else { 1 } {
+                        consumer.poll(500).await;
+                    }
                 }
             };
             if timeout(&self.context.backend, RECOVERY_TIMEOUT, Box::pin(catch_up)).await.is_err() {

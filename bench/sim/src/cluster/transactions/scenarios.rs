@@ -21,6 +21,8 @@ pub struct TransactionPlan {
     pub(super) is_queue: bool,
     pub(super) has_share_group: bool,
     pub(super) retention_bytes: Option<u64>,
+    /// The local retention of a tiered topic.
+    pub(in crate::cluster) local_retention: Option<(&'static str, u64)>,
     /// The `delete.retention.ms` of a compacted topic, after which its markers are removed.
     marker_retention_ms: Option<u64>,
     /// Transactions must wait for disks whatever it is.
@@ -39,6 +41,15 @@ impl TransactionPlan {
         let retention_bytes =
             if self.is_queue { 20_000 + 5 * self.value_bytes_max } else { self.segment_bytes };
         self.retention_bytes = has(Feature::Retention).then_some(retention_bytes);
+    }
+
+    pub(in crate::cluster) fn make_tiered(&mut self, rng: &mut Rng) {
+        (self.is_queue, self.marker_retention_ms) = (false, None);
+        self.retention_bytes = self.retention_bytes.map(|bytes| bytes * rng.between(1, 4));
+        self.local_retention = Some(
+            [("local.retention.bytes", 0), ("local.retention.ms", 0), ("local.retention.ms", 500)]
+                [rng.index(3)],
+        );
     }
 
     /// Whether a batch outside a transaction is acked before consumers can read it.
@@ -71,6 +82,9 @@ impl TransactionPlan {
             .flatten()
             .chain([("retention.ms", "-1".to_owned()), ("durability", self.durability.to_owned())])
             .chain(queue.into_iter().filter(|_| self.is_queue).map(|(key, value)| (key, value.to_owned())))
+            .chain(self.local_retention.into_iter().flat_map(|(key, value)| {
+                [("remote.storage.enable", "true".to_owned()), (key, value.to_string())]
+            }))
             .chain(self.retention_bytes.map(|bytes| ("retention.bytes", bytes.to_string())))
             .collect()
     }
@@ -171,6 +185,7 @@ pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan
         is_queue: false,
         has_share_group: false,
         retention_bytes: None,
+        local_retention: None,
         marker_retention_ms: [None, None, Some(0), Some(1_000)][rng.index(4)],
         durability: ["quorum-durable", "replicated-memory"][rng.index(2)],
     })
