@@ -9,6 +9,13 @@ import time
 CRC_TABLE = [functools.reduce(lambda crc, _: crc >> 1 ^ crc % 2 * 0x82F63B78, range(8), byte) for byte in range(256)]
 
 
+def crc32c(data: bytes) -> int:
+    crc = 2**32 - 1
+    for byte in data:
+        crc = crc >> 8 ^ CRC_TABLE[crc & 255 ^ byte]
+    return crc ^ 2**32 - 1
+
+
 def varint(value: int) -> bytes:
     groups = [2 * value >> shift & 127 for shift in range(0, value.bit_length() + 1, 7)]
     return bytes([group | 128 for group in groups[:-1]] + groups[-1:])
@@ -20,8 +27,7 @@ def batch_of(records: int, value_bytes: int) -> bytes:
     for index in range(records):
         record = b"".join([bytes(2), varint(index), b"\1", varint(value_bytes), b"v" * value_bytes, bytes(1)])
         covered += varint(len(record)) + record
-    crc = functools.reduce(lambda crc, byte: crc >> 8 ^ CRC_TABLE[crc & 255 ^ byte], covered, 2**32 - 1)
-    return struct.pack(">8xIiBI", 9 + len(covered), -1, 2, crc ^ 2**32 - 1) + covered
+    return struct.pack(">8xIiBI", 9 + len(covered), -1, 2, crc32c(covered)) + covered
 
 
 class Connection:
