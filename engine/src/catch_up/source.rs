@@ -32,8 +32,8 @@ impl<B: IoBackend> RecordSource<B> {
         let records = self.records_within(self.shard.log.budget(), raft_group, range).await;
         // Checked after the read, during which the first order may have been carried out.
         let partition = self.shard.partition(raft_group)?;
-        if (partition.log_start()..partition.remote().local_start()).contains(&range.0) {
-            // Files below the local start offset may have gaps.
+        if range.0 >= partition.log_start() && partition.remote().serves(range.0) {
+            // Local files may have gaps here: below the local start offset, or after a repair.
             let run =
                 Box::pin(self.shard.tiering().reader.read(&partition, range.0, BACKFILL_CHUNK_BYTES)).await?;
             let batches = Batches::new(&run).take_while(|batch| batch.next_offset() <= range.1);

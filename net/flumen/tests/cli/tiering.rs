@@ -77,6 +77,7 @@ fn a_repair_loses_no_uploaded_record() {
     let root = tempfile::tempdir().unwrap();
     let ((node, _), data) = (tiered_node(root.path(), "local.retention.ms=-2"), root.path().join("data"));
     let records = consumed(&node);
+    node.ok(&words("topic alter t --set remote.log.copy.disable=true"));
     node.terminate();
     let found = Command::new("find")
         .arg(&data)
@@ -92,7 +93,10 @@ fn a_repair_loses_no_uploaded_record() {
     )
     .unwrap();
     assert_output(&flumen(&["repair", data.to_str().unwrap(), "--accept-loss", "t/0"]), 0, "");
-    assert!(consumed(&Node::start_with(&data, 2, &[])) == records);
+    let (repaired, copy) = (Node::start_with(&data, 2, &[]), root.path().join("copy"));
+    assert!(consumed(&repaired) == records);
+    repaired.ok(&["backup", copy.to_str().unwrap()]);
+    assert!(consumed(&Node::start_with(&copy, 2, &[])) == records, "the backup lacks records");
 }
 
 #[test]
