@@ -5,7 +5,6 @@ use super::mirror_log::NO_PRODUCER;
 use super::offset_gap::{after_gap, first_offset_in};
 use super::{MirrorLog, Partition};
 use crate::mirrored::MirrorCommand;
-
 use crate::open_transactions::TransactionCommand;
 use crate::tiered::{ManifestSummary, TierCommand, TieredState};
 use flumen_io::IoBackend;

@@ -221,7 +221,6 @@ impl<B: IoBackend> Shard<B> {
         let nothing = OffsetAndTimestamp { offset: None, timestamp: UnixMillis(-1) };
         let Some(segments) = partition.log.segments() else { return Ok(nothing) };
         let remote = partition.remote();
-
         let remote_max =
             remote.manifest().filter(|_| remote.has_records()).map(|manifest| manifest.max_timestamp);
         let time = match time {

@@ -207,10 +207,10 @@ impl<B: IoBackend> ShardService<B> {
         }
         let is_redirected =
             matches!(part.source, FetchSource::Redirect(_)) && part.offset <= partition.high_watermark();
-        let is_late = !is_redirected
+        let is_downloading = !is_redirected
             && partition.remote().serves(part.offset)
-            && self.is_late(state, &partition, part)?;
-        let mut found = match is_redirected || is_late || (bytes_max == 0 && !is_first) {
+            && self.is_downloading(state, &partition, part)?;
+        let mut found = match is_redirected || is_downloading || (bytes_max == 0 && !is_first) {
             true => partition.check_readable(part.offset, replica).map(|()| StableRead::default())?,
             false => self.shard.read_stable(&partition, part.offset, isolation, read, replica).await?,
         };
@@ -219,7 +219,7 @@ impl<B: IoBackend> ShardService<B> {
         }
         let StableRead { runs: records, aborted } = found;
         let next = match records.is_empty() {
-            true => (!is_first && !is_late).then_some(part.offset),
+            true => (!is_first && !is_downloading).then_some(part.offset),
             // Only needed if the fetch would otherwise wait for more.
             false if state.bytes + bytes_of(&records) < state.request.bytes_min => end_of(&records),
             false => None,
@@ -242,7 +242,12 @@ impl<B: IoBackend> ShardService<B> {
 
     /// Whether the records are still being downloaded. A native request for one partition waits instead, because its
     /// client would take an empty result for a gap.
-    fn is_late(&self, state: &FetchState, partition: &Rc<Partition<B>>, part: &FetchPart) -> Result<bool> {
+    fn is_downloading(
+        &self,
+        state: &FetchState,
+        partition: &Rc<Partition<B>>,
+        part: &FetchPart,
+    ) -> Result<bool> {
         partition.check_readable(part.offset, part.source.replica())?;
         let waits = state.request.isolation == Isolation::Filtered && state.parts.len() == 1;
         Ok(!waits && !self.shard.jobs().tiering.reader.is_ready(partition, part.offset)?)
