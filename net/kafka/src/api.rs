@@ -64,7 +64,7 @@ apis! {
     Fetch = 1, 4 to 18 of 18, flexible 12, WITHOUT_RECORDS, BY_HAND, "";
     /// Looks up offsets by timestamp, and the start and end of a log.
     ListOffsets = 2, 1 to 10 of 11, flexible 6, WITHOUT_RECORDS, LIST_OFFSETS,
-        "11 asks for offsets that wait for tiered storage, which does not exist here";
+        "11 adds a lookup that only Kafka's followers need";
     /// Lists brokers, topics and partitions.
     Metadata = 3, 0 to 13 of 13, flexible 9, WITHOUT_RECORDS, METADATA, "";
     /// Commits a group's offsets.
