@@ -66,7 +66,11 @@ impl<B: IoBackend> Partition<B> {
             to = base_offset.0,
             "skipping offsets that lost records may have used"
         );
-        if self.log_start() >= end && !self.remote().awaits_adoption() {
+        // The placeholder after adopted objects is the only batch that starts elsewhere.
+        if self.log_start() >= end
+            && !self.remote().awaits_adoption()
+            && base_offset.0.is_multiple_of(OFFSET_STEP)
+        {
             // If this is rejected, those counts merely include the gap.
             let _ = driver.propose(EntryKind::Command, move_log_start_command(base_offset));
         }

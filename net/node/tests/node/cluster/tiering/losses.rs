@@ -139,3 +139,29 @@ fn a_forced_recovery_onto_a_partial_replica_keeps_the_uploaded_records() {
         assert_eq!(t.read().await, all(0..250));
     });
 }
+
+/// As when a node starts on a snapshot of its drive from before the first record.
+#[test]
+fn an_empty_log_adopts_later_uploads_and_keeps_them() {
+    with_store(1, |t| async move {
+        let id = || t.keys("/manifests/")[0].split('/').nth(3).unwrap().to_owned();
+        t.restart().await;
+        t.write(0..40).await;
+        let (old_id, uploads) = (id(), t.store.objects.borrow().clone());
+        t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
+        t.wait(30).await;
+        t.nodes.create("t", 1, -1).await;
+        t.alter("t", TIERED).await.unwrap();
+        t.wait(2).await;
+        let new_id = id();
+        t.store
+            .objects
+            .borrow_mut()
+            .extend(uploads.into_iter().map(|(key, bytes)| (key.replace(&old_id, &new_id), bytes)));
+        for _ in 0..4 {
+            t.restart().await;
+            t.wait(5).await;
+        }
+        assert_eq!((t.write(40..42).await, t.read().await), (GAP, all(0..42)));
+    });
+}
