@@ -1,7 +1,7 @@
 """One Flumen node tiers to SeaweedFS, through a proxy that adds 30 ms to each request.
 
 The store keeps its data in memory and has a low priority, because a real one has its own machine. The plain download gets the
-same objects through the proxy, with as many parallel ranges as Flumen. Readers discard the records without decoding them.
+same objects through the proxy, with as many bytes in flight as Flumen. Readers discard the records without decoding them.
 
 Set FLUMEN to a flumen binary to skip the build. The benchmark needs a C compiler, librdkafka, micromamba and the whole machine."""
 
@@ -32,7 +32,7 @@ from rounds import measure
 from seaweed import BUCKET, seaweed, url_at
 from table import FLUMEN, Figure, Results, text
 
-DELAY, MIB, PARALLEL, READERS, LIVE_RATE, PLAIN = 0.03, 1 << 20, 24, 100, 10_000, "Plain download"
+DELAY, MIB, PARALLEL, READERS, LIVE_RATE, PLAIN = 0.03, 1 << 20, 40, 100, 10_000, "Plain download"
 
 
 def forward(source: socket.socket, target: socket.socket, has_responded: threading.Event, is_request: bool) -> None:

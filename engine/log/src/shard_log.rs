@@ -256,6 +256,11 @@ impl<B: IoBackend> ShardLog<B> {
         self.raft_groups.borrow().values().cloned().collect()
     }
 
+    /// Whether producers write to this device, and their acks have priority over reads.
+    pub fn has_producers(&self) -> bool {
+        self.open_files.scheduler.limit_beside_acks(self.backend.recent()).is_some()
+    }
+
     /// The read budget that all lagging consumers share.
     pub fn budget(&self) -> &ReadBudget {
         &self.budget

@@ -7,7 +7,7 @@ use super::store::REQUEST_TIMEOUT;
 use super::{Context, StoreClient};
 use crate::Partition;
 use crate::shard::event_summary::summarize;
-use crate::tiered::ObjectName;
+use crate::tiered::{Block, ObjectName};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::{Code, Error, Mono, RaftGroupId, Result};
@@ -41,11 +41,18 @@ pub(super) type Lookup<T> = std::result::Result<T, Miss>;
 #[derive(Clone, Copy)]
 pub(super) enum Part {
     Document,
-    Block { position: u32, bytes: usize, is_read_ahead: bool },
+    Blocks { place: Place, is_read_ahead: bool },
 }
 
-/// The partition, the object, and the position of a block.
-type Key = (RaftGroupId, ObjectName, Option<u32>);
+/// The position and the size of consecutive blocks.
+pub(super) type Place = (u32, usize);
+
+pub(super) fn place_of(blocks: &[Block]) -> Place {
+    (blocks[0].position, blocks.iter().map(|block| block.bytes as usize).sum())
+}
+
+/// The partition, the object, and the blocks.
+pub(super) type Key = (RaftGroupId, ObjectName, Option<Place>);
 
 struct Entry {
     /// `None` during the download.
@@ -119,6 +126,11 @@ impl<B: IoBackend> Cache<B> {
             .insert(key, Entry { value: Some(Ok(document)), used, bytes, memory: None, is_consumed: false });
     }
 
+    /// Whether a download is running or has succeeded.
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.entries.borrow().get(&key).is_some_and(|entry| !matches!(entry.value, Some(Err(_))))
+    }
+
     /// A partition's recent failure.
     pub(super) fn failure(&self, partition: RaftGroupId) -> Option<Error> {
         self.failures.borrow().get(&partition).map(|(_, error)| error.clone())
@@ -147,7 +159,7 @@ impl<B: IoBackend> Context<B> {
         let key = (
             partition.raft_group(),
             name,
-            if let Part::Block { position, .. } = part { Some(position) } else { None },
+            if let Part::Blocks { place, .. } = part { Some(place) } else { None },
         );
         if let Some(entry) = cache.entries.borrow_mut().get_mut(&key) {
             match &entry.value {
@@ -191,7 +203,7 @@ impl<B: IoBackend> Context<B> {
         let admitted = match part {
             _ if self.cache.downloads.get() >= DOWNLOADS_MAX => None,
             Part::Document => Some(None),
-            Part::Block { bytes, is_read_ahead, .. } => {
+            Part::Blocks { place: (_, bytes), is_read_ahead } => {
                 let limit = if is_read_ahead { limit / 2 } else { limit };
                 pool.reserve(bytes, limit)
                     .or_else(|| {
@@ -213,7 +225,7 @@ impl<B: IoBackend> Context<B> {
                     .map(Some)
             }
         };
-        if admitted.is_none() && !matches!(part, Part::Block { is_read_ahead: true, .. }) {
+        if admitted.is_none() && !matches!(part, Part::Blocks { is_read_ahead: true, .. }) {
             self.cache.starved.borrow_mut().insert(partition.raft_group(), Rc::downgrade(partition));
         }
         admitted.ok_or(Miss::Loading)

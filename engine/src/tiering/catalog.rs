@@ -1,7 +1,7 @@
 //! Lookups in a partition's manifest, pages and objects, through the cache.
 
 use super::Context;
-use super::cache::{Lookup, Part};
+use super::cache::{Lookup, Part, place_of};
 use crate::Partition;
 use crate::tiered::{Block, Extent, Manifest, ManifestSummary, ObjectIndex, Page};
 use bytes::Bytes;
@@ -40,10 +40,10 @@ impl<'a, B: IoBackend> Catalog<'a, B> {
         })
     }
 
-    pub(super) fn block(&self, object: Extent, block: Block, is_read_ahead: bool) -> Lookup<Rc<Bytes>> {
-        let part = Part::Block { position: block.position, bytes: block.bytes as usize, is_read_ahead };
+    pub(super) fn blocks(&self, object: Extent, blocks: &[Block], is_read_ahead: bool) -> Lookup<Rc<Bytes>> {
+        let (part, blocks) = (Part::Blocks { place: place_of(blocks), is_read_ahead }, blocks.to_vec());
         self.context.look_up(self.partition, object.name, part, async move |client, keys| {
-            Ok((client.block(&keys.extent(&object), block).await?, 0))
+            Ok((client.blocks(&keys.extent(&object), &blocks).await?, 0))
         })
     }
 

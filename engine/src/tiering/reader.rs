@@ -2,7 +2,7 @@
 //! which producer ids can repeat.
 
 use super::Context;
-use super::cache::{Lookup, Miss};
+use super::cache::{Key, Lookup, Miss, place_of};
 use super::catalog::Catalog;
 use crate::Partition;
 use crate::tiered::{Block, Extent};
@@ -14,7 +14,13 @@ use flumen_model::{Code, Offset, Result, UnixMillis};
 use std::ops::Range;
 use std::rc::Rc;
 
-const READ_AHEAD_BLOCKS: usize = 24;
+const READ_AHEAD_BYTES: usize = 40 << 20;
+/// Downloads take CPU time and network bandwidth, which producers need more.
+const READ_AHEAD_BYTES_BESIDE_ACKS: usize = 6 << 20;
+/// Each request costs the store CPU time, and the user a fee.
+const SPAN_BYTES_MAX: usize = 4 << 20;
+/// What a request for a small object counts for.
+const REQUEST_BYTES_MIN: usize = 1 << 20;
 /// Smaller reads are lookups, and start no read-ahead.
 const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
 
@@ -36,16 +42,25 @@ impl<B: IoBackend> RemoteReader<B> {
         found.filter(|object| object.base <= from).ok_or_else(|| unlisted(partition, from))
     }
 
-    fn block_at(&self, partition: &Rc<Partition<B>>, from: Offset) -> Lookup<(Extent, Block, Rc<Bytes>)> {
+    /// The groups of blocks that the read-ahead downloads with one request each.
+    fn spans<'a>(&self, blocks: &'a [Block]) -> impl Iterator<Item = &'a [Block]> {
+        let bytes = (self.0.shard.limits.tiering_cache_bytes / 16).clamp(1, SPAN_BYTES_MAX) as u32;
+        blocks.chunk_by(move |one, next| one.position / bytes == next.position / bytes)
+    }
+
+    /// The block with an offset, its bytes, and the cache entry that ends with it, if one does.
+    fn block_at(&self, partition: &Rc<Partition<B>>, from: Offset) -> Lookup<(Block, Bytes, Option<Key>)> {
         let (catalog, object) = (Catalog::of(&self.0, partition), self.object_at(partition, from)?);
-        let block = catalog
-            .index(object)?
-            .blocks
-            .iter()
-            .copied()
-            .find(|block| block.end > from)
-            .ok_or_else(|| unlisted(partition, from))?;
-        Ok((object, block, catalog.block(object, block, false)?))
+        let (index, key) =
+            (catalog.index(object)?, |blocks| (partition.raft_group(), object.name, Some(place_of(blocks))));
+        let found = self
+            .spans(&index.blocks)
+            .find_map(|span| Some((span, span.iter().position(|block| block.end > from)?)));
+        let (span, at) = found.ok_or_else(|| unlisted(partition, from))?;
+        let (blocks, at) = if self.0.cache.has(key(span)) { (span, at) } else { (&span[at..=at], 0) };
+        let (block, end) = (blocks[at], place_of(&blocks[..=at]).1);
+        let bytes = catalog.blocks(object, blocks, false)?.slice(end - block.bytes as usize..end);
+        Ok((block, bytes, (at + 1 == blocks.len()).then(|| key(blocks))))
     }
 
     /// Whole batches from the one that contains `from`: at most `bytes_max`, but at least one.
@@ -56,7 +71,7 @@ impl<B: IoBackend> RemoteReader<B> {
         bytes_max: usize,
     ) -> Result<Bytes> {
         let from = partition.effective_start(from);
-        let (object, block, bytes) = self.0.wait(|| self.block_at(partition, from)).await?;
+        let (block, bytes, entry) = self.0.wait(|| self.block_at(partition, from)).await?;
         let mut taken = 0..0;
         for batch in Batches::new(&bytes) {
             if !taken.is_empty() && taken.len() + batch.total_bytes() > bytes_max {
@@ -69,31 +84,38 @@ impl<B: IoBackend> RemoteReader<B> {
         }
         if bytes_max >= SEQUENTIAL_BYTES_MIN {
             let _ = self.read_ahead(partition, block.end);
-            if taken.end == bytes.len() {
-                self.0.cache.release((partition.raft_group(), object.name, Some(block.position)));
+            if let Some(entry) = entry.filter(|_| taken.end == bytes.len()) {
+                self.0.cache.release(entry);
             }
         }
         Ok(bytes.slice(taken))
     }
 
     fn read_ahead(&self, partition: &Rc<Partition<B>>, mut from: Offset) -> Lookup<()> {
-        let (catalog, mut left) = (Catalog::of(&self.0, partition), READ_AHEAD_BLOCKS);
+        let catalog = Catalog::of(&self.0, partition);
+        let mut left =
+            if self.0.shard.log.has_producers() { READ_AHEAD_BYTES_BESIDE_ACKS } else { READ_AHEAD_BYTES };
         while from < partition.remote().local_start() {
             let object = self.object_at(partition, from)?;
             let index = catalog.index(object);
             if left == 0 {
                 break;
             }
-            let before = left;
-            for block in
-                index.iter().flat_map(|index| &index.blocks).filter(|block| block.end > from).take(left)
-            {
-                let _ = catalog.block(object, *block, true);
-                left -= 1;
+            for span in index.iter().flat_map(|index| self.spans(&index.blocks)) {
+                let unread = &span[span.partition_point(|block| block.end <= from)..];
+                if left == 0 || unread.is_empty() {
+                    continue;
+                }
+                if unread.len() == span.len() {
+                    let _ = catalog.blocks(object, span, true);
+                } else if !self.0.cache.has((partition.raft_group(), object.name, Some(place_of(span)))) {
+                    unread.chunks(1).for_each(|block| _ = catalog.blocks(object, block, true));
+                }
+                left = left.saturating_sub(place_of(unread).1.max(REQUEST_BYTES_MIN));
             }
             // The indexes of small objects are downloaded in parallel.
-            if left == before {
-                left = left.saturating_sub(1 + (object.bytes() >> 20) as usize);
+            if index.is_err() {
+                left = left.saturating_sub(REQUEST_BYTES_MIN.max(object.bytes() as usize));
             }
             from = object.end;
         }
@@ -141,7 +163,7 @@ impl<B: IoBackend> RemoteReader<B> {
                         .iter()
                         .filter(|block| block.end > from && block.max_timestamp >= time)
                     {
-                        let bytes = catalog.block(object, *block, false)?;
+                        let bytes = catalog.blocks(object, &[*block], false)?;
                         if let Some(batch) = Batches::new(&bytes)
                             .find(|batch| batch.next_offset() > from && batch.max_timestamp() >= time)
                         {

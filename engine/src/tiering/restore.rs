@@ -294,7 +294,7 @@ impl<B: IoBackend> Restore<B> {
         for blocks in index.blocks.chunks(PARALLEL_DOWNLOADS) {
             let downloads = Vec::from_iter(blocks.iter().map(|&block| {
                 let (this, from) = (self.clone(), from.clone());
-                self.context.shard.backend.spawn(async move { this.source.block(&from, block).await })
+                self.context.shard.backend.spawn(async move { this.source.blocks(&from, &[block]).await })
             }));
             for download in downloads {
                 parts.push(download.await?);

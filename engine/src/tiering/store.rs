@@ -138,20 +138,26 @@ impl<B: IoBackend> StoreClient<B> {
         Ok((D::decode(&bytes, name).map_err(|error| self.error("read", key, error.message))?, bytes))
     }
 
-    pub(super) async fn block(&self, key: &str, block: Block) -> Result<Bytes> {
-        let (bytes, mut crc) = (self.get(key, Some(block.range())).await?, 0);
-        for slice in bytes.chunks(CHECKSUM_SLICE_BYTES) {
-            crc = crc32c::crc32c_append(crc, slice);
-            self.backend.yield_now().await;
+    /// Downloads consecutive blocks with one request.
+    pub(super) async fn blocks(&self, key: &str, blocks: &[Block]) -> Result<Bytes> {
+        let bytes =
+            self.get(key, Some(blocks[0].range().start..blocks[blocks.len() - 1].range().end)).await?;
+        let mut rest = &bytes[..];
+        for block in blocks {
+            let (stored, mut crc) = (rest.split_off(..block.bytes as usize), 0);
+            for slice in stored.unwrap_or_default().chunks(CHECKSUM_SLICE_BYTES) {
+                crc = crc32c::crc32c_append(crc, slice);
+                self.backend.yield_now().await;
+            }
+            if stored.is_none() || crc != block.crc {
+                return Err(self.error(
+                    "read",
+                    key,
+                    format_args!("the checksum at byte {} is wrong", block.position),
+                ));
+            }
         }
-        if (bytes.len(), crc) != (block.bytes as usize, block.crc) {
-            return Err(self.error(
-                "read",
-                key,
-                format_args!("the checksum at byte {} is wrong", block.position),
-            ));
-        }
-        Ok(bytes)
+        Ok(bytes.slice(..bytes.len() - rest.len()))
     }
 
     /// The name of a partition's newest manifest.
