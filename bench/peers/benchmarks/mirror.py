@@ -129,6 +129,8 @@ class Sites:
 
     def lag(self) -> Figures:
         source, target = [], []
+        # The kernel would write Kafka's pages of the last round to the target's disk during this one.
+        os.sync()
         with running(*self.source.program, self.source.broker.address, "bulk", "live", RECORD_BYTES, 60, LIVE_RATE):
             until = time.monotonic() + 8
             while time.monotonic() < until:
@@ -167,6 +169,17 @@ def main() -> None:
     with cluster(CACHED, 1, options) as (source, _):
         with cluster(FLUMEN, 1, options) as (target, directory):
             sites = Sites(options, source, target)
+            # Latencies come first, because a disk stays slow for a while after many gigabytes.
+            if "lag" in options.only:
+                source("create", "live", PARTITIONS, 1)
+                sites.mirror("live")
+                measure(results, {FLUMEN: sites.lag}, options.rounds)
+            if "acks" in options.only:
+                sites.fill("backlog", times=options.rounds)
+                sites.mirror("backlog")
+                target("create", "acks", PARTITIONS, 1)
+                measure(results, {FLUMEN: sites.acks}, options.rounds)
+                sites.flumen("mirror", "pause", "backlog")
             if "copy" in options.only:
                 try:
                     sites.start_peer(directory)
@@ -175,16 +188,6 @@ def main() -> None:
                     measure(results, {**turns}, options.rounds)
                 finally:
                     sites.peer.stop()
-            if "acks" in options.only:
-                sites.fill("backlog", times=options.rounds)
-                sites.mirror("backlog")
-                target("create", "acks", PARTITIONS, 1)
-                measure(results, {FLUMEN: sites.acks}, options.rounds)
-                sites.flumen("mirror", "pause", "backlog")
-            if "lag" in options.only:
-                source("create", "live", PARTITIONS, 1)
-                sites.mirror("live")
-                measure(results, {FLUMEN: sites.lag}, options.rounds)
         if "memory" in options.only:
             sites.fill("many", MANY)
             options.set += [f"cache_bytes={CACHE_MIB}MiB", f"shards={SHARDS}"]
