@@ -23,6 +23,7 @@ pub mod partition;
 mod partition_name;
 mod raft_replica;
 mod recent;
+mod record_reader;
 pub mod retention;
 pub mod shard;
 pub mod share_partitions;

@@ -13,7 +13,6 @@ pub(super) mod fuzz;
 mod key_map;
 mod key_table;
 mod offset_set;
-mod reader;
 #[cfg(test)]
 mod tests;
 

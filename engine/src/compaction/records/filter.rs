@@ -2,8 +2,8 @@
 //! records, or is removed as a whole. So batch borders are the same on all replicas, and no batch is ever empty.
 
 use super::filter_rule::{Rule, Search};
-use super::reader::Step;
 use super::{Job, JobStep, KeyMap};
+use crate::record_reader::Step;
 use bytes::{Bytes, BytesMut};
 use flumen_model::batch::{BATCH_HEADER_BYTES, BatchView};
 use flumen_model::error::{Code, Error, Result};

@@ -1,7 +1,7 @@
 //! The rule for which records a round removes, and the search for the first such record of a batch.
 
-use super::reader::{RecordReader, Step, StoredRecord};
 use super::{Filtered, Job, JobStep, KeyMap};
+use crate::record_reader::{RecordReader, Step, StoredRecord};
 use flumen_model::batch::BatchView;
 use flumen_model::error::Result;
 use flumen_model::ids::Offset;

@@ -4,8 +4,8 @@
 
 use super::key_table::{Insertion, KeyHash, KeyTable, LOOKUP_NANOS};
 use super::offset_set::OffsetSet;
-use super::reader::{RecordReader, Step, StoredRecord};
 use super::{Job, JobStep};
+use crate::record_reader::{RecordReader, Step, StoredRecord};
 use flumen_model::batch::BatchView;
 use flumen_model::error::Result;
 use flumen_model::ids::Offset;

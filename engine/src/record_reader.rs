@@ -1,4 +1,4 @@
-//! The cleaner's reader of one batch. It validates the records and returns each with its stored bytes. It decompresses in
+//! The reader of one stored batch. It validates the records and returns each with its stored bytes. It decompresses in
 //! steps, and copies only records that span two of them. The record layout is in [`flumen_model::records`].
 
 use flumen_model::batch::{BatchView, Compression};
@@ -20,26 +20,37 @@ const DECODER_NANOS: usize = 2_000;
 const HEADER_NANOS: usize = 5;
 
 /// One record of a batch.
-pub(super) struct StoredRecord<'a> {
-    pub(super) offset: Offset,
+pub(crate) struct StoredRecord<'a> {
+    pub(crate) offset: Offset,
     /// The producer's timestamp, also with `LogAppendTime`.
-    pub(super) timestamp: i64,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) is_tombstone: bool,
+    pub(crate) timestamp: i64,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) is_tombstone: bool,
     /// The whole record, including its length.
-    pub(super) bytes: &'a [u8],
+    pub(crate) bytes: &'a [u8],
     headers: usize,
+    header_reader: Reader<'a>,
 }
 
 impl StoredRecord<'_> {
+    /// The value of the last header with this key.
+    pub(crate) fn last_header(&self, key: &str) -> Option<&[u8]> {
+        let (mut reader, mut found) = (self.header_reader, None);
+        for _ in 0..self.headers {
+            let (name, value) = (reader.nullable().ok()?, reader.nullable().ok()?);
+            found = if name == Some(key.as_bytes()) { value } else { found };
+        }
+        found
+    }
+
     /// The estimated cost of parsing the record and hashing its key.
     #[inline]
-    pub(super) fn nanos(&self) -> usize {
+    pub(crate) fn nanos(&self) -> usize {
         RECORD_NANOS + self.key.map_or(0, <[u8]>::len) / 2 + self.headers * HEADER_NANOS
     }
 }
 
-pub(super) enum Step<'a> {
+pub(crate) enum Step<'a> {
     Record(StoredRecord<'a>),
     /// Some bytes were checksummed, decompressed or copied.
     Progress {
@@ -49,7 +60,7 @@ pub(super) enum Step<'a> {
     End,
 }
 
-pub(super) struct RecordReader<'a> {
+pub(crate) struct RecordReader<'a> {
     /// Present until the batch's checksum is verified.
     crc: Option<SlicedCrc>,
     payload: Payload<'a>,
@@ -63,7 +74,7 @@ pub(super) struct RecordReader<'a> {
 
 impl<'a> RecordReader<'a> {
     /// The first steps verify the batch's checksum, since a rewritten batch gets a new one that would hide corruption.
-    pub(super) fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
+    pub(crate) fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
         Ok(RecordReader {
             crc: Some(SlicedCrc::default()),
             payload: Payload::new(batch)?,
@@ -75,7 +86,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Returns to the first record. That costs nothing while the reader is in the payload's first piece.
-    pub(super) fn rewind(&mut self) -> Result<()> {
+    pub(crate) fn rewind(&mut self) -> Result<()> {
         let batch = self.parser.batch;
         if self.payload.advances > 1 {
             self.payload = Payload::new(batch)?;
@@ -87,7 +98,7 @@ impl<'a> RecordReader<'a> {
 
     /// The last `bytes` of the record that the latest step returned.
     #[inline]
-    pub(super) fn record_tail(&self, bytes: usize) -> &[u8] {
+    pub(crate) fn record_tail(&self, bytes: usize) -> &[u8] {
         let read =
             if self.is_spanning_complete { &self.spanning } else { &self.payload.piece()[..self.position] };
         &read[read.len() - bytes..]
@@ -95,7 +106,7 @@ impl<'a> RecordReader<'a> {
 
     /// Must not be called again after the end or an error, except after [`RecordReader::rewind`].
     #[inline]
-    pub(super) fn step(&mut self) -> Result<Step<'_>> {
+    pub(crate) fn step(&mut self) -> Result<Step<'_>> {
         if self.spanning.is_empty() && self.crc.is_none() {
             let rest = &self.payload.piece()[self.position..];
             if let Some(bytes) = record_bytes(rest)?.filter(|bytes| *bytes <= rest.len()) {
@@ -215,6 +226,7 @@ impl<'a> RecordParser<'a> {
         self.delta_min = delta + 1;
         let (key, value) = (reader.nullable()?, reader.nullable()?);
         let headers = reader.len()?;
+        let header_reader = reader;
         for _ in 0..headers {
             let header_key_bytes = reader.len()?;
             reader.take(header_key_bytes)?;
@@ -224,7 +236,15 @@ impl<'a> RecordParser<'a> {
             return Err(malformed("a record has trailing bytes after its headers"));
         }
         let offset = self.batch.base_offset().plus(u64::from(delta));
-        Ok(StoredRecord { offset, timestamp, key, is_tombstone: value.is_none(), bytes, headers })
+        Ok(StoredRecord {
+            offset,
+            timestamp,
+            key,
+            is_tombstone: value.is_none(),
+            bytes,
+            headers,
+            header_reader,
+        })
     }
 }
 
