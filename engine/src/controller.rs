@@ -277,6 +277,10 @@ impl<B: IoBackend> Controller<B> {
             self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::LeaderPlacement).await?;
         }
+        if command.settings().is_some_and(TopicSettings::names_job_order) {
+            self.metadata.with(|metadata| metadata.validate(command))?;
+            self.enable_feature(Feature::JobOrder).await?;
+        }
         if matches!(command, Command::Tiering(_)) {
             // Adopted and restored records may have markers.
             self.enable_feature(Feature::Tiering).await?;

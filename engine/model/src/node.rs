@@ -5,6 +5,7 @@ pub mod checksum;
 #[cfg(feature = "compression")]
 pub mod codec;
 pub mod compaction_report;
+pub mod due_time;
 pub mod features;
 pub mod keyless;
 pub mod latency;

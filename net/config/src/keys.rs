@@ -14,6 +14,7 @@ use flumen_model::node::topic::{
     CLEANUP_POLICY, COMPACTION_KEYS, REPLICATED_MEMORY, SETTINGS, Setting, SettingType, TIERING_KEYS,
     includes_compact,
 };
+use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
@@ -84,7 +85,11 @@ impl Key {
                         .to_owned()),
                 }
             }
-            Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
+            Storage::Topic(setting) if [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE].contains(&setting.key) => match text.trim() {
+"none" | "false" => Ok(()),
+_ => Err("must be equal on all nodes; set it on each queue, with `flumen topic alter NAME --set`".to_owned()),
+},
+Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
                 "cannot be {REPLICATED_MEMORY}; set that on each topic, with `--set durability={REPLICATED_MEMORY}`"
             )),
             Storage::Topic(setting) => {
@@ -249,7 +254,7 @@ fn security() -> Vec<Key> {
              localhost and the advertised hosts are always accepted."),
         key!("" "console_history", Switch, console_history,
             "Whether the console samples the cluster even without a visitor, so that its plots cover the 15 \
-             minutes before the first visit. Each sample scans the partitions of every node."),
+             minutes before the first visit. It then takes a sample every 5 to 60 seconds."),
         key!("" "login_methods", LoginMethods, login.methods,
             "The accepted logins, of certificate, SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. HTTP \
              accepts passwords if any password mechanism is listed."),

@@ -233,7 +233,7 @@ impl Default for Config {
             http: None,
             console: ConsoleChoice::Auto,
             console_hosts: String::new(),
-            console_history: false,
+            console_history: true,
             kafka_advertised: vec![None],
             peer: None,
             initial_cluster: cluster::Members::new(),

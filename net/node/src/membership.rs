@@ -256,6 +256,7 @@ async fn propose_bootstrap<B: IoBackend>(
         let in_use = Feature::Compaction.bit()
             | Feature::Transactions.bit()
             | Feature::ReplicatedMemory.bit()
+            | Feature::JobOrder.bit()
             | Feature::LeaderPlacement.bit();
         let features = features | (superblock.features & in_use);
         shard

@@ -6,8 +6,10 @@ mod scanner;
 mod tests;
 
 use super::BatchView;
+use crate::UnixMillis;
 use crate::compression::stream::{self, Decoder};
 use crate::error::Result;
+use crate::node::due_time::DueTimeCheck;
 use crate::node::keyless::KeylessRecords;
 use scanner::RecordScanner;
 
@@ -36,6 +38,16 @@ impl<'a> CompressedValidator<'a> {
     /// Makes the validation also look for records without a key. Must be called before the first step.
     pub fn collect_keyless(&mut self) {
         self.scanner.keyless = Some(KeylessRecords::default());
+    }
+
+    /// Makes the validation also check the due times of jobs. Must be called before the first step.
+    pub fn check_due_times(&mut self, now: UnixMillis) {
+        self.scanner.due_times = Some(DueTimeCheck::new(now));
+    }
+
+    /// The number of jobs that are not due yet; `None` without [`CompressedValidator::check_due_times`].
+    pub fn scheduled_jobs(&self) -> Option<u32> {
+        self.scanner.due_times.as_ref().map(|check| check.scheduled)
     }
 
     /// The records without a key; none without [`CompressedValidator::collect_keyless`].

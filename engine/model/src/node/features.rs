@@ -94,6 +94,8 @@ features! {
     ///
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     Tiering = 4194304, Cluster, "tiered storage";
+    /// The topic settings `queue.order` and `queue.schedule.enable`, which an older leader would ignore.
+    JobOrder = 8388608, Cluster, "ordered queues and scheduled jobs";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

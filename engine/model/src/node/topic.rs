@@ -58,6 +58,11 @@ impl std::borrow::Borrow<str> for TopicName {
     }
 }
 
+/// The setting that orders a queue's jobs by key.
+pub const QUEUE_ORDER: &str = "queue.order";
+/// The setting that makes a queue follow its jobs' [due times](super::due_time).
+pub const QUEUE_SCHEDULE_ENABLE: &str = "queue.schedule.enable";
+
 /// The name of a queue's dead-letter topic is this prefix followed by the queue's name.
 pub const DEAD_LETTER_PREFIX: &str = "dlq.";
 
@@ -242,6 +247,22 @@ impl TopicSettings {
     /// Whether `queue.delay.ms` is set, which the first release with queues cannot read.
     pub fn names_delay(&self) -> bool {
         self.set[Key::DelayMs as usize].is_some()
+    }
+
+    /// Whether this is a queue with `queue.order=key`.
+    pub fn orders_by_key(&self) -> bool {
+        self.set[Key::QueueOrder as usize] == Some(1) && self.is_queue()
+    }
+
+    /// Whether this is a queue with `queue.schedule.enable=true`.
+    #[inline]
+    pub fn schedules_jobs(&self) -> bool {
+        self.set[Key::QueueSchedule as usize] == Some(1) && self.is_queue()
+    }
+
+    /// Whether `queue.order` or `queue.schedule.enable` is set, which release 0.1.1 cannot read.
+    pub fn names_job_order(&self) -> bool {
+        self.set[Key::QueueOrder as usize..=Key::QueueSchedule as usize].iter().any(Option::is_some)
     }
 
     /// Whether compressed batches are decompressed and checked before the append; `compression.validation.enable`.

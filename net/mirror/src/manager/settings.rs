@@ -5,7 +5,7 @@ use crate::source::check_code;
 use flumen_kafka::source::SourceSetting;
 use flumen_model::Result;
 use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
-use flumen_model::node::topic::TopicSettings;
+use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, TopicSettings};
 
 /// Without these, a local default could delete the copied records.
 const REQUIRED: [&str; 3] = ["retention.ms", "retention.bytes", "cleanup.policy"];
@@ -21,6 +21,8 @@ const COPIED: [&str; 9] = [
     "message.timestamp.after.max.ms",
     "segment.ms",
 ];
+/// Storing even the default of these would enable a format feature.
+const NEED_FEATURE: [&str; 2] = [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE];
 const SETTINGS_MAX: usize = 256;
 
 /// The settings to keep, and a description of each that Flumen treats differently.
@@ -45,7 +47,7 @@ pub(super) fn translate((error, source): (i16, Vec<SourceSetting>)) -> Result<(T
         let is_copied = REQUIRED.contains(&key)
             || COPIED.contains(&key)
             || (key == "segment.bytes" && !is_default)
-            || (is_queue && key.starts_with("queue"));
+            || (is_queue && key.starts_with("queue") && !(*is_default && NEED_FEATURE.contains(&key)));
         if !is_copied {
             treatment(key, value).filter(|_| !is_default).into_iter().for_each(differs);
         } else if let Err(error) = settings.set(key, local) {
@@ -88,7 +90,14 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
 
 /// The settings of a topic while it is mirrored. A queue's `retention.bytes` rejects producers, and must not delete.
 pub(super) fn while_mirrored(source: &TopicSettings) -> Result<TopicSettings> {
-    source.altered([("queue", "false"), ("retention.bytes", "-1")].into_iter().filter(|_| source.is_queue()))
+    // A plain topic's retention would not wait for due times.
+    let scheduled = source.schedules_jobs().then_some(("retention.ms", "-1"));
+    source.altered(
+        [("queue", "false"), ("retention.bytes", "-1")]
+            .into_iter()
+            .filter(|_| source.is_queue())
+            .chain(scheduled),
+    )
 }
 
 #[cfg(test)]
@@ -102,6 +111,16 @@ mod tests {
             is_default: false,
         };
         translate((0, pairs.split(' ').map(|pair| setting(pair.split_once('=').unwrap())).collect()))
+    }
+
+    #[test]
+    fn a_standby_keeps_scheduled_jobs_beyond_their_time_to_live() {
+        let source = TopicSettings::default().altered([
+            ("queue", "true"),
+            (QUEUE_SCHEDULE_ENABLE, "true"),
+            ("retention.ms", "1000"),
+        ]);
+        assert_eq!(while_mirrored(&source.unwrap()).unwrap().retention_ms(), None);
     }
 
     #[test]

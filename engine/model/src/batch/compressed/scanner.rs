@@ -3,6 +3,7 @@
 
 use crate::batch::{BatchView, invalid};
 use crate::error::{Error, Result};
+use crate::node::due_time::DueTimeCheck;
 use crate::node::keyless::KeylessRecords;
 use crate::varint::Reader;
 
@@ -37,6 +38,8 @@ pub(super) struct RecordScanner {
     partial_bytes: usize,
     /// Present if the topic needs keys.
     pub(super) keyless: Option<KeylessRecords>,
+    /// Present if the topic schedules jobs.
+    pub(super) due_times: Option<DueTimeCheck>,
 }
 
 impl RecordScanner {
@@ -52,6 +55,7 @@ impl RecordScanner {
             partial: [0; VARINT_BYTES_MAX],
             partial_bytes: 0,
             keyless: None,
+            due_times: None,
         }
     }
 
@@ -60,6 +64,9 @@ impl RecordScanner {
         loop {
             let skipped = self.skip_bytes.min(piece.len());
             self.skip_bytes -= skipped;
+            if let Some(due_times) = &mut self.due_times {
+                due_times.feed(&piece[..skipped], self.skip_bytes == 0)?;
+            }
             piece = &piece[skipped..];
             if self.partial_bytes == 0 && piece.len() >= VARINT_BYTES_MAX {
                 piece = &piece[self.read_field(piece)?..];
@@ -123,9 +130,13 @@ impl RecordScanner {
             }
             Field::HeaderKey => {
                 self.skip_bytes = reader.len()?;
+                self.due_times.iter_mut().for_each(DueTimeCheck::start_key);
                 Field::HeaderValue
             }
-            Field::HeaderValue => self.skip_nullable(&mut reader).map(|()| self.next_header())?,
+            Field::HeaderValue => {
+                self.due_times.iter_mut().for_each(|check| check.start_value(self.complete_records));
+                self.skip_nullable(&mut reader).map(|()| self.next_header())?
+            }
         };
         let field_bytes = bytes.len() - reader.left();
         match self.record_bytes_left.checked_sub(field_bytes + self.skip_bytes) {

@@ -24,6 +24,12 @@ pub const GROUP_PROTOCOLS_MAX: usize = 64;
 /// The in-flight window of a queue: the most records of a partition that were acquired and are not finished. It
 /// bounds the leader's state.
 pub const SHARE_WINDOW_RECORDS: u64 = 10_000;
+/// A partition with `queue.order=key` looks at no later job while this many wait for an earlier job with their key.
+pub const BLOCKED_JOBS_MAX: usize = 50_000;
+/// The most jobs of a partition that wait for their due time.
+pub const SCHEDULED_JOBS_MAX: usize = 100_000;
+/// How far ahead a due time may be. A job keeps all later segments of its partition on disk until then.
+pub const DUE_DAYS_MAX: i64 = 31;
 /// The default and the maximum in-flight window of a share group on a topic that is not its queue. Both
 /// values are Kafka's.
 pub const SHARE_GROUP_WINDOW_RECORDS: (u64, u64) = (2_000, 4_000);

@@ -2,6 +2,7 @@
 //! needs only a new row. Numbers are never reused.
 
 use super::compaction::{CLEANUP_POLICY, POLICIES, parse_policy};
+use super::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use crate::error::{Code, Error, Result};
 use crate::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, Limits, SEGMENT_BYTES_MIN, TOPIC_SETTINGS_BYTES_MAX,
@@ -46,10 +47,12 @@ pub(super) enum Key {
     DelayMs,
     CompressionValidation,
     LeaderRacks,
+    QueueOrder,
+    QueueSchedule,
 }
 
 /// The number of rows. New settings are added at the end.
-pub(super) const SETTING_COUNT: usize = Key::LeaderRacks as usize + 1;
+pub(super) const SETTING_COUNT: usize = Key::QueueSchedule as usize + 1;
 
 /// The Kafka type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -395,6 +398,23 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 51,
         values: Values::Racks,
+        default_value: DefaultValue::Fixed(0),
+    },
+    Setting {
+        key: QUEUE_ORDER,
+        about: "With key, a queue delivers a job only after all earlier jobs with its key are finished. Set it \
+                on each queue.",
+        has_effect: true,
+        number: 52,
+        values: Values::OneOf(&["none", "key"]),
+        default_value: DefaultValue::Fixed(0),
+    },
+    Setting {
+        key: QUEUE_SCHEDULE_ENABLE,
+        about: "Whether a queue holds each job until the time in its header flumen-due-ms. Set it on each queue.",
+        has_effect: true,
+        number: 53,
+        values: SWITCH,
         default_value: DefaultValue::Fixed(0),
     },
 ];
