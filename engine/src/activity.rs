@@ -206,7 +206,11 @@ pub struct QueueDepth {
     pub waiting: u64,
     /// Waiting to be written to the dead-letter topic.
     pub dead: u64,
-    /// The age of the oldest.
+    /// Waiting for an earlier job with their key.
+    pub blocked: u64,
+    /// Waiting for their due time. They are no backlog.
+    pub scheduled: u64,
+    /// The age of the oldest that is due.
     pub oldest_age_ms: u64,
 }
 
@@ -216,6 +220,8 @@ impl QueueDepth {
         self.acquired += other.acquired;
         self.waiting += other.waiting;
         self.dead += other.dead;
+        self.blocked += other.blocked;
+        self.scheduled += other.scheduled;
         self.oldest_age_ms = self.oldest_age_ms.max(other.oldest_age_ms);
     }
 }

@@ -19,6 +19,7 @@ mod reading;
 mod remote_log;
 mod replica;
 mod scan_results;
+mod schedule_limit;
 mod share_groups;
 mod state;
 mod timestamps;
@@ -411,13 +412,8 @@ impl<B: IoBackend> Partition<B> {
         {
             return self.refuse_at(expected, base_offset, ack).map(|()| false);
         }
-        // The keys of a compressed batch were checked on its connection's core.
-        if settings.is_compacted() {
-            KeylessRecords::of_uncompressed(&view).check().map_err(|error| self.named(error))?;
-        }
-        if stamp.is_none() {
-            timestamps::check(times, now, &settings).map_err(|error| self.named(error))?;
-        }
+        let scheduled = check_records(&view, times, now, &settings, &self.shares.scheduled)
+            .map_err(|error| self.named(error))?;
         let mut driver = self.driver.borrow_mut();
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
@@ -434,6 +430,7 @@ impl<B: IoBackend> Partition<B> {
         }
         batch::assign(&mut batch, base_offset, term.0);
         let index = self.propose_batch(driver, freeze(batch), base_offset..base_offset.plus(count.into()))?;
+        self.shares.scheduled.add(base_offset, scheduled);
         if let Some(sequence) = &sequence {
             self.producers.borrow_mut().prepare(index.0, sequence, base_offset, timestamp);
         }
@@ -559,4 +556,23 @@ impl<B: IoBackend> Partition<B> {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
     }
+}
+
+/// Applies a topic's rules for records to a valid batch, and returns the number of its scheduled jobs. The records of a
+/// compressed batch were checked on its connection's core.
+#[inline]
+fn check_records(
+    batch: &BatchView<'_>,
+    times: batch::Times,
+    now: UnixMillis,
+    settings: &TopicSettings,
+    limit: &schedule_limit::ScheduleLimit,
+) -> Result<u64> {
+    if settings.is_compacted() {
+        KeylessRecords::of_uncompressed(batch).check()?;
+    }
+    if settings.timestamps() != Timestamps::AppendTime {
+        timestamps::check(times, now, settings)?;
+    }
+    if settings.schedules_jobs() { limit.check(batch, now) } else { Ok(0) }
 }

@@ -1,11 +1,16 @@
 //! The leader's side of queues and share groups (KIP-932). Their replicated state is in [`crate::shares`].
 
 mod acquire;
+mod acquire_indexed;
+mod excerpt;
+mod indexer;
+mod job_reader;
 mod maintenance;
 mod queue_depth;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use maintenance::DeadLetterRange;
+pub use queue_depth::Backlog;
 
 use crate::shard::ShardHandle;
 use flumen_io::IoBackend;
@@ -25,6 +30,7 @@ pub struct SharePartitions<B: IoBackend> {
     /// Notified when records may be waiting to be dead-lettered.
     dead_letters_pending: Notify,
     queue_depths: QueueDepths,
+    indexers: indexer::Indexers,
 }
 
 impl<B: IoBackend> SharePartitions<B> {
@@ -35,6 +41,7 @@ impl<B: IoBackend> SharePartitions<B> {
             more: Notify::default(),
             dead_letters_pending: Notify::default(),
             queue_depths: QueueDepths::default(),
+            indexers: Default::default(),
         }
     }
 

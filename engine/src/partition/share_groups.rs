@@ -2,6 +2,7 @@
 //! The leader also tracks which worker has acquired which records.
 
 use super::Partition;
+use super::schedule_limit::ScheduleLimit;
 use super::waiters::Requirement;
 use crate::ack::{Ack, AckSink, Appended};
 use crate::groups::Now;
@@ -33,6 +34,7 @@ pub(super) struct ShareState {
     changing: RefCell<BTreeSet<Box<str>>>,
     /// Where the log start was in the segments at the last measurement. Only for queues with `retention.bytes`.
     deleted: Cell<DeletedPrefix>,
+    pub(super) scheduled: ScheduleLimit,
 }
 
 impl ShareState {
@@ -49,6 +51,7 @@ impl ShareState {
     /// Drops the leader-only state, after a leader change or a snapshot.
     pub(super) fn drop_acquisitions(&self) {
         drop((self.acquisitions.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
+        self.scheduled.reset();
     }
 }
 
@@ -215,11 +218,6 @@ impl<B: IoBackend> Partition<B> {
         }
         let shares = self.shares.ledgers.borrow();
         let Some(ledger) = shares.get(share) else { return Ok(None) };
-        let mut by_group = self.shares.acquisitions.borrow_mut();
-        if !by_group.contains_key(share) {
-            by_group.insert(share.into(), Acquisitions::new(ledger));
-        }
-        let acquisitions = by_group.get_mut(share).expect("it was just inserted");
         let terms = self.shares.terms.borrow().get(share).copied().unwrap_or_default();
         let end = self.visible_end(terms.isolation(), end);
         let bounds = PartitionBounds { log_start: self.log_start(), end, start: ledger.start(), now };
@@ -227,7 +225,19 @@ impl<B: IoBackend> Partition<B> {
         // This applies even if the topic is no longer a queue: it may become one again, and would then delete
         // the discarded records.
         let rules = Rules::of(&terms, ledger.deletes_acknowledged().then_some(&settings));
-        Ok(Some(access(acquisitions, &bounds, &rules)))
+        let mut by_group = self.shares.acquisitions.borrow_mut();
+        if !by_group.contains_key(share) {
+            by_group.insert(share.into(), Acquisitions::new(ledger, &rules));
+        }
+        let acquisitions = by_group.get_mut(share).expect("it was just inserted");
+        acquisitions.refresh(&bounds, &rules);
+        let result = access(acquisitions, &bounds, &rules);
+        if rules.order.by_due_time
+            && let Some(jobs) = acquisitions.indexed(&bounds, &rules)
+        {
+            self.shares.scheduled.update(&jobs);
+        }
+        Ok(Some(result))
     }
 
     /// Proposes new record states. The receiver resolves when this entry and all earlier ones are committed.

@@ -163,6 +163,11 @@ impl<B: IoBackend> RetentionEnforcer<B> {
                     return;
                 }
             }
+            if let Some(to) =
+                to.filter(|_| topic.settings.schedules_jobs() || partition.settings().schedules_jobs())
+            {
+                return self.shard.expire_jobs(partition, to, cutoff);
+            }
         }
         if let Some(to) = to.map(|to| partition.deletable_to(to)).filter(|to| *to > partition.log_start())
             && !((partition.is_compacted() || partition.remote().has_records())

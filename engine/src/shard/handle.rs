@@ -238,6 +238,10 @@ impl<B: IoBackend> ShardHandle<B> {
         self.shard().jobs.mirrors.watch(partition);
     }
 
+    pub(crate) fn expire_jobs(&self, partition: &Rc<Partition<B>>, to: Offset, cutoff: UnixMillis) {
+        self.shard().jobs.shares.expire_jobs(partition, to, cutoff);
+    }
+
     pub(crate) fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
         self.shard().jobs.backup_holds.is_backup_reading(raft_group)
     }

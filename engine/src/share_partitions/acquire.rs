@@ -5,7 +5,7 @@ use super::SharePartitions;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, unknown_share_group};
 use crate::shares::{
-    AcknowledgeType, Acquired, Command, Counts, Holder, Member, RecordState, Rules, Share, Start,
+    AcknowledgeType, Acquired, Command, Counts, Holder, JobOrder, Member, RecordState, Rules, Share, Start,
     StoredOffsets, Terms,
 };
 use crate::stored_offsets::stored_offsets;
@@ -14,13 +14,13 @@ use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::SHARE_WINDOW_RECORDS;
-use flumen_model::{Code, Error, Offset, Result};
+use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The assumed record size, so that a request for few records does not cause a large read.
-const RECORD_BYTES_ESTIMATE: usize = 4096;
+pub(super) const RECORD_BYTES_ESTIMATE: usize = 4096;
 /// How often an acknowledgement that waits for the journal checks whether the disk is full.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -46,6 +46,10 @@ impl AcquireLimits {
         let bytes_max = self.bytes_max.saturating_sub(records.iter().map(Bytes::len).sum());
         let is_left = records_max > 0 && bytes_max > 0 && !acquired.iter().any(Acquired::is_alone);
         is_left.then_some(AcquireLimits { records_max, bytes_max, has_records: true, ..self })
+    }
+
+    fn read_bytes(self) -> usize {
+        self.bytes_max.min((self.records_max as usize).saturating_mul(RECORD_BYTES_ESTIMATE))
     }
 
     /// The number of records to acquire from `first` on, given the batches that were read.
@@ -167,16 +171,19 @@ impl<B: IoBackend> SharePartitions<B> {
     /// # Errors
     /// As [`Self::open_share`].
     pub async fn acquire(
-        &self,
+        self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
         share: &Share,
         holder: Holder,
         limits: AcquireLimits,
     ) -> Result<AcquireResult> {
-        let bytes_max =
-            limits.bytes_max.min((limits.records_max as usize).saturating_mul(RECORD_BYTES_ESTIMATE));
+        let bytes_max = limits.read_bytes();
         loop {
             self.open_share(partition, share).await?;
+            if JobOrder::of(&partition.settings()) != JobOrder::NONE && self.is_owner(partition, &share.name)
+            {
+                return Box::pin(self.acquire_indexed(partition, share, holder, limits)).await;
+            }
             let first_available = partition.with_acquisitions(
                 &share.name,
                 self.delivery_time(),
@@ -219,10 +226,7 @@ impl<B: IoBackend> SharePartitions<B> {
                 &share.name,
                 self.delivery_time(),
                 |acquisitions, bounds, rules| {
-                    let jobs =
-                        records.iter().flat_map(|run| Batches::new(run)).filter(|one| !one.is_control());
-                    let times = jobs.map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()));
-                    acquisitions.note_times(times, bounds, rules);
+                    acquisitions.note_times(batch_times(&records), bounds, rules);
                     // Other workers may have acquired some or all of the records during the read.
                     let first = acquisitions.first_free(bounds, rules)?.max(first);
                     let records_max = limits.records_from(first, &stored, &records);
@@ -248,7 +252,7 @@ impl<B: IoBackend> SharePartitions<B> {
     }
 
     /// Proposes the states of offsets that have no record, if there are any.
-    fn acknowledge_gaps(
+    pub(super) fn acknowledge_gaps(
         &self,
         partition: &Partition<B>,
         share: &str,
@@ -356,6 +360,12 @@ fn check_acknowledgements(acknowledgements: &[(Range<Offset>, AcknowledgeType)])
         "a request may acknowledge at most {SHARE_WINDOW_RECORDS} ranges of records, in offset order"
     );
     Err(Error::new(Code::InvalidRequest, message))
+}
+
+/// The offsets and the timestamp of each batch of jobs.
+pub(super) fn batch_times(runs: &[Bytes]) -> impl Iterator<Item = (Range<Offset>, UnixMillis)> {
+    let jobs = runs.iter().flat_map(|run| Batches::new(run)).filter(|one| !one.is_control());
+    jobs.map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()))
 }
 
 /// The whole batches that contain any of these records.

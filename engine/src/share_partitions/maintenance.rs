@@ -81,6 +81,7 @@ impl<B: IoBackend> SharePartitions<B> {
                 let partition = self.shard.partition(raft_group).ok();
                 let mut is_used = false;
                 if let Some(partition) = partition {
+                    self.start_indexer(&partition);
                     partition.measure_deleted(&self.shard.backend, self.shard.log.budget()).await;
                     let is_skipping = Box::pin(self.skip_to_first_job(&partition)).await;
                     is_used = self.maintain(&partition) || partition.needs_measuring() || is_skipping;
@@ -118,7 +119,8 @@ impl<B: IoBackend> SharePartitions<B> {
         if partition.is_serving()
             && (!partition.share_names().is_empty()
                 || partition.needs_measuring()
-                || partition.may_start_without_job())
+                || partition.may_start_without_job()
+                || partition.settings().schedules_jobs())
         {
             self.schedule(partition.raft_group());
         }

@@ -3,10 +3,11 @@
 
 use super::SharePartitions;
 use crate::activity::QueueDepth;
-use crate::shares::Counts;
+use crate::partition::Partition;
+use crate::shares::{Counts, HeldJobs};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_model::TopicId;
+use flumen_model::{Offset, Result, TopicId, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +23,44 @@ pub(super) struct QueueDepths {
     counted: Notify,
 }
 
+/// The unfinished jobs of a queue's partition.
+pub struct Backlog {
+    /// Those that are due.
+    pub counts: Counts,
+    /// Those that wait for their key or their due time.
+    pub held: HeldJobs,
+    /// The first job that is not held, and the later of its timestamp and its due time. It may need a disk read.
+    pub oldest: Result<(Offset, Option<UnixMillis>)>,
+}
+
 impl<B: IoBackend> SharePartitions<B> {
+    /// Counts a partition's jobs.
+    ///
+    /// # Errors
+    /// As [`Self::owner_of`] and [`Self::share_counts`].
+    pub async fn backlog(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> Result<Backlog> {
+        let owner = self.owner_of(partition)?;
+        if let Some(indexer) = self.start_indexer(partition) {
+            // Without a current index, the unread jobs count as ready.
+            let _ = indexer.wait(&self.shard.backend, || false).await;
+        }
+        let (mut counts, mut first) = self.share_counts(partition, &owner.name)?.unwrap_or_default();
+        let (mut held, mut due) = (HeldJobs::default(), UnixMillis(0));
+        partition.with_acquisitions(&owner.name, self.delivery_time(), |acquisitions, bounds, rules| {
+            if let Some(jobs) = acquisitions.indexed(bounds, rules) {
+                (held, (first, due)) = (jobs.held(), jobs.oldest());
+                // Both counts must be of the same moment.
+                counts = acquisitions.counts(bounds, rules);
+            }
+        })?;
+        let oldest = self.shard.first_committed(partition, first).await;
+        Ok(Backlog {
+            counts,
+            held,
+            oldest: oldest.map(|(first, time)| (first, if due.0 > 0 { time.max(Some(due)) } else { time })),
+        })
+    }
+
     pub(crate) async fn queue_depths(self: &Rc<Self>) -> Rc<BTreeMap<TopicId, QueueDepth>> {
         if !self.queue_depths.is_counting.replace(true) {
             self.shard.spawn(self.clone().count_queues());
@@ -38,12 +76,8 @@ impl<B: IoBackend> SharePartitions<B> {
             let here =
                 topic.partitions.iter().filter_map(|placed| self.shard.partition(placed.raft_group).ok());
             for partition in here.filter(|partition| partition.is_serving()) {
-                let Ok(Some((Counts { ready, acquired, waiting, dead }, first))) =
-                    self.share_counts(&partition, topic.name.as_str())
-                else {
-                    continue;
-                };
-                let oldest = self.shard.first_committed(&partition, first).await;
+                let Ok(Backlog { counts, held, oldest }) = self.backlog(&partition).await else { continue };
+                let Counts { ready, acquired, waiting, dead } = counts;
                 let since = oldest.ok().and_then(|(_, time)| time);
                 let oldest_age_ms = since
                     .filter(|time| time.0 >= 0)
@@ -51,8 +85,10 @@ impl<B: IoBackend> SharePartitions<B> {
                 depths.entry(topic.id).or_default().add(&QueueDepth {
                     ready,
                     acquired,
-                    waiting,
+                    waiting: waiting - held.blocked,
                     dead,
+                    blocked: held.blocked,
+                    scheduled: held.scheduled,
                     oldest_age_ms,
                 });
                 self.shard.backend.yield_now().await;

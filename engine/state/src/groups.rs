@@ -23,7 +23,7 @@ mod subscribed;
 mod tests;
 
 pub use crate::offsets::Protocol;
-pub use consumer::{Assigned, assigned_topics, compile_pattern};
+pub use consumer::{Assigned, assigned_partitions, assigned_topics, compile_pattern};
 pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSetting, ConsumerSettings};
 pub use coordinator::{Coordinator, Effect, Now, Settings, StoreReason, check_named, unknown_group};
 pub use events::{GroupEvent, MembershipChanges, Rebalance, RebalanceReason, ShareMembership};

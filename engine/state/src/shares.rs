@@ -5,15 +5,19 @@
 mod acquisitions;
 mod command;
 mod gaps;
+mod job_index;
 mod ledger;
 mod snapshot;
 mod terms;
 #[cfg(test)]
 mod tests;
 
-pub use acquisitions::{AcknowledgeType, Acquired, Acquisitions, Counts, Holder, Member, PartitionBounds};
+pub use acquisitions::{
+    AcknowledgeType, Acquired, Acquisitions, Counts, Holder, IndexedJobs, Member, PartitionBounds, Scan,
+};
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;
+pub use job_index::{HeldJobs, JobInfo, JobOrder};
 pub use ledger::{DeadLetterReason, Ledger, RecordState};
 pub use snapshot::{join, split};
 pub(crate) use snapshot::{put_ledgers, read_ledgers};

@@ -48,13 +48,10 @@ impl<B: IoBackend> RequestContext<B> {
             // These concern only the connection itself.
             R::Hello(_) | R::Authenticate(_) | R::Ping(_) | R::Credit(_) | R::Unsubscribe(_) => Ok(()),
             // Their handlers leave out, or mark with an error, each item that the client may not describe.
-            R::Metadata(_)
-            | R::Routes(_)
-            | R::Describe(_)
-            | R::DescribeHealth(_)
-            | R::DescribeQueues(_)
-            | R::ListSubscriptions(_)
-            | R::ListTransactions(_) => Ok(()),
+            R::Metadata(_) | R::Routes(_) | R::Describe(_) | R::DescribeHealth(_) | R::DescribeQueues(_) => {
+                Ok(())
+            }
+            R::CountJobs(_) | R::ListSubscriptions(_) | R::ListTransactions(_) => Ok(()),
             R::CheckRight(request) => self.check_right(request),
             R::Produce(request) => self.authorize_produce(request.group),
             R::InitProducer(_) if access.allows_any(Write, ResourceType::Topic) => Ok(()),
@@ -88,6 +85,7 @@ impl<B: IoBackend> RequestContext<B> {
             R::CommitPositions(request) => self.authorize_commit(&request.subscription, &request.positions),
             R::CommitAsMember(request) => self.authorize_commit(&request.subscription, &request.positions),
             R::FetchPositions(request) => access.authorize(Describe, Group(&request.subscription)),
+            R::DescribeMembers(request) => access.authorize(Describe, Group(&request.group)),
             R::AssignedTopics(request) => access.authorize(Describe, Group(&request.group)),
             R::DeleteSubscription(request) => access.authorize(Delete, Group(&request.subscription)),
             R::Readers(request) if request.is_reader => access.authorize(Read, Group(&request.subscription)),
@@ -103,7 +101,6 @@ impl<B: IoBackend> RequestContext<B> {
             R::Mirror(request) => self.authorize_mirror(&request.json),
             R::Tiering(request) => crate::handlers::tiering::authorize(self, &request.json),
             R::Recover(_) => access.authorize_super_user(),
-
             // `flumen security enforce` finds the nodes without security by this request.
             R::SecurityStatus(_) if !access.is_enabled() => Ok(()),
             R::SecurityStatus(_) | R::ListUsers(_) | R::ListAcls(_) => {

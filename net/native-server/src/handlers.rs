@@ -5,6 +5,7 @@ mod backup;
 mod compaction;
 mod describe;
 mod groups;
+mod members;
 mod mirrors;
 mod operations;
 mod partition_health;
@@ -18,7 +19,7 @@ pub(crate) use transactions::join_transaction;
 
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::queue::{acknowledge, describe_queues};
+use crate::queue::{acknowledge, count_jobs, describe_queues};
 use crate::routes::replicas;
 use backup::CHUNK_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
@@ -193,6 +194,9 @@ impl<B: IoBackend> Connection<B> {
                 acknowledge(context, request).await?;
                 Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
             }
+            AnyRequest::CountJobs(node::CountJobsRequest { groups }) => {
+                Ok(reply::<node::CountJobsRequest>(correlation, &count_jobs(context, &groups, true).await?))
+            }
             AnyRequest::DescribeQueues(request) => {
                 Ok(reply::<DescribeQueuesRequest>(correlation, &describe_queues(context, &request).await?))
             }
@@ -280,6 +284,7 @@ impl<B: IoBackend> Connection<B> {
                 groups::commit_offsets(&self.context, request).await?;
                 Ok(reply::<CommitAsMemberRequest>(correlation, &Empty))
             }
+            AnyRequest::DescribeMembers(of) => members::handle(&self.context, correlation, of.group).await,
             AnyRequest::AssignedTopics(request) => Ok(reply::<node::AssignedTopicsRequest>(
                 correlation,
                 &groups::describe_assigned_topics(&self.context, &request.group),

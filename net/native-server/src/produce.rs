@@ -40,7 +40,7 @@ impl<B: IoBackend> Connection<B> {
             });
             if needs_validation(batch) {
                 // Boxed to keep its state out of every idle connection's task.
-                validated = Box::pin(self.validate(raft_group, batch)).await;
+                validated = Box::pin(self.validate(raft_group, &mut body[head.bytes()..])).await;
             }
         }
         // Wait after the validation, which may yield: the capacity must still be there when the batch is proposed.
@@ -91,7 +91,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Validates a batch. If that has to wait, the earlier appends are flushed to the journal in the meantime.
-    async fn validate(&self, raft_group: RaftGroupId, batch: &[u8]) -> Result<()> {
+    async fn validate(&self, raft_group: RaftGroupId, batch: &mut [u8]) -> Result<()> {
         let flush = async {
             self.context.shard.flush();
             std::future::pending().await

@@ -12,7 +12,8 @@ use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_rpc::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
+use flumen_rpc::{Acknowledge, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
+use flumen_wire::node::CountJobsReply;
 use flumen_wire::{
     AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, QueueDescription,
     Verdict, encode_acquire_reply_header, frame,
@@ -148,12 +149,22 @@ pub(crate) async fn describe_queues<B: IoBackend>(
     context: &RequestContext<B>,
     request: &DescribeQueuesRequest,
 ) -> Result<DescribeQueuesReply> {
-    check_count(request.groups.len())?;
+    Ok(DescribeQueuesReply { queues: count_jobs(context, &request.groups, false).await?.queues })
+}
+
+/// Without `counts_held`, it sends only requests that earlier releases know.
+pub(crate) async fn count_jobs<B: IoBackend>(
+    context: &RequestContext<B>,
+    partitions: &[RaftGroupId],
+    counts_held: bool,
+) -> Result<CountJobsReply> {
+    check_count(partitions.len())?;
+    let (mut blocked, mut scheduled) = (0, 0);
     let here = (context.shard.node(), context.shard.id());
     let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
     let mut found: BTreeMap<RaftGroupId, Result<QueueStatus>> = BTreeMap::new();
     let view = context.shard.view();
-    for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
+    for raft_group in partitions.iter().copied().collect::<BTreeSet<_>>() {
         // On a single node the partition may be on another shard.
         let local = || Ok(context.router.leader_of(&view, raft_group).unwrap_or(here));
         let leader = || context.remote_leader(raft_group).unwrap_or_else(local);
@@ -163,7 +174,16 @@ pub(crate) async fn describe_queues<B: IoBackend>(
         }
     }
     for ((node, shard), raft_groups) in by_leader {
-        match context.router.call_node(node, shard, CountQueues(raft_groups.clone())).await {
+        let statuses = if counts_held {
+            let counted = context.router.call_node(node, shard, CountJobs(raft_groups.clone())).await;
+            for (_, held) in counted.iter().flatten().flatten() {
+                (blocked, scheduled) = (blocked + held.blocked, scheduled + held.scheduled);
+            }
+            counted.map(|all| all.into_iter().map(|one| one.map(|(status, _)| status)).collect())
+        } else {
+            context.router.call_node(node, shard, CountQueues(raft_groups.clone())).await
+        };
+        match statuses {
             Ok(statuses) => found.extend(raft_groups.into_iter().zip(statuses)),
             Err(error) => {
                 found.extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone()))))
@@ -171,7 +191,7 @@ pub(crate) async fn describe_queues<B: IoBackend>(
         }
     }
     let one = |raft_group: &RaftGroupId| description(*raft_group, found.get(raft_group));
-    Ok(DescribeQueuesReply { queues: request.groups.iter().map(one).collect() })
+    Ok(CountJobsReply { queues: partitions.iter().map(one).collect(), blocked, scheduled })
 }
 
 fn check_count(raft_groups: usize) -> Result<()> {

@@ -204,6 +204,7 @@ kinds! {
     56 MirrorAdmin;
     57 CheckStore;
     58 DescribeTiers;
+    59 CountJobs;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

@@ -74,6 +74,10 @@ pub struct LeaveQueue {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountQueues(pub Vec<RaftGroupId>);
 
+/// As [`CountQueues`], with the blocked and the scheduled jobs.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct CountJobs(pub Vec<RaftGroupId>);
+
 /// The status of a queue's partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct QueueStatus {

@@ -10,7 +10,7 @@ use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use crate::tiering::{CheckStore, DescribeTiers};
@@ -21,6 +21,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
+use flumen_engine::shares::HeldJobs;
 use flumen_engine::tiering::api::TierReport;
 use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
 use flumen_io::Mono;
@@ -388,6 +389,7 @@ requests! {
     OpenTransactions(OpenTransactions) -> Vec<Result<Vec<OpenTransaction>>>;
     DescribeCopies(DescribeCopies) -> Vec<Result<CopyReport>>;
     DescribeTiers(DescribeTiers) -> Vec<Result<TierReport>>;
+    CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     // Handled by shard 0 of any node.
     CheckSource(CheckSource) -> ();
     CheckStore(CheckStore) -> ();

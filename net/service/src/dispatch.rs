@@ -45,6 +45,7 @@ dispatch! {
         FetchSnapshot => fetch_snapshot,
         Acquire => acquire,
         CountQueues => count_queues,
+        CountJobs => count_jobs,
         AcquireShared => acquire_shared,
         CountShared => count_shared,
         ResetShared => reset_shared,

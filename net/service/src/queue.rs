@@ -3,14 +3,13 @@
 
 use crate::ShardService;
 use crate::fetch::FetchWaiter;
-use flumen_engine::shard::CommittedRecords;
-use flumen_engine::shares::{Holder, Share};
+use flumen_engine::shares::{HeldJobs, Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::{
-    Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus,
+    Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -175,6 +174,14 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: CountQueues,
     ) -> Result<Vec<Result<QueueStatus>>> {
+        let counted = self.count_jobs(CountJobs(request.0)).await?;
+        Ok(counted.into_iter().map(|one| one.map(|(status, _)| status)).collect())
+    }
+
+    pub(crate) async fn count_jobs(
+        self: Rc<Self>,
+        request: CountJobs,
+    ) -> Result<Vec<Result<(QueueStatus, HeldJobs)>>> {
         let mut statuses = Vec::with_capacity(request.0.len());
         for raft_group in request.0 {
             let status = match self.partition(raft_group, None) {
@@ -186,12 +193,10 @@ impl<B: IoBackend> ShardService<B> {
         Ok(statuses)
     }
 
-    async fn count(&self, partition: &Rc<Partition<B>>) -> Result<QueueStatus> {
+    async fn count(&self, partition: &Rc<Partition<B>>) -> Result<(QueueStatus, HeldJobs)> {
         let end = partition.readable_end()?;
-        let owner = self.shard.jobs().shares.owner_of(partition)?;
-        let (counts, first) =
-            self.shard.jobs().shares.share_counts(partition, &owner.name)?.unwrap_or_default();
-        let (first, since) = CommittedRecords::of(&self.shard, partition).first(first).await?;
-        Ok(QueueStatus { counts, first, end, since })
+        let backlog = self.shard.jobs().shares.backlog(partition).await?;
+        let (first, since) = backlog.oldest?;
+        Ok((QueueStatus { counts: backlog.counts, first, end, since }, backlog.held))
     }
 }

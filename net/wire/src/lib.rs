@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod aliases;
+mod assignments;
 mod backup;
 mod cluster;
 mod compaction;
@@ -16,6 +17,7 @@ pub mod fuzz_targets;
 mod health;
 mod hello;
 mod inspect;
+mod jobs;
 mod kind;
 mod members;
 mod message;

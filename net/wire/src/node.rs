@@ -8,10 +8,12 @@ use crate::*;
 use bytes::{Bytes, BytesMut};
 use flumen_model::{Error, Offset, RaftGroupId, Result};
 
+pub use crate::assignments::*;
 pub use crate::backup::*;
 pub use crate::compaction::*;
 pub use crate::conditional::*;
 pub use crate::health::*;
+pub use crate::jobs::*;
 pub use crate::mirror::*;
 pub use crate::operations::*;
 pub use crate::rights::*;
@@ -42,6 +44,8 @@ pub const FEATURE_RIGHTS: u64 = 256;
 pub const FEATURE_MIRRORS: u64 = 512;
 /// The feature bit of a node that knows Tiering.
 pub const FEATURE_TIERING: u64 = 1024;
+/// The feature bit of a node that knows CountJobs and DescribeMembers.
+pub const FEATURE_MEMBERS: u64 = 2048;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -54,7 +58,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_BACKUP
     | FEATURE_RIGHTS
     | FEATURE_MIRRORS
-    | FEATURE_TIERING;
+    | FEATURE_TIERING
+    | FEATURE_MEMBERS;
 
 kinds! {
     requests {
@@ -120,8 +125,12 @@ kinds! {
         CheckRight = 65, CheckRightRequest => Empty, Answered, Any, since 1;
         /// Describes or changes mirrors.
         Mirror = 66, MirrorRequest => MirrorReply, Answered, First, since 1;
-    /// Describes or changes tiered storage.
-    Tiering = 67, TieringRequest => TieringReply, Answered, First, since 1;
+        /// Describes or changes tiered storage.
+        Tiering = 67, TieringRequest => TieringReply, Answered, First, since 1;
+        /// Returns the status of queues, with their blocked and scheduled jobs.
+        CountJobs = 68, CountJobsRequest => CountJobsReply, Answered, Any, since 1;
+        /// Returns a group's state, members and assignments.
+        DescribeMembers = 69, DescribeMembersRequest => DescribeMembersReply, Answered, First, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

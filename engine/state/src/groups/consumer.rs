@@ -41,6 +41,7 @@ use target::PendingTarget;
 pub(super) use describe::describe_empty;
 pub use durable::assigned_topics;
 pub(super) use durable::is_consumer_protocol;
+pub use embedded::assigned_partitions;
 pub use partition_set::Assigned;
 pub(super) use patterns::MatchBudget;
 pub use patterns::compile as compile_pattern;

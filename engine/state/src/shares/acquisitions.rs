@@ -2,8 +2,13 @@
 //! new leader starts from the ledger, so records that were acquired become available and may be delivered
 //! again. Nothing here is final: new states are computed, committed as a command, and then applied.
 
+mod indexed;
+
+pub use indexed::{IndexedJobs, Scan};
+
 use super::gaps::WindowGaps;
-use super::{Acknowledge, DeadLetterReason, Ledger, RecordState, Rules, StoredOffsets};
+use super::job_index::JobIndex;
+use super::{Acknowledge, DeadLetterReason, JobOrder, Ledger, RecordState, Rules, StoredOffsets};
 use crate::groups::Now;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use rangemap::RangeMap;
@@ -93,7 +98,7 @@ pub struct Counts {
     pub ready: u64,
     /// Held by workers.
     pub acquired: u64,
-    /// Waiting for their next delivery time.
+    /// Waiting for their next delivery time, or for an earlier job with their key. Scheduled jobs are in no count.
     pub waiting: u64,
     /// Waiting for their dead-letter records to be written.
     pub dead: u64,
@@ -137,19 +142,23 @@ pub struct Acquisitions {
     /// The first batch found whose delivery delay had not passed, with its timestamp.
     young: Option<(Offset, UnixMillis)>,
     gaps: WindowGaps,
+    /// Only for a queue with a [`JobOrder`].
+    index: Option<Box<JobIndex>>,
 }
 
 impl Acquisitions {
     /// Starts from the durable state.
-    pub fn new(ledger: &Ledger) -> Acquisitions {
+    pub fn new(ledger: &Ledger, rules: &Rules) -> Acquisitions {
         let (next, mut slots) = (ledger.acquired_to(), RangeMap::new());
         let acquired = ledger.start()..next;
         if acquired.start < acquired.end {
             // A worker may have held and processed these records, so they count as delivered once.
-            let unknown = Slot::Free { deliveries: 1, due: AT_ONCE };
+            // With an order, they may just as well have been waiting.
+            let unknown = Slot::Free { deliveries: u8::from(rules.order == JobOrder::NONE), due: AT_ONCE };
             ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
         }
-        let mut acquisitions = Acquisitions { slots, next, young: None, gaps: WindowGaps::default() };
+        let mut acquisitions =
+            Acquisitions { slots, next, young: None, gaps: WindowGaps::default(), index: None };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
     }
@@ -171,8 +180,11 @@ impl Acquisitions {
         self.next
     }
 
-    /// The first record that can be acquired now.
+    /// The first record that can be acquired now, unless the queue has an index.
     pub fn first_free(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<Offset> {
+        if self.index.is_some() {
+            return None;
+        }
         let returned = self.slots.iter().find(|(range, slot)| {
             range.end > bounds.log_start && range.start < bounds.end && slot.is_free(bounds.now.wall)
         });
@@ -356,7 +368,10 @@ impl Acquisitions {
             if range.end > self.next {
                 return Err(not_acquired(range));
             }
-            for (known, slot) in self.slots.overlapping(range) {
+            let indexed = self.free_in_index(range, states.len())?;
+            for (known, slot) in
+                self.slots.overlapping(range).chain(indexed.iter().map(|(known, slot)| (known, slot)))
+            {
                 let part = known.start.max(range.start)..known.end.min(range.end);
                 match (*slot, ack_type) {
                     (Slot::Acquired { holder, since, lock, deliveries, .. }, AcknowledgeType::Renew)
@@ -411,11 +426,15 @@ impl Acquisitions {
     /// Marks states as being committed. Until then no worker can acquire the records.
     pub fn mark_committing(&mut self, states: &[(Range<Offset>, RecordState)]) {
         states.iter().for_each(|(range, state)| self.slots.insert(range.clone(), Slot::Committing(*state)));
+        if let Some(index) = &mut self.index {
+            states.iter().for_each(|(range, _)| index.mark_in_flight(range.clone()));
+        }
     }
 
     /// Applies committed states.
     pub fn apply_committed(&mut self, acknowledge: &Acknowledge) {
         acknowledge.states.iter().for_each(|(range, state)| self.put(range.clone(), *state));
+        self.apply_to_index(&acknowledge.states);
         if acknowledge.log_start > Offset(0) {
             self.slots.remove(Offset(0)..acknowledge.log_start);
         }
@@ -433,6 +452,10 @@ impl Acquisitions {
             _ => None,
         };
         let delayed = self.delayed(bounds, rules).map(|(_, due)| at(due));
+        if let Some(index) = &self.index {
+            // Its slots are many, and the release of an expired lock wakes the workers anyway.
+            return index.next_timer().map(|(due, _)| at(due.max(now.wall))).into_iter().chain(delayed).min();
+        }
         self.slots.iter().filter_map(|(_, slot)| turn(slot)).chain(delayed).min()
     }
 
@@ -466,6 +489,7 @@ impl Acquisitions {
             };
             *place += range.end.0.saturating_sub(range.start.max(bounds.log_start).0);
         }
+        self.count_index(&mut counts);
         counts
     }
 }

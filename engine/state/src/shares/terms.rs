@@ -1,6 +1,7 @@
 //! The delivery rules of a share group. A queue's own group uses the queue's settings and any other group
 //! uses Kafka's defaults; the group's own settings override both.
 
+use super::JobOrder;
 use flumen_model::node::limits::{SHARE_GROUP_WINDOW_RECORDS, SHARE_WINDOW_RECORDS};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::node::transactions::Isolation;
@@ -72,6 +73,8 @@ pub struct Rules {
     /// Whether undeliverable records go to the dead-letter topic. A group that deletes nothing just skips
     /// them.
     pub has_dead_letters: bool,
+    /// What a queue's jobs wait for.
+    pub order: JobOrder,
 }
 
 impl Rules {
@@ -84,6 +87,7 @@ impl Rules {
         window: SHARE_GROUP_WINDOW_RECORDS.0,
         skips_finished: false,
         has_dead_letters: false,
+        order: JobOrder::NONE,
     };
 
     /// The rules for a group with these terms. `owned` has the queue's settings if the group owns a queue.
@@ -96,6 +100,7 @@ impl Rules {
             window: SHARE_WINDOW_RECORDS,
             skips_finished: true,
             has_dead_letters: true,
+            order: JobOrder::of(queue),
         });
         Rules {
             deliveries_max: terms.deliveries_max.unwrap_or(usual.deliveries_max),

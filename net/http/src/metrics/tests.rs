@@ -61,7 +61,15 @@ fn shard(number: u16) -> ShardReport {
             topic("dlq.jobs", None),
             topic(
                 "jobs",
-                Some(QueueDepth { ready: 1, acquired: 2, waiting: 3, dead: 4, oldest_age_ms: 5_500 }),
+                Some(QueueDepth {
+                    ready: 1,
+                    acquired: 2,
+                    waiting: 3,
+                    dead: 4,
+                    blocked: 5,
+                    scheduled: 6,
+                    oldest_age_ms: 5_500,
+                }),
             ),
         ],
         partitions: Vec::new(),

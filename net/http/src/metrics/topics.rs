@@ -63,8 +63,9 @@ pub(super) fn families(cores: &[CoreReport], lags: &[Lag]) -> Vec<Family> {
     families
 }
 
-fn of_queues(topics: &Topics<'_>) -> [Family; 3] {
-    let (mut depths, mut ages, mut dead_letters) = (Vec::new(), Vec::new(), Vec::new());
+fn of_queues(topics: &Topics<'_>) -> [Family; 4] {
+    let (mut depths, mut scheduled, mut ages, mut dead_letters) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (name, depth) in
         topics.iter().take(TOPICS_SHOWN_MAX).filter_map(|(name, topic)| Some((name, topic.queue?)))
     {
@@ -74,11 +75,13 @@ fn of_queues(topics: &Topics<'_>) -> [Family; 3] {
             ("acquired", depth.acquired),
             ("waiting", depth.waiting),
             ("dead", depth.dead),
+            ("blocked", depth.blocked),
         ];
         depths.extend(
             states
                 .map(|(state, records)| (vec![queue(), ("state", state.to_owned())], Value::Gauge(records))),
         );
+        scheduled.push((vec![queue()], Value::Gauge(depth.scheduled)));
         ages.push((vec![queue()], Value::Seconds(depth.oldest_age_ms as f64 / 1e3)));
         let stored =
             topics.get(format!("{DEAD_LETTER_PREFIX}{name}").as_str()).map_or(0, |topic| topic.records);
@@ -86,6 +89,7 @@ fn of_queues(topics: &Topics<'_>) -> [Family; 3] {
     }
     [
         Family::of("queue_records", "Unacknowledged records in the partitions that this node leads", depths),
+        Family::of("queue_scheduled_records", "Jobs that are not due yet", scheduled),
         Family::of("queue_oldest_age_seconds", "Age of the oldest unacknowledged record", ages),
         Family::of(
             "queue_dead_letter_records",

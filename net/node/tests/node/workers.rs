@@ -3,6 +3,8 @@
 
 mod dead_letters;
 mod log_start;
+mod order;
+mod schedule;
 mod window;
 
 use crate::common::{MemHost, NativeClient, config, run_node, values_of};

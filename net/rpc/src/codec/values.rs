@@ -10,7 +10,7 @@ use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
@@ -36,6 +36,7 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Acquired;
+use flumen_engine::shares::HeldJobs;
 use flumen_engine::tiering::api::TierReport;
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
@@ -100,9 +101,9 @@ archived! {
     CommittedEnds, DescribeDrive, DescribeHealth, HoldRecords,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
-    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers,
+    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs,
     // Responses.
-    String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>,
+    String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
     Option<(u64, u64)>, StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,

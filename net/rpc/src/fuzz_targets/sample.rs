@@ -10,7 +10,7 @@ use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
@@ -40,6 +40,7 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
+use flumen_engine::shares::HeldJobs;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::tiering::api::{TierReport, TierTotals};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
@@ -128,7 +129,7 @@ wrappers! {
     LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
     TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
-    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers
+    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers CountJobs
 }
 structs! {
     CompactionReport {
@@ -164,6 +165,7 @@ structs! {
     Holder { member connection }
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }
+    HeldJobs { blocked scheduled }
     Acquired { first end deliveries }
     Appended { base_offset append_time log_start }
     Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused isolation }

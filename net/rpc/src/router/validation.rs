@@ -9,7 +9,9 @@ use super::{Router, shutting_down};
 use flumen_engine::Shard;
 use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_io::IoBackend;
+use flumen_model::UnixMillis;
 use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
+use flumen_model::node::due_time::stamp_scheduled;
 use flumen_model::node::keyless::KeylessRecords;
 use flumen_model::{RaftGroupId, Result};
 use std::cell::{Cell, RefCell};
@@ -87,7 +89,7 @@ impl<B: IoBackend> Router<B> {
         &self,
         shard: &Shard<B>,
         raft_group: RaftGroupId,
-        bytes: &[u8],
+        bytes: &mut [u8],
     ) -> Result<KeylessRecords> {
         let Ok(batch) = BatchView::parse(bytes) else { return Ok(KeylessRecords::default()) };
         if batch.compression() == Compression::None {
@@ -95,8 +97,12 @@ impl<B: IoBackend> Router<B> {
         }
         let settings = shard.view().partition(raft_group).map(|(topic, _)| shard.settings_of(topic));
         let needs_keys = settings.as_ref().is_some_and(|settings| settings.is_compacted());
+        let due_after = settings
+            .as_ref()
+            .filter(|settings| settings.schedules_jobs())
+            .map(|_| shard.time().corrected_time());
         let bytes_max = match settings {
-            Some(settings) if !settings.validates_compression() && !needs_keys => {
+            Some(settings) if !settings.validates_compression() && !needs_keys && due_after.is_none() => {
                 return Ok(KeylessRecords::default());
             }
             Some(settings) => settings.batch_bytes_max(shard.limits()),
@@ -105,15 +111,29 @@ impl<B: IoBackend> Router<B> {
         // First the cheap checks: corruption in transit must stay a checksum error, which clients retry.
         check_produced(bytes, bytes_max)?;
         // Boxed to keep the state out of every connection's task.
-        Box::pin(self.validate_compressed(&batch, needs_keys)).await
+        let validator = Box::pin(self.validate_compressed(&batch, needs_keys, due_after)).await?;
+        let (scheduled, keyless) = (validator.scheduled_jobs(), validator.into_keyless());
+        if let Some(jobs) = scheduled {
+            stamp_scheduled(bytes, jobs);
+        }
+        Ok(keyless)
     }
 
-    async fn validate_compressed(&self, batch: &BatchView<'_>, needs_keys: bool) -> Result<KeylessRecords> {
+    /// Returns the finished validator.
+    async fn validate_compressed<'a>(
+        &self,
+        batch: &BatchView<'a>,
+        needs_keys: bool,
+        due_after: Option<UnixMillis>,
+    ) -> Result<CompressedValidator<'a>> {
         let Validation { fast, slow, .. } = &self.validation;
-        let start = || -> Result<CompressedValidator<'_>> {
+        let start = || -> Result<CompressedValidator<'a>> {
             let mut validator = CompressedValidator::new(batch)?;
             if needs_keys {
                 validator.collect_keyless();
+            }
+            if let Some(now) = due_after {
+                validator.check_due_times(now);
             }
             Ok(validator)
         };
@@ -123,26 +143,28 @@ impl<B: IoBackend> Router<B> {
             None => {
                 let mut validator = start()?;
                 if self.run_slice(&mut validator)? {
-                    return Ok(validator.into_keyless());
+                    return Ok(validator);
                 }
                 drop(validator);
                 fast.enter().await?
             }
         };
-        if let Some(keyless) = self.run(start()?, FAST_LANE_TIME).await? {
-            return Ok(keyless);
+        if let Some(validator) = self.run(start()?, FAST_LANE_TIME).await? {
+            return Ok(validator);
         }
         drop(guard);
         let _guard = slow.enter().await?;
-        self.run(start()?, Duration::MAX).await.map(Option::unwrap_or_default)
+        self.run(start()?, Duration::MAX)
+            .await
+            .map(|validator| validator.expect("the slow lane has no time limit"))
     }
 
     /// Validates a batch from its start. Returns `None` when it needs more core time than `time_max`.
-    async fn run(
+    async fn run<'a>(
         &self,
-        mut validator: CompressedValidator<'_>,
+        mut validator: CompressedValidator<'a>,
         time_max: Duration,
-    ) -> Result<Option<KeylessRecords>> {
+    ) -> Result<Option<CompressedValidator<'a>>> {
         let mut used = Duration::ZERO;
         while !self.run_slice(&mut validator)? {
             used += self.validation.slice_used.get();
@@ -151,7 +173,7 @@ impl<B: IoBackend> Router<B> {
             }
             self.yield_if_due().await?;
         }
-        Ok(Some(validator.into_keyless()))
+        Ok(Some(validator))
     }
 
     /// Does steps for one time slice at most. Returns whether the batch has proved valid.

@@ -99,6 +99,8 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
     (FrameKind::CheckRight, "03 02 01 01000000 74 01", "0000"),
     (FrameKind::Mirror, "01000000 31", "0000 01000000 32"),
     (FrameKind::Tiering, "01000000 31", "0000 01000000 32"),
+    (FrameKind::CountJobs, "00000000", "0000 00000000 0100000000000000 0200000000000000"),
+    (FrameKind::DescribeMembers, "01000000 67", "0000 01000000 31 01000000 32 01000000 33 04000000 00000000"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -325,4 +327,15 @@ fn the_messages_for_backups_have_these_bytes() {
     check(CheckRightRequest { operation, resource_type, name: Some("t".into()), is_required: true }, Empty);
     check(MirrorRequest { json: "1".into() }, MirrorReply { json: "2".into() });
     check(TieringRequest { json: "1".into() }, TieringReply { json: "2".into() });
+    check(CountJobsRequest { groups: vec![] }, CountJobsReply { queues: vec![], blocked: 1, scheduled: 2 });
+    check(
+        DescribeMembersRequest { group: "g".into() },
+        DescribeMembersReply {
+            state: "1".into(),
+            protocol: "2".into(),
+            assignor: "3".into(),
+            count: 4,
+            members: vec![],
+        },
+    );
 }

@@ -52,6 +52,11 @@ impl EmbeddedSubscription {
     }
 }
 
+/// The partitions in a classic consumer's assignment; none if it is malformed.
+pub fn assigned_partitions(assignment: &[u8]) -> NamedPartitions {
+    EmbeddedAssignment::read(assignment).unwrap_or_default().partitions
+}
+
 impl EmbeddedAssignment {
     /// Decodes an assignment; `None` if it is malformed. Empty input is an empty assignment.
     pub(super) fn read(bytes: &[u8]) -> Option<EmbeddedAssignment> {

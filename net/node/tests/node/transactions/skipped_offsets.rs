@@ -116,6 +116,15 @@ fn a_commit_past_an_open_transaction_deletes_its_records_only_after_it_ends() {
 }
 
 #[test]
+fn a_queue_with_due_times_passes_markers_and_aborted_jobs() {
+    on_node(&[("queue", "true"), ("queue.schedule.enable", "true")], async |node| {
+        let producer = node.three_transactions().await;
+        node.end(&producer, true).await;
+        assert_eq!(node.shared("t").await, ["committed", "open"]);
+    });
+}
+
+#[test]
 fn a_control_batch_does_not_delay_the_jobs_after_it() {
     on_node(&[("queue", "true"), ("queue.delay.ms", "600000")], async |node| {
         // The jobs are dated long ago, and the markers now.

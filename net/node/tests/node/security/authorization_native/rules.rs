@@ -110,6 +110,9 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Settle => {
             needs(R::Settle(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }), &worker)
         }
+        K::CountJobs => {
+            needs(R::CountJobs(node::CountJobsRequest { groups: vec![queue] }), &[(Describe, Topic, "q")])
+        }
         K::DescribeQueues => {
             needs(R::DescribeQueues(DescribeQueuesRequest { groups: vec![queue] }), &[(Describe, Topic, "q")])
         }
@@ -127,6 +130,9 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::ListSubscriptions => [on_group(list(), Describe), on_cluster(list(), Describe)].concat(),
         K::DeleteSubscription => {
             on_group(R::DeleteSubscription(DeleteSubscriptionRequest { subscription }), Delete)
+        }
+        K::DescribeMembers => {
+            on_group(R::DescribeMembers(node::DescribeMembersRequest { group: subscription }), Describe)
         }
         K::AssignedTopics => {
             on_group(R::AssignedTopics(node::AssignedTopicsRequest { group: subscription }), Describe)
@@ -287,6 +293,7 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
             missing(node::decode_reply::<node::DescribeHealthRequest>(reply).unwrap().partitions.is_empty())
         }
         K::Describe => decode_reply::<DescribeRequest>(reply).unwrap().groups[0].error,
+        K::CountJobs => node::decode_reply::<node::CountJobsRequest>(reply).unwrap().queues[0].error,
         K::DescribeQueues => decode_reply::<DescribeQueuesRequest>(reply).unwrap().queues[0].error,
         _ => None,
     })

@@ -1,0 +1,140 @@
+//! Acquisition from a queue with a job index. Its ready jobs are scattered over the log, so a request reads in several
+//! places, and returns only the batches that it has acquired from.
+
+use super::acquire::RECORD_BYTES_ESTIMATE;
+use super::excerpt::excerpt;
+use super::{AcquireLimits, AcquireResult, SharePartitions};
+use crate::partition::Partition;
+use crate::shares::{Acquired, Holder, IndexedJobs, Rules, Share};
+use bytes::Bytes;
+use flumen_io::IoBackend;
+use flumen_model::batch::Batches;
+use flumen_model::{Offset, Result};
+use std::rc::Rc;
+use std::time::Duration;
+
+const READS_MAX: usize = 32;
+/// Ready jobs within this many offsets share a read.
+const READ_OFFSETS: u64 = 256;
+
+/// A request, and what it has acquired so far.
+struct Selection {
+    holder: Holder,
+    left: AcquireLimits,
+    from: Offset,
+    acquired: Vec<Acquired>,
+    batches: Vec<Bytes>,
+}
+
+impl Selection {
+    /// The offset and the size of the next read.
+    fn next_read(&self, jobs: &IndexedJobs<'_>) -> Option<(Offset, usize)> {
+        let mut ready = jobs.ready(self.from).take(self.left.records_max as usize);
+        let first = ready.next()?;
+        let count = 1 + ready.take_while(|offset| *offset < first.plus(READ_OFFSETS)).count();
+        Some((first, self.left.bytes_max.min(count * RECORD_BYTES_ESTIMATE)))
+    }
+
+    fn acquire(&mut self, jobs: &mut IndexedJobs<'_>, runs: &[Bytes]) {
+        for (run, batch) in runs.iter().flat_map(|run| Batches::new(run).map(move |batch| (run, batch))) {
+            let (left, ranges) = (&mut self.left, self.acquired.len());
+            if left.records_max == 0 || (left.has_records && batch.total_bytes() > left.bytes_max) {
+                left.records_max = 0;
+                return;
+            }
+            let records_max = if left.whole_batches { usize::MAX } else { left.records_max as usize };
+            let offsets = batch.base_offset()..batch.next_offset();
+            let count = jobs.acquire(self.holder, offsets, records_max, left.has_records, &mut self.acquired);
+            left.records_max = count.map_or(0, |count| left.records_max.saturating_sub(count as u32));
+            if self.acquired.len() > ranges {
+                let sent =
+                    excerpt(&batch, &self.acquired[ranges..]).unwrap_or_else(|| run.slice_ref(batch.bytes()));
+                (left.has_records, left.bytes_max) = (true, left.bytes_max.saturating_sub(sent.len()));
+                self.batches.push(sent);
+                self.from = batch.next_offset();
+            }
+        }
+    }
+}
+
+impl<B: IoBackend> SharePartitions<B> {
+    pub(super) async fn acquire_indexed(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<B>>,
+        share: &Share,
+        holder: Holder,
+        limits: AcquireLimits,
+    ) -> Result<AcquireResult> {
+        let has_ready = || {
+            self.with_index(partition, &share.name, |jobs| jobs.ready(Offset(0)).next().is_some())
+                == Ok(Some(true))
+        };
+        let (wants_scan, nothing) = self.poll_index(partition, share)?;
+        match (wants_scan.then(|| self.start_indexer(partition)).flatten(), nothing) {
+            (Some(indexer), Some(_)) => indexer.wait(&self.shard.backend, has_ready).await?,
+            (None, Some(nothing)) => return Ok(nothing),
+            (_, None) => {}
+        }
+        let mut selection =
+            Selection { holder, left: limits, from: Offset(0), acquired: Vec::new(), batches: Vec::new() };
+        let selected = self.select(partition, share, &mut selection).await;
+        if !selection.acquired.is_empty() || (limits.records_max == 0 && has_ready()) {
+            return Ok(AcquireResult::Records(selection.acquired, selection.batches));
+        }
+        selected?;
+        Ok(self
+            .poll_index(partition, share)?
+            .1
+            .unwrap_or(AcquireResult::Nothing(Some(self.shard.backend.now()))))
+    }
+
+    /// Whether the index needs a scan, and the response if no job is ready.
+    fn poll_index(&self, partition: &Partition<B>, share: &Share) -> Result<(bool, Option<AcquireResult>)> {
+        let polled = partition.with_acquisitions(
+            &share.name,
+            self.delivery_time(),
+            |acquisitions, bounds, rules| {
+                let jobs = acquisitions.indexed(bounds, rules)?;
+                let (wants_scan, is_empty) =
+                    (jobs.next_scan().is_some(), jobs.ready(Offset(0)).next().is_none());
+                Some((
+                    wants_scan,
+                    is_empty.then(|| AcquireResult::Nothing(acquisitions.next_change(bounds, rules))),
+                ))
+            },
+        )?;
+        Ok(polled.flatten().unwrap_or_default())
+    }
+
+    async fn select(
+        &self,
+        partition: &Rc<Partition<B>>,
+        share: &Share,
+        selection: &mut Selection,
+    ) -> Result<()> {
+        for _ in 0..READS_MAX {
+            if selection.left.records_max == 0 {
+                break;
+            }
+            let read = self.with_index(partition, &share.name, |jobs| selection.next_read(jobs))?;
+            let Some((first, bytes_max)) = read.flatten() else { break };
+            let runs =
+                match self.shard.read_stable(partition, first, share.terms.isolation(), bytes_max).await {
+                    _ if first < partition.log_start() => continue,
+                    read => read?.runs,
+                };
+            partition.with_acquisitions(
+                &share.name,
+                self.delivery_time(),
+                |acquisitions, bounds, rules| {
+                    let lock = share.terms.lock_ms.map_or(rules.lock, Duration::from_millis);
+                    if let Some(mut jobs) = acquisitions.indexed(bounds, &Rules { lock, ..*rules }) {
+                        selection.acquire(&mut jobs, &runs);
+                    }
+                },
+            )?;
+            self.schedule(partition.raft_group());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! Tests of `queue.order=key`, and the fixture that the tests of due times share.
+
+use super::*;
+use flumen_model::node::limits::BLOCKED_JOBS_MAX;
+use flumen_wire::node::CountJobsRequest;
+
+pub(super) const ORDERED: (&str, &str) = ("queue.order", "key");
+
+pub(super) struct Jobs {
+    pub(super) backend: MemHost,
+    pub(super) place: (RaftGroupId, u16),
+    pub(super) worker: Worker,
+}
+
+/// Runs a test on a new queue, or without settings on that of an earlier run.
+pub(super) fn with_jobs(
+    world: &MemWorld,
+    settings: &'static [(&str, &str)],
+    test: impl AsyncFnOnce(Jobs) + Send + 'static,
+) {
+    on_a_node(world, move |backend| async move {
+        let place = match settings {
+            [] => place(&*NativeClient::connect(&backend, 0).await, "jobs").await,
+            _ => queue(&backend, settings, 0).await,
+        };
+        test(Jobs { worker: Worker::new(&backend, place, 1).await, backend, place }).await;
+    });
+}
+
+/// A batch of jobs with a key, where a dash is none, and the value of a due header.
+pub(super) fn batch_of(time: i64, codec: Compression, jobs: &[(&str, Option<String>)]) -> BatchBuilder {
+    let mut batch = BatchBuilder::new(0, codec).unwrap().with_uncompressed_limit(usize::MAX);
+    for (key, due) in jobs {
+        let due = due.as_ref().map(|due| (&b"flumen-due-ms"[..], Some(due.as_bytes())));
+        let headers = Vec::from_iter([(&b"flumen-due-ms-other"[..], None)].into_iter().chain(due));
+        batch
+            .append(UnixMillis(time), Some(key.as_bytes()).filter(|key| key != b"-"), Some(b"job"), &headers)
+            .unwrap();
+    }
+    batch
+}
+
+impl Jobs {
+    pub(super) async fn send(&self, codec: Compression, jobs: &[(&str, Option<String>)]) -> Result<()> {
+        self.append(batch_of(self.backend.wall_ms(), codec, jobs).finish()).await
+    }
+
+    pub(super) async fn append(&self, batch: bytes::Bytes) -> Result<()> {
+        self.worker
+            .connection
+            .call(&ProduceRequest { group: self.place.0, acks: Acks::Quorum, batch })
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn produce(&self, keys: &str) {
+        self.send(Compression::Zstd, &Vec::from_iter(keys.split(' ').map(|key| (key, None)))).await.unwrap();
+    }
+
+    /// The offsets and delivery counts of one acquisition.
+    pub(super) async fn take(&self, wait_ms: u32) -> Vec<(u64, u8)> {
+        let TakeReply { lent: ranges, batches, .. } = self.worker.acquire(1000, wait_ms).await;
+        Batches::new(&batches).for_each(|batch| batch.check_crc().unwrap());
+        ranges
+            .iter()
+            .flat_map(|range| (range.first.0..range.end.0).map(|offset| (offset, range.deliveries)))
+            .collect()
+    }
+
+    pub(super) async fn settle(&self, offset: u64, verdict: Verdict) {
+        self.worker.acknowledge(offset, offset + 1, verdict).await.unwrap();
+    }
+
+    /// The ready, blocked and scheduled jobs.
+    pub(super) async fn counts(&self) -> [u64; 3] {
+        let reply =
+            self.worker.connection.call_node(&CountJobsRequest { groups: vec![self.place.0] }).await.unwrap();
+        [reply.queues[0].ready, reply.blocked, reply.scheduled]
+    }
+
+    pub(super) async fn set(&self, setting: (&str, &str)) {
+        let request = AlterTopicRequest { name: "jobs".into(), settings: pairs(&[setting]) };
+        NativeClient::connect(&self.backend, 0).await.call(&request).await.unwrap();
+    }
+
+    pub(super) async fn trim(&self, before: u64) {
+        self.worker
+            .connection
+            .call(&TrimRequest { group: self.place.0, before_offset: Offset(before) })
+            .await
+            .unwrap();
+    }
+
+    /// The node would close an idle connection.
+    pub(super) async fn sleep(&self, seconds: u64) {
+        for _ in 0..seconds {
+            self.backend.sleep(Duration::from_secs(1)).await;
+            self.worker.connection.call(&flumen_wire::PingRequest {}).await.unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_key_waits_through_a_retry_an_expired_lock_and_a_dead_letter() {
+    with_jobs(&MemWorld::new(), &[ORDERED, ("queue.lock.ms", "2000")], async |jobs| {
+        jobs.produce("a a a - - b").await;
+        assert_eq!(jobs.counts().await, [4, 2, 0]);
+        assert_eq!(jobs.take(0).await, [(0, 1), (3, 1), (4, 1), (5, 1)]);
+        jobs.worker.acknowledge(3, 6, Verdict::Accept).await.unwrap();
+        jobs.settle(0, Verdict::Release(None)).await;
+        assert_eq!(jobs.worker.acknowledge(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotAcquired);
+        assert_eq!(
+            [jobs.take(500).await, jobs.take(9000).await, jobs.take(9000).await],
+            [vec![], vec![(0, 2)], vec![(0, 3)]]
+        );
+        jobs.settle(0, Verdict::Reject).await;
+        assert_eq!(jobs.take(9000).await, [(1, 1)]);
+        assert_eq!(left(&jobs.backend, place(&jobs.worker.connection, "dlq.jobs").await).await, [0]);
+        jobs.settle(1, Verdict::Accept).await;
+        assert_eq!(jobs.take(0).await, [(2, 1)]);
+    });
+}
+
+#[test]
+fn a_new_leader_keeps_the_order_and_takes_a_late_accept() {
+    let world = MemWorld::new();
+    with_jobs(&world, &[ORDERED], async |jobs| {
+        jobs.produce("a b c a b c").await;
+        assert_eq!(jobs.take(0).await.len(), 3);
+        jobs.settle(0, Verdict::Release(Some(600_000))).await;
+        jobs.settle(2, Verdict::Accept).await;
+    });
+    with_jobs(&world, &[], async |jobs| {
+        jobs.sleep(1).await;
+        assert_eq!(jobs.counts().await, [2, 2, 0]);
+        jobs.settle(1, Verdict::Accept).await;
+        assert_eq!(jobs.take(0).await, [(4, 1), (5, 1)]);
+    });
+}
+
+#[test]
+fn a_stuck_key_holds_up_others_only_beyond_the_limit() {
+    with_jobs(&MemWorld::new(), &[ORDERED], async |jobs| {
+        for _ in 0..BLOCKED_JOBS_MAX / 1000 {
+            jobs.produce(&["a"; 1000].join(" ")).await;
+        }
+        assert_eq!(jobs.take(1000).await, [(0, 1)]);
+        jobs.produce("b a").await;
+        assert_eq!(jobs.take(1000).await, [(BLOCKED_JOBS_MAX as u64, 1)]);
+        jobs.produce("c").await;
+        assert_eq!((jobs.take(1000).await, jobs.counts().await), (vec![], [1, BLOCKED_JOBS_MAX as u64, 0]));
+        jobs.trim(BLOCKED_JOBS_MAX as u64).await;
+        assert_eq!(jobs.counts().await, [2, 0, 0]);
+    });
+}
+
+#[test]
+fn the_order_can_be_turned_on_and_off_while_workers_hold_jobs() {
+    with_jobs(&MemWorld::new(), &[("queue.retry.ms", "0")], async |jobs| {
+        jobs.produce("a a a").await;
+        assert_eq!(jobs.take(0).await.len(), 3);
+        jobs.set(ORDERED).await;
+        jobs.produce("a b").await;
+        assert_eq!(jobs.take(0).await, [(4, 1)]);
+        jobs.settle(1, Verdict::Accept).await;
+        jobs.settle(2, Verdict::Release(None)).await;
+        assert_eq!(jobs.take(100).await, []);
+        jobs.set(("queue.order", "none")).await;
+        assert_eq!(jobs.take(0).await, [(2, 2), (3, 1)]);
+    });
+}
+
+#[test]
+fn the_delay_of_the_queue_still_applies() {
+    with_jobs(&MemWorld::new(), &[ORDERED, ("queue.delay.ms", "3000")], async |jobs| {
+        jobs.produce("a a").await;
+        assert_eq!((jobs.take(2900).await, jobs.take(200).await), (vec![], vec![(0, 1)]));
+    });
+}
+
+#[test]
+fn a_worker_downloads_only_its_own_jobs_of_an_uncompressed_batch() {
+    with_jobs(&MemWorld::new(), &[ORDERED], async |jobs| {
+        jobs.send(Compression::None, &["a", "a", "b", "c", "b"].map(|key| (key, None))).await.unwrap();
+        assert_eq!(
+            values_of(&jobs.worker.acquire(9, 0).await.batches),
+            [0, 2, 3].map(|offset| (offset, "job".to_owned()))
+        );
+    });
+}

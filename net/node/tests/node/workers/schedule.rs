@@ -1,0 +1,138 @@
+//! Tests of due times.
+
+use super::order::{Jobs, ORDERED, batch_of, with_jobs};
+use super::*;
+use flumen_model::batch::Sequence;
+use flumen_model::node::limits::SCHEDULED_JOBS_MAX;
+
+const SCHEDULED: (&str, &str) = ("queue.schedule.enable", "true");
+const CODECS: [Compression; 5] =
+    [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
+
+impl Jobs {
+    fn after(&self, ms: i64) -> Option<String> {
+        Some((self.backend.wall_ms() + ms).to_string())
+    }
+}
+
+#[test]
+fn a_job_is_on_time_and_holds_up_only_its_key() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED], async |jobs| {
+        let began = jobs.backend.wall_ms();
+        jobs.send(
+            Compression::Lz4,
+            &[("a", jobs.after(5000)), ("a", None), ("b", jobs.after(2000)), ("c", jobs.after(-1))],
+        )
+        .await
+        .unwrap();
+        assert_eq!(jobs.counts().await, [1, 1, 2]);
+        for (offset, due) in [(3, 0), (2, 2000), (0, 5000), (1, 5000)] {
+            assert_eq!(jobs.take(9000).await, [(offset, 1)]);
+            assert!((due..due + 50).contains(&(jobs.backend.wall_ms() - began)), "{offset}");
+            jobs.settle(offset, Verdict::Accept).await;
+        }
+    });
+}
+
+#[test]
+fn a_scheduled_job_is_no_backlog_even_behind_one_and_ages_from_its_due_time() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED], async |jobs| {
+        let due = jobs.after(3000);
+        jobs.send(Compression::None, &[("-", due.clone())]).await.unwrap();
+        assert_eq!(stats(&jobs.backend, jobs.place.0).await.since, None);
+        jobs.sleep(4).await;
+        assert_eq!(stats(&jobs.backend, jobs.place.0).await.since.map(|since| since.0.to_string()), due);
+        for _ in 0..40 {
+            jobs.send(Compression::None, &vec![("-", None); 500]).await.unwrap();
+        }
+        jobs.send(Compression::None, &[("-", jobs.after(60_000))]).await.unwrap();
+        assert_eq!(jobs.counts().await, [20_001, 0, 1]);
+        jobs.trim(20_002).await;
+        assert_eq!(jobs.counts().await, [0; 3]);
+    });
+}
+
+#[test]
+fn the_time_to_live_starts_at_the_due_time_and_other_jobs_still_expire() {
+    let world = MemWorld::new();
+    with_jobs(&world, &[SCHEDULED, ("retention.ms", "20000")], async |jobs| {
+        jobs.send(Compression::None, &[("-", jobs.after(60_000)), ("-", None), ("-", jobs.after(5000))])
+            .await
+            .unwrap();
+    });
+    with_jobs(&world, &[], async |jobs| {
+        for (seconds, counts) in [(45, [0, 0, 1]), (25, [1, 0, 0]), (25, [0; 3])] {
+            jobs.sleep(seconds).await;
+            assert_eq!(jobs.counts().await, counts);
+        }
+        assert_eq!(left(&jobs.backend, jobs.place).await, [0; 0]);
+    });
+}
+
+#[test]
+fn an_invalid_due_time_is_refused_with_every_codec() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ("compression.validation.enable", "false")], async |jobs| {
+        let (far, long) = (jobs.after(32 * 86_400_000).unwrap(), "1".repeat(40_000));
+        for codec in CODECS {
+            for due in [
+                "",
+                "60000",
+                "1735689600",
+                "-735689600000",
+                "1735689600000.0",
+                "2025-01-01T00:00:00Z",
+                &long,
+                &far,
+            ] {
+                let error =
+                    jobs.send(codec, &[("-", jobs.after(1)), ("-", Some(due.to_owned()))]).await.unwrap_err();
+                let cause =
+                    if due == far { "record 1 is more than 31 days" } else { "record 1 is malformed" };
+                assert!(error.code == Code::InvalidBatch && error.message.contains(cause), "{error}");
+            }
+        }
+        jobs.set(("queue.schedule.enable", "false")).await;
+        jobs.send(Compression::Lz4, &[("-", Some("soon".into()))]).await.unwrap();
+        jobs.set(SCHEDULED).await;
+        assert_eq!(jobs.take(0).await, [(0, 1)]);
+    });
+}
+
+#[test]
+fn the_limit_refuses_only_new_scheduled_jobs_also_after_a_restart() {
+    let world = MemWorld::new();
+    let is_full = async |jobs: &Jobs| {
+        for codec in CODECS {
+            assert_eq!(
+                jobs.send(codec, &[("-", jobs.after(1000))]).await.unwrap_err().code,
+                Code::LimitReached
+            );
+            jobs.send(codec, &[("-", None)]).await.unwrap();
+            let [(offset, 1)] = jobs.take(5000).await[..] else { panic!("a due job is held up") };
+            jobs.settle(offset, Verdict::Accept).await;
+        }
+    };
+    with_jobs(&world, &[SCHEDULED], async move |jobs| {
+        for (codec, base_sequence) in
+            CODECS.into_iter().cycle().zip((0..SCHEDULED_JOBS_MAX as i32).step_by(1000))
+        {
+            let mut batch = batch_of(jobs.backend.wall_ms(), codec, &vec![("-", jobs.after(60_000)); 1000]);
+            batch.set_sequence(Sequence {
+                producer_id: flumen_model::ProducerId(7),
+                producer_epoch: 0,
+                base_sequence,
+            });
+            let batch = batch.finish();
+            jobs.append(batch.clone()).await.unwrap();
+            jobs.append(batch).await.expect("a retry does not count");
+        }
+        is_full(&jobs).await;
+    });
+    with_jobs(&world, &[], async move |jobs| {
+        jobs.sleep(8).await;
+        is_full(&jobs).await;
+        jobs.sleep(70).await;
+        jobs.send(Compression::None, &[("-", jobs.after(9000))]).await.unwrap();
+        assert_eq!(jobs.counts().await, [SCHEDULED_JOBS_MAX as u64, 0, 1]);
+    });
+}
