@@ -77,6 +77,12 @@ pub(crate) struct ProduceArgs {
     /// A header to add to every record. Can be repeated.
     #[arg(short = 'H', long, value_name = "KEY=VALUE", value_parser = header)]
     pub(crate) header: Vec<Header>,
+    /// Schedule each job for this long after its line is read, such as 10m. The queue needs queue.schedule.enable=true.
+    #[arg(long, value_name = "DURATION", value_parser = super::values::duration_ms)]
+    pub(crate) delay: Option<u64>,
+    /// Schedule the jobs for this time, such as '2027-01-04 09:30' (local time unless a zone is given).
+    #[arg(long, value_name = "TIME", value_parser = super::values::due_time, conflicts_with = "delay")]
+    pub(crate) at: Option<flumen_model::UnixMillis>,
     /// Produce empty values as null (tombstones). With --null=TEXT, values equal to TEXT are null.
     #[arg(short = 'Z', long, aliases = ["tombstone", "null-marker"], value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub(crate) null: Option<String>,

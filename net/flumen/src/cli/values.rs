@@ -59,6 +59,14 @@ pub(crate) fn duration_ms(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "must be seconds, or a duration such as 500ms or 5m".to_owned())
 }
 
+/// Parses the time of `--at`.
+pub(crate) fn due_time(text: &str) -> Result<flumen_model::UnixMillis, String> {
+    match text.trim_start_matches('@').parse() {
+Ok(flumen_admin::selectors::Time::At(time)) => Ok(time),
+_ => Err("must be a date and time, such as '2027-01-04 09:30' or 2027-01-04T09:30:00Z; for a duration use --delay".to_owned()),
+}
+}
+
 /// Parses a rate in bytes per second.
 pub(crate) fn rate(text: &str) -> Result<u64, String> {
     units::bytes(text.trim_end_matches("/s"))

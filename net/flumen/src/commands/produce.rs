@@ -8,11 +8,14 @@ use crate::cli::values::unescaped;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::{self, OutputFormat, progress, units};
+use flumen_admin::node_client::now;
 use flumen_admin::node_client::{NodeClient, client};
 use flumen_admin::status;
 use flumen_client::blocking::Producer;
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
+use flumen_model::node::due_time::DUE_HEADER;
 use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
+use flumen_model::node::topic::QUEUE_SCHEDULE_ENABLE;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, ShardId};
 use flumen_wire::TopicMetadata;
 use indicatif::ProgressBar;
@@ -150,6 +153,7 @@ impl LineProducer {
             );
             return Err(Error::new(Code::InvalidRequest, message));
         }
+        check_scheduling(args, &topic)?;
         let client = client(servers);
         let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let defaults = producer_settings(args);
@@ -173,7 +177,8 @@ impl LineProducer {
             template: pattern,
             separator,
             is_compacted: is_compacted(&topic),
-            safe_record_bytes: safe_record_bytes.saturating_sub(args.header.iter().map(header_bytes).sum()),
+            safe_record_bytes: safe_record_bytes
+                .saturating_sub(args.header.iter().chain(&due_header(args)).map(header_bytes).sum()),
             sent: 0,
             sent_bytes: 0,
             skipped: 0,
@@ -184,6 +189,7 @@ impl LineProducer {
 
     fn send(&mut self, key: Option<&[u8]>, value: &[u8], args: &ProduceArgs) -> Result<()> {
         let mut record = self.template.clone();
+        record.headers.extend(due_header(args));
         record.key = key.map(|key| key.to_vec().into()).or(record.key);
         // The node would reject the whole batch, and not know the line number.
         if self.is_compacted && record.key.is_none() {
@@ -315,6 +321,34 @@ fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Resul
         }
     };
     Ok(bytes.unwrap_or(Limits::production().batch_bytes_max).min(ORDINARY_BATCH_BYTES_MAX))
+}
+
+/// The header for `--at` or `--delay`.
+fn due_header(args: &ProduceArgs) -> Option<Header> {
+    let due = args.delay.map(|delay| now().0.saturating_add_unsigned(delay)).or(args.at.map(|at| at.0))?;
+    Some(Header { key: DUE_HEADER.into(), value: Some(due.to_string().into()) })
+}
+
+/// Any other topic would deliver a scheduled job at once.
+fn check_scheduling(args: &ProduceArgs, topic: &TopicMetadata) -> Result<()> {
+    let is_enabled =
+        topic.settings.iter().any(|(key, value)| key == QUEUE_SCHEDULE_ENABLE && value == "true");
+    let name = &topic.name;
+    let message = if due_header(args).is_none() {
+        return Ok(());
+    } else if !super::queue::is_queue(topic) {
+        format!("{name} is not a queue, and only queues schedule jobs; remove --delay or --at")
+    } else if !is_enabled {
+        format!(
+            "{name} does not schedule jobs; run `flumen topic alter {name} --set {QUEUE_SCHEDULE_ENABLE}=true`"
+        )
+    } else {
+        if args.at.is_some_and(|at| at < now()) {
+            print::note("note: the time of --at has passed, so the jobs are due at once");
+        }
+        return Ok(());
+    };
+    Err(Error::new(Code::InvalidRequest, message))
 }
 
 fn producer_settings(args: &ProduceArgs) -> ProducerSettings {

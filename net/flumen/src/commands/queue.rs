@@ -16,7 +16,9 @@ use crate::print::{OutputFormat, json_keys, label, note, units};
 use flumen_admin::node_client::{NodeClient, now};
 use flumen_client::Servers;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
+use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_wire::node::{CountJobsReply, CountJobsRequest};
 use flumen_wire::{DescribeQueuesRequest, QueueDescription, TopicMetadata, TrimRequest};
 use serde::Serialize;
 use std::time::Duration;
@@ -54,6 +56,11 @@ struct QueueStats {
     acquired: u64,
     waiting: u64,
     dead: u64,
+    blocked: u64,
+    scheduled: u64,
+    /// Whether it can have blocked or scheduled jobs.
+    #[serde(skip)]
+    holds_jobs: bool,
     #[serde(flatten, serialize_with = "json_keys::oldest_age_ms")]
     oldest_age_ms: Option<i64>,
     oldest_partition: Option<usize>,
@@ -91,7 +98,16 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
 
 fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMillis) -> Result<QueueStats> {
     let groups = topic.partitions.iter().map(|partition| partition.group).collect();
-    let found = node_client.call_latest(&DescribeQueuesRequest { groups })?.queues;
+    let holds_jobs = topic.settings.iter().any(|(key, _)| key == QUEUE_ORDER || key == QUEUE_SCHEDULE_ENABLE);
+    let CountJobsReply { queues: found, blocked, scheduled } = if holds_jobs {
+        node_client.call_node(&CountJobsRequest { groups })?
+    } else {
+        CountJobsReply {
+            queues: node_client.call_latest(&DescribeQueuesRequest { groups })?.queues,
+            blocked: 0,
+            scheduled: 0,
+        }
+    };
     let error = found.iter().enumerate().find_map(|(number, queue)| {
         let (name, code) = (&topic.name, queue.error?);
         let message = format!(
@@ -110,7 +126,10 @@ fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMil
         name: topic.name.clone(),
         ready: sum(|queue| queue.ready),
         acquired: sum(|queue| queue.lent),
-        waiting: sum(|queue| queue.waiting),
+        waiting: sum(|queue| queue.waiting).saturating_sub(blocked),
+        blocked,
+        scheduled,
+        holds_jobs,
         dead: sum(|queue| queue.dead),
         oldest_age_ms: oldest.map(|(since, ..)| now.0.saturating_sub(since.0).max(0)),
         oldest_partition: oldest.map(|(_, number, _)| number),
@@ -128,22 +147,24 @@ fn table(stats: &QueueStatsList) -> String {
         ("waiting", right),
         ("dead", right),
     ];
-    let mut table = Table::new(&[&columns[..], &[("oldest", right)]].concat());
+    let holds_jobs = stats.queues.iter().any(|queue| queue.holds_jobs);
+    let held: &[_] = if holds_jobs { &[("blocked", right), ("scheduled", right)] } else { &[] };
+    let mut table = Table::new(&[&columns[..], held, &[("oldest", right)]].concat());
     for queue in &stats.queues {
-        if queue.error.is_some() {
-            table.row::<6>(std::array::from_fn(|column| {
-                if column == 0 { &queue.name } else { units::UNKNOWN }.to_owned()
-            }));
-            continue;
-        }
+        let known = |text: String| if queue.error.is_some() { units::UNKNOWN.to_owned() } else { text };
         let oldest = queue.oldest_age_ms.map(|age| units::duration(Duration::from_millis(age as u64)));
         let oldest =
             oldest.zip(queue.oldest_partition.zip(queue.oldest_offset)).map(|(age, (number, offset))| {
                 label(format!("{age} (partition {number}, offset {offset})"), age)
             });
-        let counts = [queue.ready, queue.acquired, queue.waiting, queue.dead].map(units::count);
-        let [ready, acquired, waiting, dead] = counts;
-        table.row([queue.name.clone(), ready, acquired, waiting, dead, oldest.unwrap_or_default()]);
+        let counts = [queue.ready, queue.acquired, queue.waiting, queue.dead, queue.blocked, queue.scheduled];
+        let [ready, acquired, waiting, dead, blocked, scheduled] = counts.map(units::count).map(known);
+        let (name, oldest) = (queue.name.clone(), known(oldest.unwrap_or_default()));
+        if holds_jobs {
+            table.row([name, ready, acquired, waiting, dead, blocked, scheduled, oldest]);
+        } else {
+            table.row([name, ready, acquired, waiting, dead, oldest]);
+        }
     }
     table.to_string()
 }

@@ -271,3 +271,33 @@ fn stats_show_no_counts_for_a_queue_without_a_leader() {
     let table = String::from_utf8(stats().stdout).unwrap();
     assert!(table.contains("jobs") && !table.contains('0'), "{table}");
 }
+
+#[test]
+fn jobs_are_scheduled_only_where_that_is_enabled_and_stats_show_what_they_wait_for() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(directory.path());
+    node.ok(&["topic", "create", "jobs", "--queue", "--set", "queue.order=key"]);
+    let refused = output_text(&node.run(&["produce", "jobs", "--delay", "10m"]));
+    assert!(refused.contains("flumen topic alter jobs --set queue.schedule.enable=true"), "{refused}");
+    node.ok(&["topic", "alter", "jobs", "--set", "queue.schedule.enable=true"]);
+    node.produce(&["jobs", "--key", "a", "--delay", "10h"], "later\n");
+    node.produce(&["jobs", "-K", ":", "--at", "2020-01-01 09:30"], "a:blocked\na:too\nb:now\n");
+    assert_eq!(node.ok(&["queue", "consume", "jobs", "--count", "1"]), "now\n");
+    let stats = node.ok(&["queue", "stats"]).to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(stats.contains("dead blocked scheduled oldest jobs 0 0 0 0 2 1"), "{stats}");
+}
+
+#[test]
+fn a_redrive_returns_ordered_jobs_to_their_partitions() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(directory.path());
+    node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "3", "--set", "queue.order=key"]);
+    for partition in ["2", "1"] {
+        node.produce(&["jobs", "--key", partition, "--partition", partition], "job\n");
+    }
+    node.run(&["queue", "consume", "jobs", "--count", "2", "--exec", "exit 100"]);
+    let jobs = || node.ok(&["consume", "jobs", "--from", "start", "--to-end", "--format", "%p:%k"]);
+    until("the jobs are dead letters", || jobs().is_empty());
+    node.ok(&["queue", "redrive", "jobs"]);
+    assert_eq!(std::collections::BTreeSet::from_iter(jobs().lines()), ["1:1", "2:2"].into());
+}

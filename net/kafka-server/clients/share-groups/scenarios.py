@@ -135,7 +135,30 @@ def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(clie
     assert not (twice := [value for value, times in Counter(settled).items() if times > 1]), twice
 
 
+def keys_stay_in_order_and_no_job_is_early_over_a_kill(client: Confluent, node: Node | Cluster) -> None:
+    for library in COMMANDS:
+        queue, done, retried = f"ordered-{library}", [], set()
+        client.create(queue, 1, QUEUE | {"queue.order": "key", "queue.schedule.enable": "true"})
+        member, due = Sharer(library, node, queue, queue), time.time() + 8
+        jobs = [(key.encode(), f"{key}{step}".encode(), []) for key in "abc" for step in range(3)]
+        jobs[1][2].append(("flumen-due-ms", b"%d" % (due * 1000 + 1)))
+        client.produce(queue, jobs[:5])
+        client.produce(queue, jobs[5:], codec="zstd")
+        node.restart_leader(queue)
+        while len(set(done)) < len(jobs):
+            taken = [one.split(":")[0] for one in member.take()]
+            assert all(one[1] == "0" or f"{one[0]}{int(one[1]) - 1}" in done for one in taken), (taken, done)
+            assert "a1" not in taken or time.time() >= due
+            if retried.issuperset(taken):
+                member.ask("accept")
+                done += taken
+            else:
+                member.ask("release")
+                retried.update(taken)
+
+
 SCENARIOS = [
+    keys_stay_in_order_and_no_job_is_early_over_a_kill,
     what_is_released_comes_again_and_what_is_rejected_is_a_dead_letter,
     groups_on_an_ordinary_topic_each_get_all_and_delete_nothing,
     three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills,

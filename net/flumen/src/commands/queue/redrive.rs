@@ -16,6 +16,7 @@ use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::{DECOMPRESSED_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
+use flumen_model::node::topic::QUEUE_ORDER;
 use flumen_model::records::{self, Record};
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
@@ -56,6 +57,8 @@ struct Transfer {
 /// A job without the headers that dead-lettering added.
 struct Job {
     offset: Offset,
+    /// Its partition in the queue.
+    origin: Option<usize>,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -184,9 +187,14 @@ impl Redrive {
         start: Offset,
         end: Offset,
     ) -> Result<Option<Offset>> {
-        let jobs = self.read(source, start, end, BATCH_BYTES_MAX.min(self.batch_bytes_max()))?;
+        let mut jobs = self.read(source, start, end, BATCH_BYTES_MAX.min(self.batch_bytes_max()))?;
+        // A key's jobs are ordered only within their partition.
+        let is_ordered = self.queue.settings.iter().any(|(key, value)| key == QUEUE_ORDER && value == "key");
+        let origin = jobs.first().and_then(|job| job.origin).filter(|_| is_ordered);
+        jobs.truncate(jobs.iter().take_while(|job| !is_ordered || job.origin == origin).count());
         let Some(end) = jobs.last().map(|job| job.offset.plus(1)) else { return Ok(None) };
-        let target = self.queue.partitions[self.batches % self.queue.partitions.len()].clone();
+        let target =
+            self.queue.partitions[origin.unwrap_or(self.batches) % self.queue.partitions.len()].clone();
         self.batches += 1;
         let sequence = self.sequences.entry(target.group).or_default();
         let transfer =
@@ -299,11 +307,13 @@ impl Job {
         let headers =
             dead_letter.headers.map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)));
         let mut headers: Vec<_> = headers.collect();
+        let origin = headers.iter().rfind(|(key, _)| key == b"__dlq.errors.partition");
+        let origin = origin.and_then(|(_, value)| str::from_utf8(value.as_deref()?).ok()?.parse().ok());
         if let Some(added) = headers.iter().rposition(|(key, _)| key == b"__dlq.errors.topic") {
             headers.truncate(added);
         }
         let (key, value) = (dead_letter.key.map(<[u8]>::to_vec), dead_letter.value.map(<[u8]>::to_vec));
-        Job { offset: dead_letter.offset, key, value, headers }
+        Job { offset: dead_letter.offset, origin, key, value, headers }
     }
 
     /// An upper bound on the job's size in a batch, including the batch header.
