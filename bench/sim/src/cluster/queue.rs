@@ -2,10 +2,12 @@
 //! records. After all faults have ended it must drain and free its files on every disk, with each record
 //! accepted or dead-lettered.
 
+mod order;
 mod worker;
 
 use super::checks::Acquisitions;
 use super::context::ClusterContext;
+use super::fault::FaultKind;
 use super::partition_client::PartitionClient;
 use super::reader::{EARLIEST, LATEST, offset_of};
 use super::{RECOVERY_TIMEOUT, verify};
@@ -17,7 +19,9 @@ use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse};
 use flumen_kafka::{Api, StrBytes};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
+use flumen_model::node::due_time::DUE_HEADER;
 use flumen_model::{TopicId, UnixMillis, records};
+use order::{Job, OrderHistory};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -36,6 +40,9 @@ pub(super) struct Queue {
     context: Rc<ClusterContext>,
     id: TopicId,
     acquisitions: RefCell<Acquisitions>,
+    history: RefCell<OrderHistory>,
+    has_keys: bool,
+    has_due_times: bool,
     /// The number of workers and producers that are still running.
     busy: Cell<u32>,
 }
@@ -75,7 +82,17 @@ impl Queue {
             ("queue.delay.ms", delay_ms.to_string()),
             ("queue.deliveries.max", DELIVERIES_MAX.to_string()),
         ];
-        let settings = settings.map(|(key, value)| {
+        let (has_keys, has_due_times) = match rng::stream(context.plan.seed, 0x7002).below(8) {
+            0 => (true, false),
+            1 => (false, true),
+            other => (other < 4, other < 4),
+        };
+        let order = [
+            has_keys.then_some(("queue.order", "key")),
+            has_due_times.then_some(("queue.schedule.enable", "true")),
+        ];
+        let order = order.into_iter().flatten().map(|(key, value)| (key, value.to_owned()));
+        let settings = settings.into_iter().chain(order).map(|(key, value)| {
             CreatableTopicConfig::default()
                 .with_name(StrBytes::from_static_str(key))
                 .with_value(Some(value.into()))
@@ -85,16 +102,24 @@ impl Queue {
                 .with_name(partition_client.topic())
                 .with_num_partitions(1)
                 .with_replication_factor(-1);
-            let request =
-                CreateTopicsRequest::default().with_topics(vec![topic.with_configs(settings.to_vec())]);
+            let request = CreateTopicsRequest::default()
+                .with_topics(vec![topic.with_configs(settings.clone().collect())]);
             let _: CreateTopicsResponse = partition_client.request(Api::CreateTopics, &request).await?;
             verify::topics(context, partition_client.node()).await.ok()?.remove(QUEUE)
         };
         let id =
             request_with_retry(context, QUEUE, (Invariant::NodeServes, "is not created"), create).await?;
         let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
-        let queue =
-            Rc::new(Queue { context: context.clone(), id, acquisitions, busy: Cell::new(workers + 1) });
+        acquisitions.borrow_mut().holds_jobs = has_keys || has_due_times;
+        let queue = Rc::new(Queue {
+            context: context.clone(),
+            id,
+            acquisitions,
+            history: RefCell::default(),
+            has_keys,
+            has_due_times,
+            busy: Cell::new(workers + 1),
+        });
         drop(context.backend.spawn(queue.clone().feed()));
         (0..workers).for_each(|number| drop(context.backend.spawn(Worker::new(&queue, number).run())));
         Some(queue)
@@ -110,7 +135,14 @@ impl Queue {
         let (mut partition_client, mut rng) =
             (partition_client(&self.context, QUEUE), rng::stream(self.context.plan.seed, 0x7001));
         while !self.context.is_over() {
-            if self.produce(&mut partition_client, rng.skewed(1, 8), rng.skewed(1, 20_000)).await.is_none() {
+            let jobs = Vec::from_iter((0..rng.skewed(1, 8)).map(|_| {
+                Job {
+                    key: (self.has_keys && !rng.one_in(8)).then(|| rng.skewed(1, 40) as u8),
+                    due_ms: (self.has_due_times && rng.one_in(4))
+                        .then(|| self.context.backend.wall_ms() + rng.skewed(1, 4_000) as i64),
+                }
+            }));
+            if self.produce(&mut partition_client, &jobs, rng.skewed(1, 20_000)).await.is_none() {
                 partition_client.find_leader().await;
             }
             self.context.backend.sleep(Duration::from_millis(rng.skewed(10, 200))).await;
@@ -118,13 +150,19 @@ impl Queue {
         self.busy.update(|busy| busy - 1);
     }
 
-    async fn produce(&self, partition_client: &mut PartitionClient, count: u64, bytes: u64) -> Option<()> {
+    async fn produce(&self, partition_client: &mut PartitionClient, jobs: &[Job], bytes: u64) -> Option<()> {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let (wall, value) = (UnixMillis(self.context.backend.wall_ms()), vec![7; bytes as usize]);
-        (0..count)
-            .for_each(|_| _ = builder.append(wall, None, Some(&value), &[]).expect("small records fit"));
+        for job in jobs {
+            let due = job.due_ms.map(|due| due.to_string());
+            let header = due.as_ref().map(|due| (DUE_HEADER.as_bytes(), Some(due.as_bytes())));
+            builder
+                .append(wall, job.key.as_ref().map(std::slice::from_ref), Some(&value), header.as_slice())
+                .expect("small records fit");
+        }
         let base_offset = partition_client.produce(builder.finish()).await?;
-        self.acquisitions.borrow_mut().acked((base_offset..).take(count as usize));
+        self.acquisitions.borrow_mut().acked((base_offset..).take(jobs.len()));
+        (base_offset..).zip(jobs).for_each(|(offset, job)| self.history.borrow_mut().acked(offset, *job));
         Some(())
     }
 
@@ -134,7 +172,7 @@ impl Queue {
         context.until(RECOVERY_TIMEOUT, || self.busy.get() == 0).await;
         let mut last = Worker::new(self, context.plan.workers);
         let redelivers = async |partition_client: &mut PartitionClient| {
-            self.produce(partition_client, 1, 1).await?;
+            self.produce(partition_client, &[Job::default()], 1).await?;
             last.redelivers_after_disconnect().await.then_some(())
         };
         request_with_retry(
@@ -172,6 +210,8 @@ impl Queue {
         {
             context.count("queue: dead letters", dead_letters.len() as u64);
             self.check(self.acquisitions.borrow().emptied(&dead_letters));
+            let has_true_clocks = context.plan.faults.iter().all(|fault| fault.kind != FaultKind::WallClock);
+            self.check(self.history.borrow().check(&dead_letters, has_true_clocks));
         }
     }
 

@@ -94,6 +94,10 @@ pub enum Invariant {
     EmptyQueueFreesDisk,
     /// First deliveries are in offset order.
     FirstDeliveriesInOrder,
+    /// With `queue.order=key`, a job is delivered only after all earlier jobs with its key are finished.
+    KeysInOrder,
+    /// No job is delivered before its due time, while the clocks are right.
+    NeverEarly,
     /// Once a node has applied the revocation of a user's rights or its deletion, the user gets no newer record
     /// from that node, and the node accepts no newer record from it.
     RevocationHolds,

@@ -47,6 +47,8 @@ struct Record {
 pub(in crate::cluster) struct Acquisitions {
     deliveries_max: u8,
     lock: Duration,
+    /// Jobs wait for their key or due time. So they overtake each other, and a new leader counts only released deliveries.
+    pub(in crate::cluster) holds_jobs: bool,
     acked: BTreeSet<u64>,
     records: BTreeMap<u64, Record>,
     /// Fetches without a response: each may have counted as a delivery.
@@ -62,7 +64,7 @@ fn broken(invariant: Invariant, what: String) -> Result<(), Violation> {
 impl Acquisitions {
     pub(in crate::cluster) fn new(deliveries_max: u8, lock: Duration) -> Acquisitions {
         let (acked, records, unanswered, firsts) = Default::default();
-        Acquisitions { deliveries_max, lock, acked, records, unanswered, firsts }
+        Acquisitions { deliveries_max, lock, holds_jobs: false, acked, records, unanswered, firsts }
     }
 
     pub(in crate::cluster) fn acked(&mut self, offsets: impl Iterator<Item = u64>) {
@@ -98,7 +100,7 @@ impl Acquisitions {
             );
         }
         record.held = Some((new, until));
-        match (count == 1).then(|| self.firsts.insert((worker, term), offset)).flatten() {
+        match (count == 1 && !self.holds_jobs).then(|| self.firsts.insert((worker, term), offset)).flatten() {
             Some(before) if before > offset => broken(
                 Invariant::FirstDeliveriesInOrder,
                 format!("offset {offset} is first delivered after {before}"),
@@ -143,7 +145,9 @@ impl Acquisitions {
     /// durable too.
     pub(in crate::cluster) fn marked(&mut self, of: &Delivery, now: Mono) {
         let record = self.records.entry(of.offset).or_default();
-        record.counted = record.counted.max((1, now));
+        if !self.holds_jobs {
+            record.counted = record.counted.max((1, now));
+        }
     }
 
     /// Final check, when the queue is empty and no request is in flight. `dead_letters` are the offsets that

@@ -159,6 +159,7 @@ impl Worker {
         if part.acquired_records.is_empty() {
             return;
         }
+        let arrived = (self.now(), queue.context.backend.wall_ms());
         queue.context.queue_leader.set(self.partition_client.node());
         let (term, batches) =
             (self.term_now().await.filter(|term| Some(*term) == self.term), part.records.unwrap_or_default());
@@ -175,6 +176,7 @@ impl Worker {
                     format!("node {} delivers {delivery:?}", self.partition_client.node() + 1)
                 });
                 queue.check(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
+                queue.history.borrow_mut().delivered(offset, requested_at, arrived);
                 self.held.push(delivery);
                 // Kafka's clients would acknowledge this as a gap, and the record would be deleted.
                 if !Batches::new(&batches)
@@ -197,6 +199,9 @@ impl Worker {
         let (queue, sent_at, deliveries) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
         if ack_type != AckType::Renew {
             self.held.drain(..count).for_each(|one| queue.acquisitions.borrow_mut().released(&one));
+        }
+        if matches!(ack_type, AckType::Accept | AckType::Reject) {
+            deliveries.iter().for_each(|one| queue.history.borrow_mut().finishing(one.offset, sent_at));
         }
         let batches = deliveries.iter().map(|one| {
             let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![ack_type as i8]);

@@ -19,6 +19,8 @@ pub struct TransactionPlan {
     /// Otherwise the producers write single batches.
     pub(super) has_transactions: bool,
     pub(super) is_queue: bool,
+    /// The queue has a job index, which must pass markers and aborted jobs.
+    is_ordered: bool,
     pub(super) has_share_group: bool,
     pub(super) retention_bytes: Option<u64>,
     /// The local retention of a tiered topic.
@@ -41,6 +43,7 @@ impl TransactionPlan {
         let retention_bytes =
             if self.is_queue { 20_000 + 5 * self.value_bytes_max } else { self.segment_bytes };
         self.retention_bytes = has(Feature::Retention).then_some(retention_bytes);
+        self.is_ordered = self.is_queue && rng.coin();
     }
 
     pub(in crate::cluster) fn make_tiered(&mut self, rng: &mut Rng) {
@@ -81,6 +84,11 @@ impl TransactionPlan {
             .into_iter()
             .flatten()
             .chain([("retention.ms", "-1".to_owned()), ("durability", self.durability.to_owned())])
+            .chain(
+                [("queue.order", "key".to_owned()), ("queue.schedule.enable", "true".to_owned())]
+                    .into_iter()
+                    .filter(|_| self.is_queue && self.is_ordered),
+            )
             .chain(queue.into_iter().filter(|_| self.is_queue).map(|(key, value)| (key, value.to_owned())))
             .chain(self.local_retention.into_iter().flat_map(|(key, value)| {
                 [("remote.storage.enable", "true".to_owned()), (key, value.to_string())]
@@ -183,6 +191,7 @@ pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan
         has_backups: false,
         has_transactions: true,
         is_queue: false,
+        is_ordered: false,
         has_share_group: false,
         retention_bytes: None,
         local_retention: None,
