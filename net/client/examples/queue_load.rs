@@ -2,6 +2,10 @@
 //!
 //! - `queue_load ADDR settle QUEUE WORKERS TAKE SECONDS`: a producer and workers concurrently, like
 //!   `bench/peers/workers`.
+//! - `queue_load ADDR ordered QUEUE WORKERS TAKE SECONDS KEYS`: the same with random keys and `queue.order=key`.
+//!   `keyed` leaves that setting out.
+//! - `queue_load ADDR schedule QUEUE JOBS SECONDS`: schedules jobs at random times of a period that starts in ten seconds.
+//! - `queue_load ADDR lateness QUEUE WORKERS JOBS`: processes them.
 //! - `queue_load ADDR latency QUEUE SECONDS`: one record at a time, alternately to a waiting worker and to a
 //!   subscriber.
 //! - `queue_load ADDR idle NAME COUNT`: creates queues and processes one record in each.
@@ -16,6 +20,7 @@ use flumen_wire::{
     Acks, CreateTopicRequest, CreditRequest, MetadataRequest, SettleRequest, Settlement, SubscribeRequest,
     TakeRequest, Verdict,
 };
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -38,7 +43,14 @@ async fn main() -> Result<()> {
     let numbers: Vec<u32> = numbers.iter().map(|number| number.parse().expect("a number")).collect();
     let seconds = |seconds: u32| Duration::from_secs(seconds.into());
     match (subcommand.as_str(), &numbers[..]) {
-        ("settle", &[workers, take, time]) => run_throughput(addr, name, workers, take, seconds(time)).await,
+        ("settle", &[workers, take, time]) => {
+            run_throughput(addr, name, workers, take, seconds(time), (0, false)).await
+        }
+        ("keyed" | "ordered", &[workers, take, time, keys]) => {
+            run_throughput(addr, name, workers, take, seconds(time), (keys, subcommand == "ordered")).await
+        }
+        ("schedule", &[jobs, time]) => schedule(addr, name, jobs, seconds(time)).await,
+        ("lateness", &[workers, jobs]) => lateness(addr, name, workers, jobs as usize).await,
         ("latency", &[time]) => latency(addr, name, seconds(time)),
         ("idle", &[count]) => idle(addr, name, count),
         _ => panic!("invalid arguments; see the usage at the top of queue_load.rs"),
@@ -51,9 +63,11 @@ async fn run_throughput(
     workers: u32,
     records_max: u32,
     time: Duration,
+    (keys, is_ordered): (u32, bool),
 ) -> Result<()> {
     let client = Client::new(addr, Settings::default());
-    client.admin()?.create_topic(queue, 1, &[("queue", "true")]).await?;
+    let settings = [("queue", "true"), ("queue.order", "key")];
+    client.admin()?.create_topic(queue, 1, &settings[..=usize::from(is_ordered)]).await?;
     let (permits, accepted, mut tasks) =
         (Arc::new(Semaphore::new(OPEN_MAX)), Arc::<AtomicUsize>::default(), JoinSet::new());
     for _ in 0..workers {
@@ -63,10 +77,12 @@ async fn run_throughput(
     let producer =
         client.producer(ProducerSettings { batch_bytes: BATCH_BYTES, ..ProducerSettings::default() })?;
     let record = NewRecord::to(queue).value(Bytes::from_static(&VALUE));
+    let keys = Vec::from_iter((0..keys).map(|key| Bytes::from(format!("order-{key}"))));
+    let mut random = random_below(keys.len().max(1) as u64);
     tasks.spawn(async move {
         while let Ok(permit) = permits.acquire().await {
             permit.forget();
-            drop(producer.send(record.clone()));
+            drop(producer.send(NewRecord { key: keys.get(random() as usize).cloned(), ..record.clone() }));
         }
         Ok(())
     });
@@ -91,6 +107,63 @@ async fn work(mut worker: Worker, permits: Arc<Semaphore>, accepted: Arc<AtomicU
     }
 }
 
+fn random_below(end: u64) -> impl FnMut() -> u64 {
+    let (hasher, mut count) = (RandomState::new(), 0_u64);
+    move || {
+        count += 1;
+        hasher.hash_one(count) % end
+    }
+}
+
+fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+}
+
+async fn schedule(addr: &str, queue: &str, jobs: u32, period: Duration) -> Result<()> {
+    let producer = Client::new(addr, Settings::default())
+        .producer(ProducerSettings { batch_bytes: BATCH_BYTES, ..ProducerSettings::default() })?;
+    let (start, mut random) = (now_ms() + 10_000, random_below(period.as_millis() as u64));
+    for first in (0..jobs).step_by(1000) {
+        let send = |key| {
+            let job = NewRecord::to(queue).key(format!("order-{key}")).value(Bytes::from_static(&VALUE));
+            producer.send(job.header("flumen-due-ms", (start + random() as i64).to_string()))
+        };
+        for sent in Vec::from_iter((first..jobs).take(1000).map(send)) {
+            sent.await?;
+        }
+    }
+    Ok(())
+}
+
+async fn lateness(addr: &str, queue: &str, workers: u32, jobs: usize) -> Result<()> {
+    let (client, (sender, mut receiver)) =
+        (Client::new(addr, Settings::default()), tokio::sync::mpsc::unbounded_channel());
+    for _ in 0..workers {
+        let (mut worker, sender) = (
+            client.worker(queue, WorkerSettings { records_max: 500, ..WorkerSettings::default() })?,
+            sender.clone(),
+        );
+        tokio::spawn(async move {
+            while let Ok(jobs) = worker.acquire_batch().await {
+                for due in jobs.iter().filter_map(|job| {
+                    str::from_utf8(job.headers[0].value.as_ref()?).ok()?.parse::<i64>().ok()
+                }) {
+                    let _ = sender.send(now_ms() - due);
+                }
+                let _ = worker.accept_all(jobs).await;
+            }
+        });
+    }
+    drop(sender);
+    let mut late = Vec::new();
+    while late.len() < jobs {
+        late.push(receiver.recv().await.expect("a worker is running"));
+    }
+    late.sort_unstable();
+    println!("{{\"min\": {}, \"p99\": {}}}", late[0], late[jobs * 99 / 100]);
+    Ok(())
+}
+
 /// A new single-partition topic, with one connection for writing and one for reading.
 struct Lane {
     group: RaftGroupId,
@@ -107,9 +180,8 @@ impl Lane {
         admin.call(&CreateTopicRequest { name: name.to_owned(), partitions: 1, settings })?;
         let partition =
             &admin.call(&MetadataRequest { topics: vec![name.to_owned()] })?.topics[0].partitions[0];
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut batch = BatchBuilder::new(BATCH_BYTES, Compression::None)?;
-        batch.append(UnixMillis(now.as_millis() as i64), None, Some(&VALUE), &[])?;
+        batch.append(UnixMillis(now_ms()), None, Some(&VALUE), &[])?;
         let dial = || RawConnection::connect_following(addr, Some(partition.shard));
         Ok(Lane {
             group: partition.group,
