@@ -25,6 +25,8 @@ pub struct GroupSummary {
     /// Partitions that the lag leaves out.
     pub partitions_unavailable: usize,
     pub topics: BTreeSet<String>,
+    #[serde(skip)]
+    pub lag_by_topic: BTreeMap<String, u64>,
     /// The topic, number, committed offset and lag of the partitions that lag most.
     #[serde(skip)]
     pub slowest: Vec<(String, usize, Option<u64>, u64)>,
@@ -53,7 +55,10 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
             ))
         }));
         lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
+        let mut lag_by_topic = BTreeMap::new();
+        lags.iter().for_each(|(topic, .., lag)| *lag_by_topic.entry(topic.clone()).or_default() += lag);
         all.push(GroupSummary {
+            lag_by_topic,
             name: name.clone(),
             members: members.len(),
             readers,

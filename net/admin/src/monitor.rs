@@ -43,6 +43,13 @@ pub struct Sample {
     nodes: BTreeMap<u64, NodeSample>,
 }
 
+impl Sample {
+    /// The space on the drive of a node's shard.
+    pub fn disk(&self, node: u64, shard: usize) -> Option<flumen_engine::activity::DiskSpace> {
+        self.nodes.get(&node)?.shards.get(shard)?.load.disk
+    }
+}
+
 /// It is empty for a node of an earlier release.
 #[derive(Default)]
 struct NodeSample {

@@ -1,6 +1,7 @@
 // Routing, refreshing and the keyboard.
 
 import { visible } from "./format.js";
+import { access, nodes, transactions } from "./inventory.js";
 import { mirror, mirrors } from "./mirrors.js";
 import * as pages from "./pages.js";
 import { loadRecords, records } from "./records.js";
@@ -19,6 +20,9 @@ const ROUTES = [
   { id: "latency", title: "Latency", load: from("cluster"), render: pages.latency },
   { id: "settings", title: "Live settings", load: from("cluster"), render: pages.liveSettings },
   { id: "mirrors", title: "Mirrors", load: from("mirrors"), render: mirrors },
+  { id: "nodes", title: "Nodes", load: from("nodes"), render: nodes },
+  { id: "transactions", title: "Transactions", load: from("transactions"), render: transactions },
+  { id: "access", title: "Users and ACLs", load: from("access"), render: access },
   { id: "mirror", parent: "mirrors", load: from("mirror"), render: mirror },
   { id: "topic", parent: "topics", load: from("topic"), render: pages.topic },
   { id: "records", parent: "topics", load: loadRecords, render: records, hasForm: true },
@@ -30,9 +34,10 @@ const find = (selector) => document.querySelector(selector);
 let current;
 let session;
 
+const url = (path, query) => `${location.origin}${location.pathname}api/${path}?${query}`;
+
 async function get(path, query = "") {
-  const url = `${location.origin}${location.pathname}api/${path}?${query}`;
-  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
+  const response = await fetch(url(path, query), { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
     throw new Error("This node does not respond, so the page is out of date. Retrying; the other nodes have the same console.");
   });
   if (!response.ok) throw Object.assign(new Error(await response.text()), { status: response.status });
@@ -48,10 +53,15 @@ function showError(error) {
 class View {
   state = {};
   get = get;
+  url = url;
   session = session;
 
   constructor(route, query) {
     Object.assign(this, { route, query, name: query.get("name") ?? "" });
+  }
+
+  get isShown() {
+    return current === this;
   }
 
   set(change) {
@@ -65,14 +75,14 @@ class View {
   }
 
   draw() {
-    if (current !== this) return;
+    if (!this.isShown) return;
     const content = (this.data || this.route.hasForm) && this.route.render(this, this.data);
     patch(find("#page"), h("div", {}, content, !this.data && !this.error && muted("Loading…")));
     showError(this.error);
   }
 
   async refresh() {
-    if (current !== this || this.isFinal) return;
+    if (!this.isShown || this.isFinal) return;
     if (!this.data || !(document.hidden || find("#pause").ariaPressed === "true")) {
       try {
         [this.data, this.error] = [await this.route.load(this), null];
@@ -89,7 +99,7 @@ function navigate() {
   const [id, query] = location.hash.slice(1).split("?");
   const route = ROUTES.find((one) => one.id === id) ?? MENU[session.sees_cluster ? 0 : 1];
   const item = (one, index) =>
-    h("a", { href: `#${one.id}`, "aria-current": one.id === (route.parent ?? route.id) && "page" }, one.title, h("kbd", {}, index + 1));
+    h("a", { href: `#${one.id}`, "aria-current": one.id === (route.parent ?? route.id) && "page" }, one.title, index < 9 && h("kbd", {}, index + 1));
   if (current) find("main").focus();
   current = new View(route, new URLSearchParams(query));
   find("h1").textContent = route.title ?? visible(current.name);

@@ -5,7 +5,7 @@ import { card, h, muted } from "./widgets.js";
 
 const COLOURS = 5;
 /** Samples that are further apart are not joined. */
-const GAP_MS = 45_000;
+const GAP_MS = 90_000;
 const STRETCHED = { viewBox: "0 0 100 100", preserveAspectRatio: "none" };
 
 const position = (times, index) => 100 - (100 * (times.at(-1) - times[index])) / (times.at(-1) - times[0] || 1);

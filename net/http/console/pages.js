@@ -2,7 +2,7 @@
 
 import { chart, sparkline } from "./chart.js";
 import { argument, bytes, count, counted, micros, percent, rate, seconds } from "./format.js";
-import { badge, banner, card, columns, commands, h, link, list, muted, number, table, text, tiles } from "./widgets.js";
+import { badge, banner, card, columns, commands, h, link, list, muted, number, table, text, tiles, topicLinks } from "./widgets.js";
 
 const STAGES = { queueing: "Queueing", disk: "Leader's disk", followers: "Followers" };
 const SOURCES = { local: "Default, file or flag", cluster: "Set for the cluster", node: "Set for the node" };
@@ -10,6 +10,7 @@ const DAY_SECONDS = 86_400;
 
 const NODE = text("Node", (row) => row.node, (id) => h("b", {}, `Node ${id}`));
 const TOPIC = text("Topic", (row) => row.name, (name) => link("topic", name));
+const GROUP = text("Group", (row) => row.name, (name) => link("group", name));
 const IN = number("In", (row) => (row.error ? null : row.per_second.bytes_in), rate);
 const OUT = number("Out", (row) => (row.error ? null : row.per_second.bytes_out), rate);
 const ERRORS = number("Errors/s", (row) => row.per_second.errors, (errors) => (errors > 0 ? badge("bad", count(errors)) : 0));
@@ -40,8 +41,6 @@ const HEALTH = number("Health", (row) => Object.keys(STATUSES).indexOf(row.statu
 const whole = (value) => (row) => (row.partitions_unavailable > 0 ? null : value(row));
 const SIZE = number("Size", whole((row) => row.bytes), bytes);
 const p99 = (stage) => (row) => row.latency[stage]?.p99_us;
-const topicLinks = (title, names) => text(title, names,
-  (all) => h("span", { title: all.join(", ") }, all.map((name, index) => [index > 0 && ", ", link("topic", name)])));
 const incomplete = ({ nodes_missing: missing }) =>
   missing.length > 0 && banner("warn", `No data from node ${missing.join(", ")}. Its traffic and clients are not shown.`);
 
@@ -121,6 +120,16 @@ function tiers(reports) {
   ]);
 }
 
+function topicSettings(settings) {
+  const readable = ({ key, value }) => value >= 1000 && value < 2 ** 53 && ((key.endsWith(".ms") && seconds(value / 1000)) || (key.endsWith(".bytes") && bytes(value)));
+  const source = (name) => (name === "Topic" ? badge("warn", "Set for the topic") : muted(name === "Node" ? "This node's configuration" : name));
+  return table([
+    text("Key", (row) => row.key, (key, row) => h("span", { title: row.about }, key)),
+    text("Value", (row) => row.value, (value, row) => [value, " ", muted(readable(row))]),
+    text("Source", (row) => row.source, source),
+  ], settings);
+}
+
 export function topic(view, data) {
   const { load, partitions, settings } = data;
   const fields = [
@@ -140,12 +149,15 @@ export function topic(view, data) {
     link("records", view.name, "Browse records →"),
     load && tiles(
       ["Size", bytes(SIZE.value(load)), `${bytes(load.disk_bytes)} with replicas`],
+      ["Records", count(whole((row) => row.records)(load)), "offsets in the log"],
       ["Disk growth", rate(load.growth_bytes_per_second), "all replicas, after deletion"],
       ["Produced", rate(load.per_second.bytes_in), `${count(load.per_second.records_in)} records/s`],
       ["Consumed", rate(load.per_second.bytes_out), `${count(load.per_second.records_out)} records/s`]),
     card("Partitions", list(view, fields, partitions)),
     data.tiering.length > 0 && tiers(data.tiering),
-    settings && card("Settings", table([text("Key", (row) => row[0]), text("Value", (row) => row[1])], settings, "All settings have their defaults.")),
+    card("Consumer groups", table([GROUP, number("Consumers", (row) => row.consumers), number("Lag in this topic", (row) => row.lag)], data.groups ?? [],
+      data.groups ? "No group that you may see reads this topic." : "Waiting for the coordinator…")),
+    settings && card("Settings in effect", topicSettings(settings)),
     commands({
       "Change the retention": `flumen topic alter --set retention.ms=DURATION ${argument(view.name)}`,
       "Add partitions": `flumen topic alter --partitions COUNT ${argument(view.name)}`,
@@ -157,7 +169,7 @@ const LAG = number("Lag", (row) => (row.lag_known ? row.lag_records : null));
 
 export function groups(view, data) {
   const fields = [
-    text("Group", (row) => row.name, (name) => link("group", name)),
+    GROUP,
     topicLinks("Topics", (row) => row.topics),
     number("Consumers", (row) => row.members + row.readers),
     LAG,
@@ -169,11 +181,27 @@ export function groups(view, data) {
   ];
 }
 
+function members(view, live) {
+  const assignment = (_, row) => row.assignment.map(([name, partitions]) => h("div.wrap", {}, link("topic", name), ` ${partitions}`));
+  const fields = [
+    CLIENT, ADDRESS, text("Member id", (row) => row.id), text("Instance id", (row) => row.instance || "–"),
+    text("Assigned partitions", (row) => row.assignment.join(), (all, row) => (all ? assignment(all, row) : muted("none"))),
+  ];
+  return card("Members",
+    live.count > live.members.length && banner("warn", `Only the first of ${count(live.count)} members are shown.`),
+    list(view, fields, live.members, "The group has no members."));
+}
+
 export function group(view, data) {
+  const { live } = data;
   const points = data.history.map(([time_ms, lag]) => ({ time_ms, lag }));
   const fields = [topicLinks("Topic", (row) => [row[0]]), ...["Partition", "Committed offset", "Lag"].map((title, at) => number(title, (row) => row[at + 1]))];
   return [
-    tiles(["Lag", count(LAG.value(data.group)), "records"], ["Consumers", count(data.group.members + data.group.readers)]),
+    tiles(
+      ["State", live.state, [`${live.protocol} protocol`, live.assignor].filter(Boolean).join(", ")],
+      ["Lag", count(LAG.value(data.group)), "records"],
+      ["Consumers", count(live.count + data.group.readers)]),
+    members(view, live),
     chart(view, { title: "Lag over time", points, series: { Records: (point) => point.lag }, format: count }),
     card("Partitions with the most lag", table(fields, data.slowest, "No committed offset or assignment is known.")),
     commands({ "Preview a replay": `flumen group reset --to @-1h --dry-run ${argument(view.name)}` }),
@@ -185,7 +213,7 @@ export function queues(view, data) {
   const deadLetters = (row) => byName.get(`dlq.${row.name}`) ?? { records: view.session.sees_cluster ? 0 : null };
   const fields = [
     { ...TOPIC, title: "Queue" },
-    ...["Ready", "Acquired", "Waiting"].map((state) => number(state, whole((row) => row.queue[state.toLowerCase()]))),
+    ...["Ready", "Acquired", "Waiting", "Blocked", "Scheduled"].map((state) => number(state, whole((row) => row.queue[state.toLowerCase()]))),
     number("Oldest", whole((row) => row.queue.oldest_age_ms / 1000 || null), seconds),
     number("In/s", (row) => row.per_second.records_in),
     number("Out/s", (row) => row.per_second.records_out),

@@ -1,9 +1,34 @@
-// The page that browses a topic's records. Its query is in the address, so that it can be shared.
+// The page that browses and searches a topic's records. Its query is in the address, so that it can be shared.
 
 import { argument, bytes, counted, timestamp } from "./format.js";
-import { banner, card, h, link, muted, number, table, text } from "./widgets.js";
+import { bytesOf, hexDump, indentedJson, schemaId } from "./payload.js";
+import { badge, banner, card, h, link, muted, number, table, text } from "./widgets.js";
 
+const PAGE_RECORDS = 50;
 const TAIL_RECORDS = 200;
+const SEARCH_BYTES_MAX = 2 ** 30;
+const SHOWN_BYTES_MAX = 2 ** 20;
+
+/** The query of the page that precedes or follows `page`. */
+function neighbour(view, page, isOlder) {
+  const kept = [...view.query].filter(([name]) => name !== "cursor" && name !== "before");
+  const position = isOlder ? { from: "newest", before: JSON.stringify(page.before) } : { from: "oldest", cursor: JSON.stringify(page.cursor) };
+  return { ...Object.fromEntries(kept), ...position };
+}
+
+const unscanned = (page) => (page.is_newest_first ? page.older : page.newer);
+const isIncomplete = (page) => page.records.length < PAGE_RECORDS && page.is_limited && unscanned(page) > 0;
+
+/** The node limits each request, so a long search takes several, and shows its progress between them. */
+async function complete(view, page) {
+  if (!isIncomplete(page) || page.scanned_bytes >= SEARCH_BYTES_MAX || view.state.isStopped || !view.isShown) return page;
+  view.data = { ...page, isScanning: true };
+  view.draw();
+  const next = await view.get("records", new URLSearchParams(neighbour(view, page, page.is_newest_first)));
+  for (const key of ["scanned", "scanned_bytes", "covered"]) next[key] += page[key];
+  for (const key of page.is_newest_first ? ["cursor", "newer"] : ["before", "older"]) next[key] = page[key];
+  return complete(view, { ...next, records: [...page.records, ...next.records], notes: [...new Set([...page.notes, ...next.notes])] });
+}
 
 /** A tail adds the records since its last response to those that it shows. */
 export async function loadRecords(view) {
@@ -12,26 +37,53 @@ export async function loadRecords(view) {
   if (isTail || !query.has("from")) query.set("from", "newest");
   if (isTail && view.data) query.set("cursor", JSON.stringify(view.data.cursor));
   const page = await view.get("records", query);
-  const earlier = (isTail && view.data?.records) || [];
   view.isFinal = !isTail;
-  return { ...page, records: [...page.records, ...earlier].slice(0, TAIL_RECORDS) };
+  return isTail ? { ...page, records: [...page.records, ...(view.data?.records ?? [])].slice(0, TAIL_RECORDS) } : complete(view, page);
 }
 
-// JSON is not reformatted, since parsing it would round large numbers.
+const cutNote = (part) => part.is_cut && muted(` … ${bytes(part.bytes)} in total`);
+
 function excerpt(part) {
   if (!part?.bytes) return muted(part ? "empty" : "null");
-  return [part.is_hex && muted("hex "), part.text, part.is_cut && muted(` … ${bytes(part.bytes)} in total`)];
+  return [schemaId(part) && [badge("good", `schema ${schemaId(part)}`), " "], part.is_hex && muted("hex "), part.text, cutNote(part)];
 }
 
-function value(view, record) {
-  const id = `${record.partition}/${record.offset}`;
-  const isOpen = view.state.open === id;
-  const onclick = () => view.set({ open: isOpen ? null : id });
+const valueUrl = (view, { partition, offset }) => view.url("value", new URLSearchParams({ name: view.name, partition, offset }));
+
+async function toggle(view, record) {
+  const open = view.state.open === record ? null : record;
+  view.set({ open, whole: null, format: null });
+  if (!open?.value?.is_cut || record.value.bytes > SHOWN_BYTES_MAX) return;
+  // After a failure, the excerpt stays.
+  const whole = await fetch(valueUrl(view, record)).then((response) => response.ok && response.arrayBuffer()).catch(() => null);
+  if (whole && view.state.open === record) view.set({ whole: new Uint8Array(whole) });
+}
+
+function valueViews(view, record) {
+  const [{ value }, { whole }] = [record, view.state];
+  const json = indentedJson(whole ?? bytesOf(value), schemaId(value));
+  const views = Object.entries({
+    JSON: json,
+    Text: !value.is_hex && (whole ? new TextDecoder().decode(whole) : excerpt(value)),
+    Hex: [hexDump(bytesOf(value)), cutNote(value)],
+  }).filter(([, content]) => content);
+  const [chosen, content] = views.find(([format]) => format === view.state.format) ?? views[0];
+  const download = `${view.name}-${record.partition}-${record.offset}.${json && !value.is_hex ? "json" : "bin"}`;
+  return [
+    h("div.bar", {},
+      views.map(([format]) => h("button", { onclick: () => view.set({ format }), "aria-pressed": String(format === chosen) }, format)),
+      h("a", { href: valueUrl(view, record), download }, `Download ${bytes(value.bytes)}`)),
+    h("pre.payload", {}, content),
+  ];
+}
+
+function valueCell(view, record) {
+  const isOpen = view.state.open === record;
   const command = `flumen consume --partition ${record.partition} --from ${record.offset} --count 1 ${argument(view.name)}`;
   return [
-    h("button", { onclick, "aria-expanded": String(isOpen) }, muted(isOpen ? "▾ " : "▸ "), h("code", {}, excerpt(record.value))),
+    h("button", { onclick: () => toggle(view, record), "aria-expanded": String(isOpen) }, muted(isOpen ? "▾ " : "▸ "), h("code", {}, excerpt(record.value))),
+    isOpen && record.value?.bytes > 0 && valueViews(view, record),
     isOpen && h("pre", {},
-      excerpt(record.value), "\n\n",
       record.headers.map(([name, content]) => [h("b", {}, excerpt(name)), ": ", excerpt(content), "\n"]),
       record.more_headers > 0 && muted(`${counted(record.more_headers, "more header")}\n`),
       muted(command)),
@@ -47,28 +99,38 @@ function form(view) {
     view.go({ name: view.name, ...Object.fromEntries(filled) });
   };
   return h("form.bar", { onsubmit },
-    field("From", "from", "newest; or oldest, 1500, -5m, 2026-03-01T12:00Z", 42),
+    field("From", "from", "newest; or oldest, 1500, -5m, a date", 25),
     field("Partition", "partition", "all", 6),
-    field("Key", "key", "any", 20),
+    field("Key", "key", "any", 12),
+    field("Search", "text", "in keys, values and headers", 20),
     h("button.primary", {}, "Show"),
     h("button", { name: "tail", value: isTail ? "" : "on", "aria-pressed": String(isTail) }, "Live tail"));
 }
 
+function controls(view, data) {
+  if (view.query.has("tail")) return muted("Each refresh adds the newest 50 records at most.");
+  const summary = muted(`Scanned ${counted(data.scanned, "record")}, ${bytes(data.scanned_bytes)} of at most ${bytes(SEARCH_BYTES_MAX)}.`);
+  if (data.isScanning) {
+    const progress = h("progress", { value: data.covered, max: data.covered + unscanned(data), "aria-label": "Scanned offsets" });
+    return [summary, progress, h("button", { onclick: () => view.set({ isStopped: true }) }, "Stop")];
+  }
+  const turn = (label, isOlder) => h("button", { disabled: !(isOlder ? data.older : data.newer), onclick: () => view.go(neighbour(view, data, isOlder)) }, label);
+  return [summary, turn("Older", true), turn("Newer", false)];
+}
+
 function results(view, data) {
   const fields = [
-    text("Time", (row) => row.time_ms, timestamp),
+    text(data.is_newest_first ? "Time, newest first" : "Time, oldest first", (row) => row.time_ms, timestamp),
     number("Partition", (row) => row.partition),
     number("Offset", (row) => row.offset, String),
     text("Key", (row) => row.key, (key) => h("code", { title: key?.text }, excerpt(key))),
-    { ...text("Value", (row) => row, (row) => value(view, row)), style: "wide" },
+    { ...text("Value", (row) => row, (row) => valueCell(view, row)), style: "wide" },
   ];
-  const onclick = () => view.go({ ...Object.fromEntries(view.query), cursor: JSON.stringify(data.cursor) });
-  const remedy = data.has_more ? "Continue to read on." : "Records may be missing; enter a position to read all from there.";
-  const summary = view.query.has("tail") ? "Each refresh adds the newest 50 records at most." : `Scanned ${counted(data.scanned, "record")}.`;
+  const remedy = view.query.has("tail") ? "Records may be missing." : `Press ${data.is_newest_first ? "Older" : "Newer"} to continue it.`;
   return [
     data.notes.length > 0 && banner("warn", "Some partitions are left out", data.notes),
-    data.is_limited && banner("warn", `The scan stopped at its limit of 64 MiB or 3 s, which the partitions share. ${remedy}`),
-    card(null, h("div.bar", {}, muted(summary), data.has_more && h("button", { onclick }, "Continue")), table(fields, data.records, "No records found.")),
+    isIncomplete(data) && !data.isScanning && banner("warn", `The scan stopped before the end of the log. ${remedy}`),
+    card(null, h("div.bar", {}, controls(view, data)), table(fields, data.records, data.isScanning ? "Searching…" : "No records found.")),
   ];
 }
 

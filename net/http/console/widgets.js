@@ -69,6 +69,8 @@ export function commands(all) {
 /** The columns of a table. Rows are sorted and filtered by `value`, and `show` turns that into a cell. */
 export const text = (title, value, show = String) => ({ title, value, show, style: "text" });
 export const number = (title, value, show = count) => ({ title, value, show, style: "number" });
+export const topicLinks = (title, names) => text(title, names,
+  (all) => h("span", { title: all.join(", ") }, all.map((name, index) => [index > 0 && ", ", link("topic", name)])));
 
 export function table(fields, rows, empty, heading = (field) => h(`th.${field.style}`, {}, field.title)) {
   if (rows.length === 0) return h("p.muted", {}, empty);

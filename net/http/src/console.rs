@@ -4,6 +4,7 @@
 //! `api.rs` therefore applies the ACLs of its [`Viewer`].
 
 mod api;
+mod inventory;
 mod pool;
 mod records;
 mod sampler;
@@ -15,6 +16,8 @@ use super::{HttpState, JSON, TEXT, refusal_response, response};
 use bytes::Bytes;
 use flumen_admin::credentials::is_denied;
 use flumen_config::{Config, ConsoleChoice};
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -30,13 +33,15 @@ pub(super) const PREFIX: &str = "/console/";
 /// The console's share of the server's connections, so that it cannot starve the health checks.
 const REQUESTS_MAX: usize = 8;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("", "text/html; charset=utf-8", include_str!("../console/index.html")),
     ("style.css", "text/css; charset=utf-8", include_str!("../console/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("../console/icon.svg")),
     ("app.js", SCRIPT, include_str!("../console/app.js")),
     ("chart.js", SCRIPT, include_str!("../console/chart.js")),
     ("format.js", SCRIPT, include_str!("../console/format.js")),
+    ("inventory.js", SCRIPT, include_str!("../console/inventory.js")),
+    ("payload.js", SCRIPT, include_str!("../console/payload.js")),
     ("mirrors.js", SCRIPT, include_str!("../console/mirrors.js")),
     ("pages.js", SCRIPT, include_str!("../console/pages.js")),
     ("records.js", SCRIPT, include_str!("../console/records.js")),
@@ -57,6 +62,10 @@ pub(super) struct Console {
     hosts: Vec<String>,
     requests: Arc<Semaphore>,
     pool: pool::Pool,
+    /// A standalone node has no addresses in its metadata.
+    kafka_listeners: Vec<SocketAddr>,
+    topic_defaults: TopicSettings,
+    limits: Limits,
     cluster: Arc<sampler::Sampled<sampler::ClusterState>>,
     groups: Arc<sampler::Sampled<sampler::GroupsState>>,
 }
@@ -72,6 +81,9 @@ impl Console {
                     hosts: configured.chain(config.advertised_hosts()).collect(),
                     requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
                     pool: Default::default(),
+                    kafka_listeners: config.kafka.clone(),
+                    topic_defaults: config.topic.clone(),
+                    limits: config.limits.clone(),
                     cluster: Arc::new(sampler::Sampled::new(config.console_history)),
                     groups: Arc::new(sampler::Sampled::new(config.console_history)),
                 })
@@ -91,6 +103,14 @@ impl Console {
             host.parse::<IpAddr>().is_ok() || self.hosts.iter().any(|known| known.eq_ignore_ascii_case(&host))
         })
     }
+}
+
+/// A response that a browser saves and never renders, whatever a producer has put into it.
+fn attachment(bytes: Vec<u8>) -> Response<Full<Bytes>> {
+    let mut response =
+        response(StatusCode::OK, "application/octet-stream", String::new()).map(|_| Full::from(bytes));
+    response.headers_mut().insert("content-disposition", HeaderValue::from_static("attachment"));
+    response
 }
 
 fn host_name(authority: &str) -> Option<String> {
@@ -162,12 +182,14 @@ async fn route(
     let result = tokio::task::spawn_blocking(move || {
         // Held until the work ends, even if the browser has disconnected.
         let _permit = permit;
-        api::Api { console: &console, probe: &probe, viewer: &viewer }
-            .handle(&path, &query)
-            .map(|value| value.to_string())
+        let api = api::Api { console: &console, probe: &probe, viewer: &viewer };
+        match path.as_str() {
+            "api/value" => api.value(&query).map(attachment),
+            _ => api.handle(&path, &query).map(|value| response(StatusCode::OK, JSON, value.to_string())),
+        }
     });
     let error = match result.await.unwrap_or_else(|error| Err(Error::new(Code::Closed, error.to_string()))) {
-        Ok(json) => return Ok(response(StatusCode::OK, JSON, json)),
+        Ok(response) => return Ok(response),
         Err(error) => error,
     };
     let status = match error.code {

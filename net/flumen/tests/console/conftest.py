@@ -34,8 +34,7 @@ class Cluster:
             flags = f"--native {HOST}:964{n} --kafka {HOST}:909{n} --peer {HOST}:930{n} --http {HOST}:965{n} --shards 2"
             flags += f" --initial-cluster {members} --log-level error --set journal_bytes=64MiB --set spin_us=0"
             flags += " --set limits.disk_reserve_bytes=16MiB"
-            flags += " --set limits.disk_reserve_bytes=16MiB"
-            flags += " --set console_history=true" * (n == 2)
+            flags += f" --set rack=hall-{n}"
             self.nodes[n] = self.spawn(FLUMEN, "start", "--data", f"{data}/{n}", *flags.split(), stdout=subprocess.PIPE)
         assert all(node.stdout.readline().startswith(b"ready") for node in self.nodes.values())
 
@@ -88,6 +87,8 @@ def browser():
     expect.set_options(timeout=60_000)
     with sync_playwright() as playwright:
         flags = ["--no-proxy-server", f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}"]
+        # A download does not follow its page's ignore_https_errors, and the secured node has its own CA.
+        flags.append("--ignore-certificate-errors")
         yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=flags)
 
 

@@ -21,8 +21,11 @@ PAGES = {
     "records?name=orders": r'c\d+\s+▸ \{"id": \d+',
     "groups": r"archive\s+telemetry\s+0\s+[1-9]",
     "group?name=archive": r"Lag over time\s+● Records [1-9]",
+    "nodes": r"Node 1\s+active\s+hall-1\s+127[\d.]+:9091\s+127[\d.]+:9641[\s\S]*Node 1\s+/\S+/1\s+healthy\s+0, 1\s+[\d.]+ [GT]iB",
+    "transactions": "No transaction",
+    "access": "runs without security",
     "mirrors": "There are no mirrors",
-    "queues": r"jobs\s+2\s+0\s+0\s+[\d.]+ (s|min)\s+0\s+0\s+1 record",
+    "queues": r"jobs\s+2\s+0\s+0\s+0\s+0\s+[\d.]+ (s|min)\s+0\s+0\s+1 record",
     "clients": rf"checkout\s+User:ANONYMOUS\s+127[\d.]+\s+librdkafka [\d.]+\s+orders\s+{RATE}",
     "latency": r"Node 1(\s+[\d.]+ [µm]?s){5}\s+(Leader's disk|Followers|Queueing)",
     "settings": r"log_level\s+error",
@@ -110,7 +113,7 @@ def test_records_are_found_and_tailed_and_all_text_stays_text(page, cluster, scr
     assert "\x1b" not in cluster.run("client list")
 
 
-def test_a_node_that_keeps_history_has_plots_at_the_first_visit(cluster):
+def test_a_node_has_plots_at_the_first_visit(cluster):
     visit_ms = time.time() * 1000
     assert json.loads(cluster.get("/console/api/cluster", 2))["history"][0]["time_ms"] < visit_ms
 

@@ -1,7 +1,7 @@
 //! The data of each console page, with the right that it needs. Only the console's own scripts use these responses.
 
 use super::viewer::Viewer;
-use super::{Console, records};
+use super::{Console, inventory, records};
 use crate::probe::Probe;
 use flumen_access::Resource::{Cluster, Group, Topic};
 use flumen_admin::health::partitions::PartitionViews;
@@ -12,6 +12,7 @@ use flumen_mirror::api::Operation;
 use flumen_model::node::topic::check_name;
 use flumen_model::security::Operation::{Describe, DescribeConfigs, Read};
 use flumen_model::{Code, Error, Result};
+use flumen_wire::node::DescribeMembersRequest;
 use flumen_wire::{MetadataRequest, ReplicasRequest, TopicMetadata};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -68,12 +69,31 @@ impl Api<'_> {
                 viewer.require(Read, Topic(&name))?;
                 self.with_topic(&name, |client, topic| records::read(client, &topic, &query))
             }
+            "api/nodes" => {
+                viewer.require(Describe, Cluster)?;
+                Ok(inventory::nodes(console, &console.cluster.latest()?.sample, probe))
+            }
+            "api/transactions" => {
+                console.pool.with(probe, |client| inventory::open_transactions(client, viewer))
+            }
+            "api/access" if probe.security.is_none() => Ok(json!({})),
+            "api/access" => {
+                viewer.require(Describe, Cluster)?;
+                console.pool.with(probe, inventory::users_and_acls)
+            }
             "api/mirrors" => self.mirrors(&Operation::List),
             "api/mirror" => self.mirrors(&Operation::Status { name: name()? }),
             "api/groups" => self.groups(None),
             "api/group" => self.groups(Some(&name()?)),
             _ => Err(Error::new(Code::InvalidRequest, "the console has no such path")),
         }
+    }
+
+    /// The whole value of one record. Blocks.
+    pub(super) fn value(&self, query: &str) -> Result<Vec<u8>> {
+        let (Named { name }, place) = (parse(query)?, parse(query)?);
+        self.viewer.require(Read, Topic(&name))?;
+        self.with_topic(&name, |client, topic| records::value(client, &topic, &place))
     }
 
     fn cluster(&self) -> Result<Value> {
@@ -103,11 +123,11 @@ impl Api<'_> {
     }
 
     /// Unlike [`NodeClient::topic`], it does not suggest other names, which the viewer may have no right to see.
-    fn with_topic(
+    fn with_topic<T>(
         &self,
         name: &str,
-        work: impl FnOnce(&mut NodeClient, TopicMetadata) -> Result<Value>,
-    ) -> Result<Value> {
+        work: impl FnOnce(&mut NodeClient, TopicMetadata) -> Result<T>,
+    ) -> Result<T> {
         check_name("topic", name)?;
         self.console.pool.with(self.probe, |client| {
             let found = client.call(&MetadataRequest { topics: vec![name.to_owned()] })?.topics.pop();
@@ -148,9 +168,22 @@ impl Api<'_> {
                 "tiering": tiering,
                 "load": cluster.overview.topics.iter().find(|row| row.name == name),
                 "nodes_missing": cluster.overview.nodes_missing(),
-                "settings": self.viewer.may(DescribeConfigs, Topic(name)).then_some(&topic.settings),
+                "settings": self.viewer.may(DescribeConfigs, Topic(name)).then(|| inventory::settings(self.console, &topic.settings)),
+                "groups": self.groups_of(name),
             }))
         })
+    }
+
+    /// The groups that read a topic; `None` while they are unknown. The topic's page does not wait for a coordinator.
+    fn groups_of(&self, topic: &str) -> Option<Value> {
+        let state = self.console.groups.current()?;
+        let groups = state
+            .groups
+            .iter()
+            .map(|(group, _)| group)
+            .filter(|group| group.topics.contains(topic) && self.viewer.may_list(Group(&group.name)));
+        Some(groups.map(|group| { let lag = group.lag_by_topic.get(topic).filter(|_| group.lag_known);
+json!({ "name": group.name, "consumers": group.members + group.readers as usize, "lag": lag }) }).collect())
     }
 
     /// A group's lag covers all of its topics, so the viewer must see those too.
@@ -171,7 +204,12 @@ impl Api<'_> {
             let (group, history) = visible.find(|(group, _)| group.name == name).ok_or_else(unknown)?;
             let slowest =
                 Vec::from_iter(group.slowest.iter().filter(|(topic, ..)| viewer.may(Describe, Topic(topic))));
-            return Ok(json!({ "group": group, "history": history, "slowest": slowest }));
+            let request = DescribeMembersRequest { group: name.to_owned() };
+            let live = inventory::members(
+                self.console.pool.with(self.probe, |client| client.call_node(&request))?,
+                viewer,
+            );
+            return Ok(json!({ "group": group, "history": history, "slowest": slowest, "live": live }));
         }
         let rows = visible.map(|(group, history)| {
             json!({ "group": group, "history": Vec::from_iter(history.iter().step_by(history.len().div_ceil(SPARKLINE_POINTS))) })

@@ -1,4 +1,4 @@
-//! The threads that sample the cluster while the console is in use. Pages are served from their latest results, so
+//! The threads that sample the cluster for the console. Pages are served from their latest results, so
 //! neither a dead node nor many browsers slow anything down. Groups have their own thread, since they wait for a coordinator.
 
 use super::pool::Pool;
@@ -10,6 +10,7 @@ use flumen_engine::activity::Traffic;
 use flumen_model::node::limits::GROUPS_SHOWN_MAX;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::ListSubscriptionsRequest;
+use flumen_wire::node::DescribeMembersRequest;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -18,6 +19,10 @@ use std::time::{Duration, Instant};
 /// The length of the plots, and the time for which sampling continues without a visitor.
 const HISTORY: Duration = Duration::from_secs(15 * 60);
 const INTERVAL: Duration = Duration::from_secs(2);
+/// Without a visitor, a thread pauses this many times as long as its sample took, so that it overlaps too few acks to move
+/// their p99. The pause stays within these bounds.
+const UNWATCHED_PAUSE_FACTOR: u32 = 200;
+const UNWATCHED_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// The time between the first two samples, which the first page waits for.
 const FIRST_INTERVAL: Duration = Duration::from_millis(250);
 const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -37,7 +42,8 @@ pub(super) struct Sampled<T> {
 }
 
 struct Slot<T> {
-    /// `None` while no thread runs.
+    is_running: bool,
+    /// `None` without a recent visitor.
     last_used: Option<Instant>,
     latest: Option<Result<Arc<T>>>,
 }
@@ -45,7 +51,7 @@ struct Slot<T> {
 impl<T: Sampling> Sampled<T> {
     pub(super) fn new(is_permanent: bool) -> Self {
         Sampled {
-            slot: Mutex::new(Slot { last_used: None, latest: None }),
+            slot: Mutex::new(Slot { is_running: false, last_used: None, latest: None }),
             sampled: Condvar::new(),
             is_permanent,
         }
@@ -58,18 +64,29 @@ impl<T: Sampling> Sampled<T> {
     /// Starts the thread if it needs no visitor.
     pub(super) fn start_if_permanent(self: &Arc<Self>, probe: &Probe) {
         if self.is_permanent {
-            self.touch(probe);
+            self.start(&mut self.slot(), probe);
         }
     }
 
-    /// Starts the thread, or keeps it running.
+    fn start(self: &Arc<Self>, slot: &mut Slot<T>, probe: &Probe) {
+        let (this, probe) = (self.clone(), probe.clone());
+        slot.is_running = slot.is_running
+            || std::thread::Builder::new().name("console".to_owned()).spawn(move || this.run(probe)).is_ok();
+    }
+
+    /// Notes a visit. The first one waits for a new sample.
     pub(super) fn touch(self: &Arc<Self>, probe: &Probe) {
-        let (mut slot, this, probe) = (self.slot(), self.clone(), probe.clone());
-        if slot.last_used.is_some()
-            || std::thread::Builder::new().name("console".to_owned()).spawn(move || this.run(probe)).is_ok()
-        {
-            slot.last_used = Some(Instant::now());
+        let mut slot = self.slot();
+        if slot.last_used.replace(Instant::now()).is_none() {
+            slot.latest = None;
+            self.sampled.notify_all();
         }
+        self.start(&mut slot, probe);
+    }
+
+    /// As [`Sampled::latest`], without waiting.
+    pub(super) fn current(&self) -> Option<Arc<T>> {
+        self.slot().latest.clone()?.ok()
     }
 
     pub(super) fn latest(&self) -> Result<Arc<T>> {
@@ -80,17 +97,23 @@ impl<T: Sampling> Sampled<T> {
     }
 
     fn run(&self, probe: Probe) {
+        // Where this is forbidden, sampling works all the same.
+        let _ = flumen_io::lower_priority();
         let mut sample = T::sampler(probe);
         loop {
+            let began = Instant::now();
             let (result, mut slot) = (sample().map(Arc::new), self.slot());
-            slot.last_used.take_if(|used| !self.is_permanent && used.elapsed() > HISTORY);
-            slot.latest = slot.last_used.map(|_| result);
-            if slot.latest.is_none() {
+            slot.last_used.take_if(|used| used.elapsed() > HISTORY);
+            slot.is_running = self.is_permanent || slot.last_used.is_some();
+            slot.latest = slot.is_running.then_some(result);
+            if !slot.is_running {
                 return;
             }
-            drop(slot);
             self.sampled.notify_all();
-            std::thread::sleep(INTERVAL);
+            let unwatched =
+                (began.elapsed() * UNWATCHED_PAUSE_FACTOR).clamp(UNWATCHED_INTERVAL.0, UNWATCHED_INTERVAL.1);
+            let pause = if slot.last_used.is_some() { INTERVAL } else { unwatched };
+            drop(self.sampled.wait_timeout_while(slot, pause, |slot| slot.latest.is_some()));
         }
     }
 }
@@ -149,8 +172,19 @@ impl Sampling for GroupsState {
         let (pool, mut histories) = (Pool::default(), BTreeMap::<String, LagHistory>::new());
         move || {
             let names = pool.with(&probe, |client| client.call(&ListSubscriptionsRequest {}))?.names;
-            let found =
+            let mut found =
                 pool.with(&probe, |client| summaries(client, &names[..names.len().min(GROUPS_SHOWN_MAX)]))?;
+            // A share group has no committed offsets that would name its topics.
+            for group in found.iter_mut().filter(|group| group.topics.is_empty()) {
+                if let Ok(live) = pool.with(&probe, |client| {
+                    client.call_node(&DescribeMembersRequest { group: group.name.clone() })
+                }) {
+                    group.members = live.count as usize;
+                    group.topics.extend(
+                        live.members.into_iter().flat_map(|member| member.assignment).map(|(topic, _)| topic),
+                    );
+                }
+            }
             let (mut earlier, now_ms) = (std::mem::take(&mut histories), now().0);
             let groups = found.into_iter().map(|group| {
                 let mut history = earlier.remove(&group.name).unwrap_or_default();

@@ -29,10 +29,12 @@ fn values(node: &Node, query: &str) -> (Vec<String>, bool) {
                 .map(|row| row["value"]["text"].as_str().unwrap().to_owned()),
         );
         is_limited |= page["is_limited"] == true;
-        if page["has_more"] == false {
+        let (more, next) =
+            if page["is_newest_first"] == true { ("older", "before") } else { ("newer", "cursor") };
+        if page[more] == 0 {
             return (values, is_limited);
         }
-        cursor = serde_urlencoded::to_string([("cursor", page["cursor"].to_string())]).unwrap();
+        cursor = serde_urlencoded::to_string([(next, page[next].to_string())]).unwrap();
     }
     panic!("the pages do not end");
 }
@@ -49,7 +51,7 @@ fn pages_have_each_record_once_and_the_newest_reach_across_compacted_gaps() {
         produce((0..60_000).map(|number| format!("{}:new\n", number % 9)).collect());
         node.ok(&["topic", "compact", "t"]);
         let newest = values(node, "from=newest").0;
-        assert_eq!((newest.len(), newest.iter().take_while(|value| *value == "new").count()), (50, 9));
+        assert_eq!((newest.len(), newest.iter().take_while(|value| *value == "new").count()), (170, 9));
         assert_eq!(
             [values(node, "from=newest&key=17").0, values(node, "from=999999").0],
             [vec!["017"], vec![]]
@@ -90,7 +92,15 @@ fn a_search_stops_at_its_limit_and_continues_and_large_values_are_cut() {
         let lines = format!("other:{}\n", "€".repeat(170_000)).repeat(150) + "needle:found\n";
         node.produce(&["t", "--key-separator", ":", "--compression", "lz4"], &lines);
         assert_eq!(values(node, "from=oldest&key=needle"), (vec!["found".to_owned()], true));
+        assert_eq!(values(node, "from=oldest&text=FOUND"), (vec!["found".to_owned()], true));
+        assert_eq!(values(node, "from=newest&text=€€".replace("€", "%E2%82%AC").as_str()).0.len(), 150);
+        assert_eq!(
+            http_request(http_of(node), "GET /console/api/value?name=t&partition=0&offset=3").1,
+            "€".repeat(170_000)
+        );
         assert_eq!(values(node, "from=149").0, ["€".repeat(2730).as_str(), "found"]);
+        node.produce(&["t", "--key-separator", ":", "--compression", "lz4"], &lines);
+        assert_eq!(values(node, "from=newest&text=eedl"), (vec!["found".to_owned(); 2], true));
         for bad in ["from=soon", "from=0&partition=-1", "from=0&cursor=x", "from=0&name=u"] {
             assert_eq!(
                 http_request(http_of(node), &format!("GET /console/api/records?name=t&{bad}")).0,

@@ -1,0 +1,44 @@
+// The views of a record's key or value: indented JSON, a hex dump, and the id of a schema registry's framing.
+
+const INDENT_MAX = 20;
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g;
+const FRAME_BYTES = 5;
+
+/** The bytes of an excerpt. */
+export const bytesOf = (part) =>
+  part.is_hex ? Uint8Array.from(part.text.match(/../g), (digits) => parseInt(digits, 16)) : new TextEncoder().encode(part.text);
+
+/** A framed record starts with a zero byte and its schema id. Eight bytes are more likely a number. */
+export function schemaId(part) {
+  const isFramed = part?.is_hex && part.bytes > FRAME_BYTES && part.bytes !== 8 && part.text.startsWith("00");
+  return (isFramed && parseInt(part.text.slice(2, 2 * FRAME_BYTES), 16)) || null;
+}
+
+/** Indents JSON, also after a frame, or returns null. Only white space changes: parsing would round large numbers. */
+export function indentedJson(bytes, isFramed) {
+  let text;
+  try {
+    text = new TextDecoder("utf-8", { fatal: true }).decode(bytes.subarray(isFramed ? FRAME_BYTES : 0));
+    JSON.parse(text);
+  } catch {
+    return null;
+  }
+  let depth = 0;
+  const line = (change) => `\n${"  ".repeat(Math.min((depth += change), INDENT_MAX))}`;
+  return text.replace(TOKEN, (token) => {
+    if (token === "{" || token === "[") return token + line(1);
+    if (token === "}" || token === "]") return line(-1) + token;
+    if (token === ",") return token + line(0);
+    return token === ":" ? ": " : token.trim();
+  });
+}
+
+export function hexDump(bytes) {
+  const lines = Array.from({ length: Math.ceil(bytes.length / 16) }, (_, line) => {
+    const row = [...bytes.subarray(16 * line, 16 * line + 16)];
+    const digits = row.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
+    const letters = row.map((byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : ".")).join("");
+    return `${(16 * line).toString(16).padStart(4, "0")}  ${digits.padEnd(47)}  ${letters}`;
+  });
+  return lines.join("\n");
+}
