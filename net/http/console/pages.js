@@ -122,7 +122,7 @@ function tiers(reports) {
 
 function topicSettings(settings) {
   const readable = ({ key, value }) => value >= 1000 && value < 2 ** 53 && ((key.endsWith(".ms") && seconds(value / 1000)) || (key.endsWith(".bytes") && bytes(value)));
-  const source = (name) => (name === "Topic" ? badge("warn", "Set for the topic") : muted(name === "Node" ? "This node's configuration" : name));
+  const source = (name) => (name === "Topic" ? badge("warn", "Set for the topic") : muted(name === "Node" ? "This node's default" : name));
   return table([
     text("Key", (row) => row.key, (key, row) => h("span", { title: row.about }, key)),
     text("Value", (row) => row.value, (value, row) => [value, " ", muted(readable(row))]),

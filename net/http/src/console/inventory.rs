@@ -64,8 +64,12 @@ pub(super) fn members(group: DescribeMembersReply, viewer: &Viewer) -> Value {
 }
 
 /// A topic's own settings, and the defaults that affect it.
-pub(super) fn settings(console: &Console, own: &[(String, String)]) -> Option<Value> {
-    let own = TopicSettings::default().altered(own.iter().map(|(key, value)| (&**key, &**value))).ok()?;
+pub(super) fn settings(console: &Console, set: &[(String, String)]) -> Option<Value> {
+    // The node reports its configured defaults among the topic's settings.
+    let own = set
+        .iter()
+        .filter(|(key, value)| !console.topic_defaults.pairs().any(|one| one.0 == key && one.1 == *value));
+    let own = TopicSettings::default().altered(own.map(|(key, value)| (&**key, &**value))).ok()?;
     let mut all = own.effective_over(&console.topic_defaults, &console.limits);
     all.retain(|one| {
         one.source == Source::Topic || (one.has_effect && (own.is_queue() || !one.key.starts_with("queue.")))
