@@ -73,7 +73,7 @@ def test_members_settings_transactions_and_acls_are_shown(page, screenshot):
         "group?name=billing": rf"Stable\s+classic protocol, range[\s\S]*{re.escape(SHOWN)}.*pod-1\s+orders 0-3",
         "topic?name=orders": r"billing\s+1\s+0[\s\S]*segment.ms\s+3600000 1 h\s+Set for the topic[\s\S]*3 d\s+This node",
         "transactions": r"payments\s+Ongoing\s+[\d.]+ \w+\s+15 min\s+secret\s+1",
-        "access": r"User:app\s+Allow\s+Read\s+Topic\s+orders[\s\S]*User:admin\s+SCRAM.*super user",
+        "access": r"User:app\s+allow\s+Read\s+Topic\s+orders[\s\S]*User:admin\s+SCRAM.*super user",
         "nodes": r"active.*:9099.*:9649[\s\S]*/data\s+healthy",
     }
     for address, pattern in pages.items():
