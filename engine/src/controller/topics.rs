@@ -134,8 +134,7 @@ impl<B: IoBackend> Controller<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Arc<Topic>> {
         let topic = self.current_topic(name)?;
-        let new = normalize(&topic.name, topic.settings.altered(pairs)?)?;
-        let command = Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new));
+        let command = alter_command(&topic, topic.settings.altered(pairs)?)?;
         match self.commit_and_wait(&command).await? {
             Outcome::Topic(topic) => Ok(topic),
             _ => Ok(topic),
@@ -156,8 +155,7 @@ impl<B: IoBackend> Controller<B> {
     ) -> Result<()> {
         let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
-        let new = normalize(&topic.name, old.changed(&self.shard().topic_defaults, changes)?)?;
-        let command = Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new));
+        let command = alter_command(&topic, old.changed(&self.shard().topic_defaults, changes)?)?;
         match validate_only {
             true => self.metadata.with(|metadata| metadata.validate(&command)).map(drop),
             false => self.commit_and_wait(&command).await.map(drop),
@@ -180,6 +178,20 @@ impl<B: IoBackend> Controller<B> {
         self.commit_and_wait(&Command::DeleteTopic { topic }).await?;
         self.shard().require_group_coordinator()?.on_topic_deleted(topic).await
     }
+}
+
+fn alter_command(topic: &Topic, settings: TopicSettings) -> Result<Command> {
+    let new = normalize(&topic.name, settings)?;
+    let may_expire = !new.names_retention_ms() || new.retention_ms().is_some();
+    if topic.settings.schedules_jobs() && !new.schedules_jobs() && may_expire {
+        let message = format!(
+            "without due times, retention could delete the scheduled jobs of {} at once; also set retention.ms=-1, \
+             and lower it when those jobs are done",
+            topic.name
+        );
+        return Err(Error::new(Code::InvalidSetting, message));
+    }
+    Ok(Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new)))
 }
 
 /// Checks a topic's complete settings, and returns them as they are stored. A queue's name must be short

@@ -70,6 +70,22 @@ fn the_time_to_live_starts_at_the_due_time_and_other_jobs_still_expire() {
 }
 
 #[test]
+fn due_times_cannot_be_turned_off_while_retention_would_delete_scheduled_jobs() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ("retention.ms", "5000")], async |jobs| {
+        jobs.send(Compression::None, &[("-", jobs.after(600_000))]).await.unwrap();
+        for change in [(SCHEDULED.0, "false"), (SCHEDULED.0, ""), ("queue", "false")] {
+            let request = AlterTopicRequest { name: "jobs".into(), settings: pairs(&[change]) };
+            let error = NativeClient::connect(&jobs.backend, 0).await.call(&request).await.unwrap_err();
+            assert!(error.message.contains("retention.ms=-1"), "{error}");
+        }
+        jobs.set(("retention.ms", "-1")).await;
+        jobs.set((SCHEDULED.0, "false")).await;
+        jobs.sleep(30).await;
+        assert_eq!(jobs.take(0).await, [(0, 1)]);
+    });
+}
+
+#[test]
 fn an_invalid_due_time_is_refused_with_every_codec() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ("compression.validation.enable", "false")], async |jobs| {
         let (far, long) = (jobs.after(32 * 86_400_000).unwrap(), "1".repeat(40_000));
