@@ -301,3 +301,18 @@ fn a_redrive_returns_ordered_jobs_to_their_partitions() {
     node.ok(&["queue", "redrive", "jobs"]);
     assert_eq!(std::collections::BTreeSet::from_iter(jobs().lines()), ["1:1", "2:2"].into());
 }
+
+#[test]
+fn a_redrive_moves_a_job_whose_malformed_due_time_is_older_than_the_setting() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(directory.path());
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    node.produce(&["jobs", "--header", "flumen-due-ms=soon"], "job\n");
+    node.ok(&["topic", "alter", "jobs", "--set", "queue.schedule.enable=true"]);
+    node.run(&["queue", "consume", "jobs", "--count", "1", "--exec", "exit 100"]);
+    until("the job is a dead letter", || {
+        node.ok(&["consume", "jobs", "--from", "start", "--to-end"]).is_empty()
+    });
+    node.ok(&["queue", "redrive", "jobs"]);
+    assert_eq!(node.ok(&["queue", "consume", "jobs", "--count", "1"]), "job\n");
+}

@@ -14,9 +14,10 @@ use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
+use flumen_model::node::due_time::{self, DUE_HEADER};
 use flumen_model::node::limits::{DECOMPRESSED_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
-use flumen_model::node::topic::QUEUE_ORDER;
+use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use flumen_model::records::{self, Record};
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
@@ -189,7 +190,7 @@ impl Redrive {
     ) -> Result<Option<Offset>> {
         let mut jobs = self.read(source, start, end, BATCH_BYTES_MAX.min(self.batch_bytes_max()))?;
         // A key's jobs are ordered only within their partition.
-        let is_ordered = self.queue.settings.iter().any(|(key, value)| key == QUEUE_ORDER && value == "key");
+        let is_ordered = self.has_setting(QUEUE_ORDER, "key");
         let origin = jobs.first().and_then(|job| job.origin).filter(|_| is_ordered);
         jobs.truncate(jobs.iter().take_while(|job| !is_ordered || job.origin == origin).count());
         let Some(end) = jobs.last().map(|job| job.offset.plus(1)) else { return Ok(None) };
@@ -238,7 +239,10 @@ impl Redrive {
                     if !(start..end).contains(&record.offset) {
                         continue;
                     }
-                    let job = Job::of(&record);
+                    let mut job = Job::of(&record);
+                    if self.has_setting(QUEUE_SCHEDULE_ENABLE, "true") {
+                        job.drop_malformed_due_times();
+                    }
                     bytes += job.bytes();
                     if bytes > bytes_max && !jobs.is_empty() {
                         return Ok(jobs);
@@ -288,6 +292,10 @@ impl Redrive {
         Ok(())
     }
 
+    fn has_setting(&self, key: &str, value: &str) -> bool {
+        self.queue.settings.iter().any(|setting| setting.0 == key && setting.1 == value)
+    }
+
     /// The queue's `max.message.bytes`. Metadata omits the node's limit, for which its default stands in.
     fn batch_bytes_max(&self) -> usize {
         let set = self.queue.settings.iter().find(|(key, _)| key == "max.message.bytes");
@@ -314,6 +322,13 @@ impl Job {
         }
         let (key, value) = (dead_letter.key.map(<[u8]>::to_vec), dead_letter.value.map(<[u8]>::to_vec));
         Job { offset: dead_letter.offset, origin, key, value, headers }
+    }
+
+    /// The queue would refuse them. A job has one if it is older than the queue's `queue.schedule.enable`.
+    fn drop_malformed_due_times(&mut self) {
+        self.headers.retain(|(key, value)| {
+            key != DUE_HEADER.as_bytes() || value.as_deref().and_then(due_time::parse).is_some()
+        });
     }
 
     /// An upper bound on the job's size in a batch, including the batch header.
