@@ -1,10 +1,15 @@
 //! Fuzz targets, one for each kind of untrusted input. Each accepts arbitrary bytes, and panics only if an
 //! invariant of this crate is violated.
 
+use crate::UnixMillis;
 use crate::batch::{BatchView, Batches, validate_produced};
 use crate::limits::BATCH_BYTES_HARD_MAX;
+use crate::node::due_time;
 use crate::node::topic::TopicSettings;
 use crate::records::{self, Records, TimeWalk, Timed};
+
+/// The time of the records in the corpus.
+const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
 
 /// Fuzzes the batch iterator and the validation of a produced batch.
 pub fn batch(data: &[u8]) {
@@ -26,6 +31,7 @@ pub fn records(data: &[u8]) {
     const BYTES_MAX: usize = 1 << 20;
     let Ok(batch) = BatchView::parse(data) else { return };
     if let Ok(payload) = records::decompress(&batch, BYTES_MAX) {
+        let _ = due_time::count_in(Records::new(&batch, &payload), NOW);
         assert!(payload.len() <= BYTES_MAX.max(data.len()), "decompression is bounded");
         for record in Records::new(&batch, &payload).map_while(Result::ok) {
             assert!(record.offset <= batch.last_offset(), "no record lies outside its batch");
@@ -39,7 +45,7 @@ pub fn records(data: &[u8]) {
     }
 }
 
-/// Checks that a consumer can read every compressed batch that passes validation.
+/// Checks that a consumer can read every compressed batch that passes validation, and finds the same scheduled jobs.
 #[cfg(feature = "compression")]
 fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize) {
     use crate::batch::{CompressedValidator, Compression};
@@ -48,11 +54,16 @@ fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize)
         return;
     }
     let Ok(mut validator) = CompressedValidator::new(batch) else { return };
+    validator.check_due_times(NOW);
     if (0..STEPS_MAX).map(|_| validator.step()).find(|step| *step != Ok(false)) != Some(Ok(true)) {
         return;
     }
     match records::decompress(batch, bytes_max) {
-        Ok(payload) => assert!(Records::new(batch, &payload).all(|record| record.is_ok())),
+        Ok(payload) => {
+            let scheduled =
+                due_time::count_in(Records::new(batch, &payload), NOW).expect("the records are valid");
+            assert_eq!(Some(scheduled), validator.scheduled_jobs());
+        }
         Err(error) => assert_eq!(error.code, crate::Code::BatchTooLarge, "{error}"),
     }
 }

@@ -40,12 +40,23 @@ pub(super) fn batch(compression: Compression, records: u8, sequence: Option<Sequ
     builder.finish()
 }
 
+fn scheduled_jobs(compression: Compression) -> Bytes {
+    let mut builder = BatchBuilder::new(1 << 16, compression).expect("this build has all codecs");
+    for due in [b"1699999999999", b"1700000000001", b"1700000060000"] {
+        builder
+            .append(UnixMillis(1_700_000_000_000), None, Some(&[0; 40]), &[(b"flumen-due-ms", Some(due))])
+            .expect("it fits");
+    }
+    builder.finish()
+}
+
 fn batches() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for compression in Compression::ALL {
         let batch = batch(compression, 4, None);
         seeds.push(seed("batch", compression.name(), &batch));
         seeds.push(seed("records", compression.name(), &batch));
+        seeds.push(seed("records", format!("scheduled-{}", compression.name()), scheduled_jobs(compression)));
     }
     let sequence = Sequence { producer_id: ProducerId(9), producer_epoch: 2, base_sequence: i32::MAX };
     let idempotent = batch(Compression::None, 2, Some(sequence));

@@ -28,8 +28,12 @@ pub fn count_scheduled(batch: &BatchView<'_>, now: UnixMillis) -> Result<u32> {
     if batch.compression() != Compression::None {
         return Ok(u32::try_from(batch.leader_epoch()).unwrap_or(0).min(batch.record_count()));
     }
+    count_in(Records::new(batch, batch.payload()), now)
+}
+
+pub(crate) fn count_in(records: Records<'_>, now: UnixMillis) -> Result<u32> {
     let mut check = DueTimeCheck::new(now);
-    for (index, record) in (0..).zip(Records::new(batch, batch.payload())) {
+    for (index, record) in (0..).zip(records) {
         for header in record?.headers.filter(|header| header.key == DUE_HEADER.as_bytes()) {
             check.add(index, header.value.unwrap_or_default())?;
         }
