@@ -1,5 +1,5 @@
 //! A small blocking client for admin requests. It keeps one connection per shard as needed, routes each
-//! request to the owning shard, and retries while a node is starting. It is for subcommands that send a few
+//! request to the owning shard, and retries during a start or an election. It is for subcommands that send a few
 //! requests and exit, not for producing or consuming.
 
 pub use flumen_io::system_time as now;
@@ -65,11 +65,16 @@ fn too_old(server: &str) -> Error {
     Error::new(Code::Unsupported, message)
 }
 
+/// The node forwards requests, so it reports `NotLeader` only until it learns of the new leader.
+fn is_transient(code: Code) -> bool {
+    code.kind() == Kind::Retry || code == Code::NotLeader
+}
+
 fn with_retries<T>(timeout: Duration, mut call: impl FnMut() -> Result<T>) -> Result<T> {
     let (began, mut is_noted) = (Instant::now(), false);
     loop {
         match call() {
-            Err(error) if error.kind() == Kind::Retry && began.elapsed() < timeout => {
+            Err(error) if is_transient(error.code) && began.elapsed() < timeout => {
                 if began.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut is_noted, true) {
                     crate::note(&format!("note: still waiting: {}", error.message));
                 }
@@ -287,6 +292,22 @@ impl NodeClient {
         Ok(all)
     }
 
+    /// The state of one partition. Unlike [`NodeClient::describe`], it waits for a leader.
+    pub fn describe_leader(
+        &mut self,
+        topic: &TopicMetadata,
+        number: PartitionNumber,
+    ) -> Result<PartitionDescription> {
+        let partition = NodeClient::partition(topic, number)?;
+        with_retries(self.retry_timeout, || {
+            let state = self.describe([partition])?.remove(&partition.group);
+            state.filter(|state| state.error.is_none()).ok_or_else(|| {
+                let message = format!("partition {number} of {} is not available yet; try again", topic.name);
+                Error::new(Code::NotReady, message)
+            })
+        })
+    }
+
     /// Looks up an offset of a partition. `None` if no record has a timestamp that late.
     pub fn offset(&mut self, partition: &PartitionMetadata, of: OffsetOf) -> Result<Option<Offset>> {
         Ok(self.call_shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })?.offset)
@@ -308,5 +329,17 @@ impl NodeClient {
         end.ok_or_else(|| {
             Error::new(Code::NotReady, "the partition's high watermark is not known yet; try again")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_retried_across_a_leader_change() {
+        let mut codes = [Code::NotLeader, Code::NotReady, Code::WrongShard].into_iter();
+        let result = with_retries::<()>(RETRY_TIMEOUT, || Err(Error::new(codes.next().unwrap(), "refused")));
+        assert_eq!(result.unwrap_err().code, Code::WrongShard);
     }
 }

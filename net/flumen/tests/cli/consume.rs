@@ -211,3 +211,18 @@ fn a_gap_that_no_record_follows_is_reported_and_committed() {
         }
     }
 }
+
+#[test]
+fn reading_to_the_end_waits_for_an_election() {
+    let mut cluster = crate::common::cluster::Cluster::start(&[]);
+    let create = ["topic", "create", "orders", "--partitions", "3"];
+    until("the topic is created", || cluster.node(1).run(&create).status.success());
+    for partition in ["0", "1", "2"] {
+        cluster.node(1).produce(&["orders", "--partition", partition], "order\n");
+    }
+    cluster.take(2).kill();
+    assert_eq!(
+        cluster.node(1).ok(&["consume", "orders", "--from", "start", "--to-end"]),
+        "order\n".repeat(3)
+    );
+}

@@ -10,7 +10,7 @@ use flumen_admin::node_client::NodeClient;
 
 use bytes::Bytes;
 use flumen_client::Record;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{PartitionState, TopicMetadata};
 use std::collections::BTreeMap;
 
@@ -36,13 +36,13 @@ impl Bounds {
         args: &ConsumeArgs,
         committed: &Offsets,
     ) -> Result<()> {
-        let states = node_client.describe(&topic.partitions)?;
+        let mut states = node_client.describe(&topic.partitions)?;
         for (number, partition) in selected_partitions(topic, args) {
             let partition_error =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
-            let state = states.get(&partition.group).filter(|state| state.error.is_none());
+            let state = states.remove(&partition.group).filter(|state| state.error.is_none());
             let state =
-                state.ok_or_else(|| partition_error(Code::NotReady, "is not available yet; try again"))?;
+                state.map_or_else(|| node_client.describe_leader(topic, PartitionNumber(number)), Ok)?;
             let end = state.high_watermark;
             if state.state == PartitionState::Damaged {
                 self.corruption.get_or_insert(partition_error(
