@@ -324,7 +324,7 @@ impl Job {
         Job { offset: dead_letter.offset, origin, key, value, headers }
     }
 
-    /// The queue would refuse them. A job has one if it is older than the queue's `queue.schedule.enable`.
+    /// A job from before `queue.schedule.enable` can have a malformed due time, which the queue now refuses.
     fn drop_malformed_due_times(&mut self) {
         self.headers.retain(|(key, value)| {
             key != DUE_HEADER.as_bytes() || value.as_deref().and_then(due_time::parse).is_some()
