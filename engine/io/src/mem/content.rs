@@ -3,44 +3,26 @@
 //! file names nor time.
 
 mod crash;
+mod versions;
 
 pub(super) use crash::{Loss, Shape};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
+use versions::{SectorMask, Version, Versions, mask_of};
 
 /// The unit that a device writes atomically.
 pub(super) const SECTOR_BYTES: usize = 512;
 const PAGE_BYTES: usize = 4096;
 const SECTORS_PER_PAGE: u64 = (PAGE_BYTES / SECTOR_BYTES) as u64;
 
-type Sector = [u8; SECTOR_BYTES];
 /// Copies of a disk share pages until one of them writes.
 type Page = Rc<[u8; PAGE_BYTES]>;
 
+static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
+
 /// The write number of data that no flush will ever cover, because it was written before a failed flush.
 const LOST: u64 = u64::MAX;
-
-/// The versions of a sector that are not durable, oldest first, each with the number of its write.
-type Versions = Vec<(u64, Piece)>;
-
-/// One sector of a write. All sectors of a write share its buffer.
-#[derive(Clone, Debug)]
-struct Piece {
-    write: Rc<[u8]>,
-    at: usize,
-}
-
-impl Piece {
-    fn alone(data: &Sector) -> Piece {
-        Piece { write: Rc::from(data.as_slice()), at: 0 }
-    }
-
-    fn data(&self) -> &Sector {
-        let bytes = &self.write[self.at..self.at + SECTOR_BYTES];
-        bytes.try_into().expect("a piece is a whole sector")
-    }
-}
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
@@ -48,6 +30,7 @@ pub(super) struct Content {
     durable_size: u64,
     /// The durable pages; a missing page is zeros.
     durable: BTreeMap<u64, Page>,
+    /// The pages that have non-durable sectors.
     volatile: BTreeMap<u64, Versions>,
     /// The smallest size since the last durable one. Durable sectors from there on read as zeros.
     cut_to: Option<u64>,
@@ -109,133 +92,79 @@ impl Content {
             self.durable_size = self.durable_size.max(end);
         }
         debug_assert!(bytes.len().is_multiple_of(SECTOR_BYTES), "files are written in whole blocks");
-        let mut shared = None;
-        for (page, part) in bytes.chunks(PAGE_BYTES).enumerate() {
-            let at = position + (page * PAGE_BYTES) as u64;
-            if self.is_same_durable(at, part) || (durable && self.overwrite_page(at, part)) {
+        let mut rest = bytes;
+        for (page, part) in parts(position, bytes.len()) {
+            let data = rest.split_off(..part.len()).expect("the parts add up to the write");
+            if self.is_same_durable(page, part.clone(), data) {
                 continue;
             }
-            let (sectors, _) = part.as_chunks::<SECTOR_BYTES>();
-            for (index, data) in sectors.iter().enumerate() {
-                let sector = at / SECTOR_BYTES as u64 + index as u64;
-                if durable {
-                    self.write_durable(sector, data);
-                } else {
-                    let write = shared.get_or_insert_with(|| Rc::<[u8]>::from(bytes)).clone();
-                    let piece = Piece { write, at: page * PAGE_BYTES + index * SECTOR_BYTES };
-                    self.write_volatile(sector, piece, seq);
-                }
+            let version = Version::new(seq, part, data);
+            if durable {
+                self.discard_volatile(page, version.sectors);
+                store(&mut self.durable, page, &version);
+            } else {
+                self.write_volatile(page, version);
             }
         }
     }
 
     /// Whether the device already holds these bytes, with no newer version over them. This makes pre-zeroing
     /// a file free.
-    fn is_same_durable(&self, at: u64, part: &[u8]) -> bool {
-        let first = at / SECTOR_BYTES as u64;
-        let sectors = (part.len() / SECTOR_BYTES) as u64;
-        if self.volatile.range(first..first + sectors).next().is_some() || self.is_cut(first + sectors - 1) {
-            return false;
-        }
-        let offset = (at % PAGE_BYTES as u64) as usize;
-        if offset + part.len() > PAGE_BYTES {
-            return false;
-        }
-        match self.durable.get(&(at / PAGE_BYTES as u64)) {
-            Some(page) => page[offset..offset + part.len()] == *part,
-            None => *part == [0; PAGE_BYTES][..part.len()],
-        }
+    fn is_same_durable(&self, page: u64, part: Range<usize>, data: &[u8]) -> bool {
+        let end = page * PAGE_BYTES as u64 + part.end as u64;
+        self.durable.get(&page).map_or(&ZEROS, Rc::as_ref)[part.clone()] == *data
+            && self.cut_to.is_none_or(|cut| end <= cut)
+            && !self.is_volatile(page, &part)
     }
 
-    /// Fast path for the journal's writes: replaces a whole durable page that has no newer version over it.
-    fn overwrite_page(&mut self, at: u64, part: &[u8]) -> bool {
-        let Ok(bytes) = <&[u8; PAGE_BYTES]>::try_from(part) else { return false };
-        let first = at / SECTOR_BYTES as u64;
-        if !first.is_multiple_of(SECTORS_PER_PAGE)
-            || self.volatile.range(first..first + SECTORS_PER_PAGE).next().is_some()
-        {
-            return false;
-        }
-        self.durable
-            .entry(at / PAGE_BYTES as u64)
-            .and_modify(|page| match Rc::get_mut(page) {
-                Some(own) => own.copy_from_slice(bytes),
-                None => *page = Rc::new(*bytes),
-            })
-            .or_insert_with(|| Rc::new(*bytes));
-        true
+    fn is_volatile(&self, page: u64, part: &Range<usize>) -> bool {
+        self.volatile.get(&page).is_some_and(|versions| versions.sectors() & mask_of(part) != 0)
     }
 
-    fn is_cut(&self, sector: u64) -> bool {
-        self.cut_to.is_some_and(|cut| (sector + 1) * SECTOR_BYTES as u64 > cut)
-    }
-
-    fn write_durable(&mut self, sector: u64, data: &Sector) {
-        self.volatile.remove(&sector);
-        let page = self.durable.entry(sector / SECTORS_PER_PAGE).or_insert_with(|| Rc::new([0; PAGE_BYTES]));
-        let offset = (sector % SECTORS_PER_PAGE) as usize * SECTOR_BYTES;
-        Rc::make_mut(page)[offset..offset + SECTOR_BYTES].copy_from_slice(data);
-    }
-
-    fn write_volatile(&mut self, sector: u64, piece: Piece, seq: u64) {
-        let versions = self.volatile.entry(sector).or_default();
+    fn write_volatile(&mut self, page: u64, version: Version) {
+        let versions = self.volatile.entry(page).or_default();
         // It is not known here which older version a flush in flight will need, so all are kept during a
         // flush.
         if self.flushes_in_flight == 0 {
-            let kept = self.versions_max.saturating_sub(1);
-            versions.drain(..versions.len().saturating_sub(kept));
+            versions.keep_last(version.sectors, self.versions_max.saturating_sub(1));
         }
-        versions.push((seq, piece));
+        versions.0.push(version);
     }
 
-    fn durable_sector(&self, sector: u64) -> Sector {
-        let mut data = [0; SECTOR_BYTES];
-        if let Some(page) = self.durable.get(&(sector / SECTORS_PER_PAGE)) {
-            let offset = (sector % SECTORS_PER_PAGE) as usize * SECTOR_BYTES;
-            data.copy_from_slice(&page[offset..offset + SECTOR_BYTES]);
+    fn discard_volatile(&mut self, page: u64, sectors: SectorMask) {
+        let Some(versions) = self.volatile.get_mut(&page) else { return };
+        versions.keep_last(sectors, 0);
+        if versions.0.is_empty() {
+            self.volatile.remove(&page);
         }
-        if let Some(cut) = self.cut_to {
-            let kept = cut.saturating_sub(sector * SECTOR_BYTES as u64).min(SECTOR_BYTES as u64) as usize;
-            data[kept..].fill(0);
-        }
-        data
     }
 
-    fn live_sector(&self, sector: u64) -> Sector {
-        match self.volatile.get(&sector).and_then(|versions| versions.last()) {
-            Some((_, piece)) => *piece.data(),
-            None => self.durable_sector(sector),
+    fn discard_volatile_from(&mut self, sector: u64) {
+        drop(self.volatile.split_off(&sector.div_ceil(SECTORS_PER_PAGE)));
+        self.discard_volatile(sector / SECTORS_PER_PAGE, SectorMask::MAX << (sector % SECTORS_PER_PAGE));
+    }
+
+    /// A durable page as a pending truncation leaves it.
+    fn truncated_page(&self, page: u64) -> Option<Page> {
+        let mut data = Rc::clone(self.durable.get(&page)?);
+        let kept = self.cut_to.map(|cut| cut.saturating_sub(page * PAGE_BYTES as u64) as usize);
+        if let Some(kept) = kept.filter(|kept| *kept < PAGE_BYTES) {
+            Rc::make_mut(&mut data)[kept..].fill(0);
         }
+        Some(data)
+    }
+
+    fn live_page(&self, page: u64) -> Option<Page> {
+        let versions = self.volatile.get(&page).map_or(&[][..], |versions| &versions.0);
+        versions.iter().fold(self.truncated_page(page), |below, version| Some(version.over(below)))
     }
 
     /// Reads the live bytes, up to the end of the file.
     pub(super) fn read(&self, position: u64, len: usize) -> Vec<u8> {
         let len = (self.live_size.saturating_sub(position)).min(len as u64) as usize;
-        let mut bytes = self.read_durable(position, len);
-        for (sector, versions) in self.volatile.range(sectors(position, len)) {
-            let Some((_, piece)) = versions.last() else { continue };
-            let at = sector * SECTOR_BYTES as u64;
-            let from = position.max(at);
-            let to = (position + len as u64).min(at + SECTOR_BYTES as u64);
-            let part = &piece.data()[(from - at) as usize..(to - at) as usize];
-            bytes[(from - position) as usize..(to - position) as usize].copy_from_slice(part);
-        }
-        bytes
-    }
-
-    fn read_durable(&self, position: u64, len: usize) -> Vec<u8> {
-        let end = position + len as u64;
         let mut bytes = Vec::with_capacity(len);
-        for page in pages(position, len as u64) {
-            let at = page * PAGE_BYTES as u64;
-            let part = (position.max(at) - at) as usize..(end.min(at + PAGE_BYTES as u64) - at) as usize;
-            match self.durable.get(&page) {
-                Some(held) => bytes.extend_from_slice(&held[part]),
-                None => bytes.resize(bytes.len() + part.len(), 0),
-            }
-        }
-        if let Some(cut) = self.cut_to.filter(|cut| *cut < end) {
-            bytes[cut.saturating_sub(position) as usize..].fill(0);
+        for (page, part) in parts(position, len) {
+            bytes.extend_from_slice(&self.live_page(page).as_deref().unwrap_or(&ZEROS)[part]);
         }
         bytes
     }
@@ -251,14 +180,13 @@ impl Content {
         if len < self.live_size {
             self.cut_to = Some(self.cut_to.map_or(len, |cut| cut.min(len)));
             self.free_space_from(len);
-            drop(self.volatile.split_off(&len.div_ceil(SECTOR_BYTES as u64)));
+            self.discard_volatile_from(len.div_ceil(SECTOR_BYTES as u64));
             drop(self.bad.split_off(&len.div_ceil(SECTOR_BYTES as u64)));
-            let last = len / SECTOR_BYTES as u64;
-            let kept = (len % SECTOR_BYTES as u64) as usize;
-            if kept > 0 && self.volatile.contains_key(&last) {
-                let mut data = self.live_sector(last);
-                data[kept..].fill(0);
-                self.write_volatile(last, Piece::alone(&data), seq);
+            let (page, kept) = locate(len);
+            let last = kept..kept.next_multiple_of(SECTOR_BYTES);
+            if let Some(mut data) = self.live_page(page).filter(|_| self.is_volatile(page, &last)) {
+                Rc::make_mut(&mut data)[kept..].fill(0);
+                self.write_volatile(page, Version { seq, sectors: mask_of(&last), data });
             }
         }
         self.live_size = len;
@@ -266,16 +194,9 @@ impl Content {
 
     fn commit_cut(&mut self) {
         let Some(cut) = self.cut_to else { return };
-        let last = cut / SECTOR_BYTES as u64;
-        if !cut.is_multiple_of(PAGE_BYTES as u64) {
-            let page_end = (cut / PAGE_BYTES as u64 + 1) * SECTORS_PER_PAGE;
-            let held = self.durable.contains_key(&(cut / PAGE_BYTES as u64));
-            for sector in (last..page_end).filter(|_| held) {
-                let data = self.durable_sector(sector);
-                let offset = (sector % SECTORS_PER_PAGE) as usize * SECTOR_BYTES;
-                let page = self.durable.get_mut(&(sector / SECTORS_PER_PAGE)).expect("just seen");
-                Rc::make_mut(page)[offset..offset + SECTOR_BYTES].copy_from_slice(&data);
-            }
+        let (last, kept) = locate(cut);
+        if let Some(data) = self.durable.get_mut(&last) {
+            Rc::make_mut(data)[kept..].fill(0);
         }
         drop(self.durable.split_off(&cut.div_ceil(PAGE_BYTES as u64)));
         self.durable_size = self.durable_size.min(cut);
@@ -292,25 +213,17 @@ impl Content {
     pub(super) fn end_flush(&mut self, seq: u64, size: u64, success: bool) {
         self.flushes_in_flight -= 1;
         if !success {
-            for (number, _) in self.volatile.values_mut().flatten().filter(|(number, _)| *number <= seq) {
-                *number = LOST;
-            }
+            self.volatile.values_mut().for_each(|versions| versions.fail_flush(seq));
             return;
         }
         self.commit_cut();
         self.durable_size = self.durable_size.max(size.min(self.live_size));
-        let mut newer = BTreeMap::new();
-        for (sector, mut versions) in std::mem::take(&mut self.volatile) {
-            let covered = versions.iter().rposition(|(number, _)| *number <= seq).map_or(0, |last| last + 1);
-            let rest = versions.split_off(covered);
-            if let Some((_, piece)) = versions.pop() {
-                self.write_durable(sector, piece.data());
-            }
-            if !rest.is_empty() {
-                newer.insert(sector, rest);
+        for (page, mut versions) in std::mem::take(&mut self.volatile) {
+            versions.flush(seq, |version| store(&mut self.durable, page, version));
+            if !versions.0.is_empty() {
+                self.volatile.insert(page, versions);
             }
         }
-        self.volatile = newer;
     }
 
     /// A buffered write whose flush failed: readers see it, but no later flush covers it.
@@ -321,8 +234,8 @@ impl Content {
     /// Drops the data that failed flushes left in the page cache.
     pub(super) fn drop_cache(&mut self) {
         self.volatile.retain(|_, versions| {
-            versions.retain(|(number, _)| *number != LOST);
-            !versions.is_empty()
+            versions.0.retain(|version| version.seq != LOST);
+            !versions.0.is_empty()
         });
     }
 
@@ -336,7 +249,7 @@ impl Content {
         let len = range.end.saturating_sub(range.start) as usize;
         range.end <= self.live_size.min(self.durable_size)
             && self.cut_to.is_none_or(|cut| range.end <= cut)
-            && self.volatile.range(sectors(range.start, len)).next().is_none()
+            && !parts(range.start, len).any(|(page, part)| self.is_volatile(page, &part))
     }
 
     /// Abandons all flushes, because their processes have died.
@@ -382,19 +295,12 @@ impl Content {
 
     /// Flips the bits of `mask` in one byte, on the device and in all non-durable versions.
     pub(super) fn corrupt(&mut self, position: u64, mask: u8) {
-        let offset = (position % SECTOR_BYTES as u64) as usize;
-        let sector = position / SECTOR_BYTES as u64;
-        let mut data = self.durable_sector(sector);
-        data[offset] ^= mask;
-        let over = self.volatile.remove(&sector);
-        self.write_durable(sector, &data);
-        if let Some(mut versions) = over {
-            for (_, piece) in &mut versions {
-                let mut data = *piece.data();
-                data[offset] ^= mask;
-                *piece = Piece::alone(&data);
-            }
-            self.volatile.insert(sector, versions);
+        let (page, offset) = locate(position);
+        let mut data = self.truncated_page(page).unwrap_or_else(|| Rc::new(ZEROS));
+        Rc::make_mut(&mut data)[offset] ^= mask;
+        store(&mut self.durable, page, &Version { seq: 0, sectors: mask_of(&(offset..offset + 1)), data });
+        for version in self.volatile.get_mut(&page).into_iter().flat_map(|versions| &mut versions.0) {
+            Rc::make_mut(&mut version.data)[offset] ^= mask;
         }
     }
 
@@ -412,4 +318,23 @@ fn sectors(position: u64, len: usize) -> Range<u64> {
 
 fn pages(position: u64, len: u64) -> Range<u64> {
     position / PAGE_BYTES as u64..(position + len).div_ceil(PAGE_BYTES as u64)
+}
+
+/// The page of a position, and its offset there.
+fn locate(position: u64) -> (u64, usize) {
+    (position / PAGE_BYTES as u64, position as usize % PAGE_BYTES)
+}
+
+/// Splits a range of the file into a range within each page.
+fn parts(position: u64, len: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
+    pages(position, len as u64).map(move |page| {
+        let at = page * PAGE_BYTES as u64;
+        (page, position.saturating_sub(at) as usize..((position + len as u64 - at) as usize).min(PAGE_BYTES))
+    })
+}
+
+/// Makes a version durable.
+fn store(durable: &mut BTreeMap<u64, Page>, page: u64, version: &Version) {
+    let below = if version.sectors == SectorMask::MAX { None } else { durable.remove(&page) };
+    durable.insert(page, version.over(below));
 }

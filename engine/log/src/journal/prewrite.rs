@@ -208,12 +208,12 @@ async fn is_written_before(file: &impl File, end: u64) -> bool {
 
 /// Generates SplitMix64 output, which a device can neither compress nor deduplicate.
 fn fill_with_noise(bytes: &mut [u8], rng_state: &mut u64) {
-    for word in bytes.chunks_exact_mut(8) {
+    for word in bytes.as_chunks_mut().0 {
         *rng_state = rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut noise = *rng_state;
         noise = (noise ^ (noise >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         noise = (noise ^ (noise >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        word.copy_from_slice(&(noise ^ (noise >> 31)).to_le_bytes());
+        *word = (noise ^ (noise >> 31)).to_le_bytes();
     }
 }
 

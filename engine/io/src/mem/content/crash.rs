@@ -1,7 +1,8 @@
 //! The effect of a power loss on one file: which of the non-durable sector versions the device ends up with.
 //! All files of a disk get the same shape of loss.
 
-use super::{Content, LOST, PAGE_BYTES, SECTOR_BYTES, Versions};
+use super::versions::{Version, each_sector};
+use super::{Content, LOST, PAGE_BYTES, SECTOR_BYTES, store};
 use crate::rng::Rng;
 use std::collections::BTreeSet;
 
@@ -33,10 +34,10 @@ impl Shape {
     }
 
     /// The index of the sector version that is kept; `versions.len()` means none.
-    fn choose(self, versions: &Versions, rng: &mut Rng) -> usize {
+    fn choose(self, versions: &[&Version], rng: &mut Rng) -> usize {
         let len = versions.len();
         let last_kept = |kept: &dyn Fn(u64) -> bool| {
-            versions.iter().rposition(|(number, _)| *number != LOST && kept(*number)).unwrap_or(len)
+            versions.iter().rposition(|version| version.seq != LOST && kept(version.seq)).unwrap_or(len)
         };
         match self {
             Shape::EachSector => rng.below(len as u64 + 1) as usize,
@@ -76,8 +77,8 @@ struct Tally {
 }
 
 impl Tally {
-    fn add(&mut self, versions: &Versions, choice: usize) {
-        let number = |(number, _): &(u64, _)| *number;
+    fn add(&mut self, versions: &[&Version], choice: usize) {
+        let number = |version: &&Version| version.seq;
         let lost_from = if choice < versions.len() { choice + 1 } else { 0 };
         self.kept.extend(versions.get(choice).map(number));
         self.lost.extend(versions[lost_from..].iter().map(number));
@@ -107,16 +108,20 @@ impl Content {
                 self.commit_cut();
             } else {
                 self.cut_to = None;
-                drop(self.volatile.split_off(&(cut / SECTOR_BYTES as u64)));
+                self.discard_volatile_from(cut / SECTOR_BYTES as u64);
                 self.live_size = self.durable_size;
             }
         }
         let mut tally = Tally::default();
-        for (sector, versions) in std::mem::take(&mut self.volatile) {
-            let choice = shape.choose(&versions, rng);
-            tally.add(&versions, choice);
-            if let Some((_, piece)) = versions.get(choice) {
-                self.write_durable(sector, piece.data());
+        for (page, versions) in std::mem::take(&mut self.volatile) {
+            for sector in each_sector(versions.sectors()) {
+                let history: Vec<_> =
+                    versions.0.iter().filter(|version| version.sectors & sector != 0).collect();
+                let choice = shape.choose(&history, rng);
+                tally.add(&history, choice);
+                if let Some(&kept) = history.get(choice) {
+                    store(&mut self.durable, page, &Version { sectors: sector, ..kept.clone() });
+                }
             }
         }
         let size = if shape.keeps_size(rng) { self.live_size } else { self.durable_size };
