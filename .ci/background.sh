@@ -9,8 +9,8 @@ readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 host="$(rustc -vV | sed -n 's/^host: //p')"
 sanitized() {
     # RUSTC_BOOTSTRAP rebuilds the procedural macros, which would invalidate the tests' build in a shared target directory.
-    RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address cargo test --quiet --locked --target-dir "$target/sanitized" \
-        --target "$host" -p flumen-io --lib "$@"
+    RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address CARGO_PROFILE_DEV_OPT_LEVEL=0 cargo test --quiet --locked \
+        --target-dir "$target/sanitized" --target "$host" -p flumen-io --lib "$@"
 }
 miri() {
     MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --quiet --locked --target-dir "$target/miri" \

@@ -73,8 +73,8 @@ start() {
     set -m
     (
         renice -n 19 "$BASHPID" >/dev/null
-        "$1"
-        echo "$1 ended $SECONDS s into the run"
+        TIMEFORMAT="$1 took %0R s, with %0U s of user and %0S s of system CPU time"
+        time "$1"
     ) &>"$target/$1.txt" &
     running[$1]=$!
     set +m
@@ -108,7 +108,7 @@ install_prerequisites() {
 # Installs a cargo subcommand unoptimized, which builds three times as fast.
 install_cargo_tool() {
     [[ "$(cargo "$1" --version 2>/dev/null)" == "cargo-$1 $2" ]] ||
-        CARGO_TARGET_DIR="$target/tools" CARGO_PROFILE_DEV_DEBUG=0 \
+        CARGO_TARGET_DIR="$target/tools" CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false \
             cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
                 --force --version "$2" "cargo-$1"
 }
