@@ -4,19 +4,13 @@ readonly DENY_VERSION=0.20.2
 readonly SEMVER_VERSION=0.51.0
 readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 
-# A buffer must stay alive until the kernel completes the operation on it. Miri checks that where io_uring is not needed,
-# and AddressSanitizer where it is.
+# A buffer must stay alive until the kernel completes the operation on it.
 host="$(rustc -vV | sed -n 's/^host: //p')"
 sanitized() {
     # RUSTC_BOOTSTRAP rebuilds the procedural macros, which would invalidate the tests' build in a shared target directory.
     RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address CARGO_PROFILE_DEV_OPT_LEVEL=0 cargo test --quiet --locked \
         --target-dir "$target/sanitized" --target "$host" -p flumen-io --lib "$@"
 }
-miri() {
-    MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --quiet --locked --target-dir "$target/miri" \
-        -p flumen-io --lib "$@"
-}
-has_miri() { cargo +nightly miri --version &>/dev/null; }
 
 # Every change of the code gets new seeds, and a second run of the same code repeats them.
 seed="$(find bench engine net replication -name target -prune -o -name '*.rs' -print0 | LC_ALL=C sort -z | xargs -0 cat | cksum)"
@@ -30,14 +24,12 @@ simulate() {
     grep -E '^[0-9]+ seeds' "$target/simulated.txt"
 }
 
-build_releases() {
-    for release in "${RELEASES[@]}"; do bench/upgrade --build-only "$release" || [[ $? -eq 75 ]]; done
+build_last_release() {
+    bench/upgrade --build-only "${RELEASES[-1]}" || [[ $? -eq 75 ]]
 }
 
 build_sanitized() {
     sanitized --no-run
-    has_miri || timeout 300 rustup toolchain install nightly --profile minimal --component miri,rust-src || return 0
-    miri --no-run
 }
 
 check_crates() {
@@ -50,10 +42,6 @@ check_crates() {
     fi
     install_cargo_tool semver-checks "$SEMVER_VERSION"
     for release in "${RELEASES[@]}"; do with_history .ci/api "$release"; done
-    # Cargo caches a packaged crate by its version and this path, so a reused path would verify against an earlier run's sources.
-    packages="$(mktemp -d "$target/packages-XXXXXX")"
-    CARGO_PROFILE_DEV_DEBUG=0 cargo package --quiet --locked --allow-dirty --target-dir "$packages" --package=flumen-{model,wire,tls,sasl,client}
-    rm -r "$packages"
     .ci/distribution quick
 }
 

@@ -88,6 +88,12 @@ finish() {
     return "$code"
 }
 
+check_release() {
+    section "Release $1: rolling upgrade, its directories and client"
+    with_history bench/upgrade "$1"
+    with_history bench/compatibility "$1"
+}
+
 as_root() {
     if [[ $EUID -eq 0 ]]; then "$@"; else sudo -n "$@"; fi
 }
