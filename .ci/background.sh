@@ -4,7 +4,7 @@ readonly DENY_VERSION=0.20.2
 readonly SEMVER_VERSION=0.51.0
 readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 
-# A buffer must stay alive until the kernel completes the operation on it.
+# AddressSanitizer checks that a buffer stays alive until the kernel completes the operation on it.
 host="$(rustc -vV | sed -n 's/^host: //p')"
 sanitized() {
     # RUSTC_BOOTSTRAP rebuilds the procedural macros, which would invalidate the tests' build in a shared target directory.
