@@ -139,6 +139,18 @@ fn a_new_leader_keeps_the_order_and_takes_a_late_accept() {
 }
 
 #[test]
+fn a_later_worker_continues_a_key_at_the_job_that_a_disconnected_worker_held() {
+    with_jobs(&MemWorld::new(), &[ORDERED], async |jobs| {
+        jobs.send(Compression::None, &[("a", None), ("a", None), ("", None), ("", None)]).await.unwrap();
+        let gone = Worker::new(&jobs.backend, jobs.place, 2).await;
+        assert_eq!(gone.acquire(9, 0).await.lent.len(), 2, "an empty key is a key");
+        drop(gone);
+        jobs.sleep(2).await;
+        assert_eq!(jobs.take(0).await, [(0, 2), (2, 2)]);
+    });
+}
+
+#[test]
 fn a_stuck_key_holds_up_others_only_beyond_the_limit() {
     with_jobs(&MemWorld::new(), &[ORDERED], async |jobs| {
         for _ in 0..BLOCKED_JOBS_MAX / 1000 {

@@ -35,6 +35,27 @@ fn a_job_is_on_time_and_holds_up_only_its_key() {
 }
 
 #[test]
+fn after_a_restart_jobs_cannot_be_taken_or_accepted_early_and_equal_due_times_keep_the_offset_order() {
+    let world = MemWorld::new();
+    with_jobs(&world, &[SCHEDULED], async |jobs| {
+        let due = jobs.after(60_000);
+        for _ in 0..5 {
+            jobs.send(Compression::None, &vec![("-", due.clone()); 1000]).await.unwrap();
+        }
+    });
+    with_jobs(&world, &[], async |jobs| {
+        assert_eq!(jobs.take(2000).await, []);
+        assert_eq!(jobs.worker.acknowledge(0, 1, Verdict::Accept).await.unwrap_err().code, Code::NotAcquired);
+        jobs.sleep(60).await;
+        let mut taken = Vec::new();
+        for _ in 0..20 {
+            taken.extend(jobs.take(0).await);
+        }
+        assert!(taken == Vec::from_iter((0..5000).map(|offset| (offset, 1))));
+    });
+}
+
+#[test]
 fn a_scheduled_job_is_no_backlog_even_behind_one_and_ages_from_its_due_time() {
     with_jobs(&MemWorld::new(), &[SCHEDULED], async |jobs| {
         let due = jobs.after(3000);
