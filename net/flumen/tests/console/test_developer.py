@@ -92,6 +92,14 @@ def test_a_user_sees_only_what_its_acls_allow(page):
         assert page.evaluate("async (path) => (await fetch(`api/${path}`)).status", path) == 403
 
 
+def test_blocked_and_scheduled_jobs_are_shown_and_are_not_ready(page, node):
+    node.run("topic create jobs --queue --set queue.order=key --set queue.schedule.enable=true")
+    node.run("produce jobs -K : --delay 1h", b"a:later\nb:later\nc:later\n")
+    node.run("produce jobs -K :", b"a:blocked\nb:blocked\nd:ready\n")
+    page.goto("#queues")
+    shows(page, r"Ready\s+Acquired\s+Waiting\s+Blocked\s+Scheduled[\s\S]*jobs\s+1\s+0\s+0\s+2\s+3\s")
+
+
 def test_a_value_is_indented_dumped_and_downloaded_exactly(page, node, screenshot):
     document = b'{"id":9007199254740993,"price":1.10,"note":"a, \\"{b}\\": <b>","tags":[],"pad":"%b","last":[1e400]}' % (b"x" * 9000)
     framed = b"\0\0\0\0\x2a\x08caf\xe9 <script>"
