@@ -11,6 +11,8 @@ from node import FLUMEN, Node
 FRANZ_GO_WITHOUT = [
     # A topic __consumer_offsets, and batches over 16 MiB.
     "TestConsumeRegex",
+    "TestConsumeRegexShareSkipsInternal",
+    "Test848RegexBrokerResolves",
     "TestIssueFetchLargerThanBrokerMaxReadBytes",
 ]
 
