@@ -9,10 +9,11 @@ from pathlib import Path
 from node import FLUMEN, Node
 
 FRANZ_GO_WITHOUT = [
-    # A topic __consumer_offsets, and batches over 16 MiB.
+    # These need a topic __consumer_offsets.
     "TestConsumeRegex",
     "TestConsumeRegexShareSkipsInternal",
     "Test848RegexBrokerResolves",
+    # This needs batches over 16 MiB.
     "TestIssueFetchLargerThanBrokerMaxReadBytes",
 ]
 
