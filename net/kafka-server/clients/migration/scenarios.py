@@ -144,8 +144,8 @@ def java(*words):
 class Applications:
     """A Java group, a Spark query and an exactly-once Streams application, which all read the numbers in streams-in."""
 
-    def __init__(self, node, directory):
-        self.spark, self.directory, self.billed = spark(node), directory, []
+    def __init__(self, directory):
+        self.spark, self.directory, self.billed = spark(), directory, []
 
     def query(self, address, topic, **options):
         options |= {"kafka.bootstrap.servers": address, "kafka.isolation.level": "read_committed", "startingOffsets": "earliest"}
@@ -166,7 +166,7 @@ class Applications:
 
 def applications_continue_where_they_stopped(_, node):
     with sites("4.3.1") as (broker, source, cluster), scratch_directory() as directory:
-        applications = Applications(node, directory)
+        applications = Applications(directory)
         for topic in "streams-in", "streams-out", "lossy", "recreated":
             source.create(topic, 2)
         # It raises the leader epochs.

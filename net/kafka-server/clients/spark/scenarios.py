@@ -8,6 +8,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections import Counter, defaultdict
 from contextlib import contextmanager
@@ -25,17 +26,18 @@ HOME = Path(pyspark.__file__).parent
 SETTINGS = ["--master=local[2]", "--driver-memory=1g", "--conf=spark.ui.enabled=false"]
 SETTINGS += ["--conf=spark.log.level=ERROR", "--conf=spark.ui.showConsoleProgress=false"]
 SETTINGS += [f"--packages=org.apache.spark:spark-sql-kafka-0-10_2.13:{pyspark.__version__}"]
+# Spark's temporary files. PySpark starts one JVM per process, so they must outlive every node.
+SCRATCH = tempfile.TemporaryDirectory(prefix="flumen-spark-", ignore_cleanup_errors=True)
 os.environ |= {"SPARK_LOCAL_IP": "127.0.0.1", "SPARK_HOME": str(HOME), "PYSPARK_PYTHON": sys.executable}
 
 
-def settings(node):
-    """What Spark leaves behind when it is killed goes away with the node's directory."""
-    return [*SETTINGS, f"--driver-java-options=-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={node.directory.name}"]
+def settings():
+    return [*SETTINGS, f"--driver-java-options=-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={SCRATCH.name}"]
 
 
 @cache
-def spark(node):
-    os.environ["PYSPARK_SUBMIT_ARGS"] = shlex.join([*settings(node), "pyspark-shell"])
+def spark():
+    os.environ["PYSPARK_SUBMIT_ARGS"] = shlex.join([*settings(), "pyspark-shell"])
     return SparkSession.builder.getOrCreate()
 
 
@@ -67,7 +69,7 @@ def batches_go_both_ways(client, node):
     for number, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
         client.produce("given", given, codec=codec)
         offset = number * len(given)
-        source = spark(node).read.format("kafka").options(**at(node), subscribe="given", includeHeaders=True)
+        source = spark().read.format("kafka").options(**at(node), subscribe="given", includeHeaders=True)
         rows = source.option("startingOffsets", json.dumps({"given": {0: offset}})).load()
         sink = rows.select("key", "value", "headers").write.format("kafka").options(**at(node), topic="taken")
         sink.option("kafka.compression.type", codec).save()
@@ -77,7 +79,7 @@ def batches_go_both_ways(client, node):
 @contextmanager
 def copying(node, topic, copy):
     """A stream that copies a topic, partition by partition, in small steps. It ends when it has copied all."""
-    source = spark(node).readStream.format("kafka").options(**at(node), subscribe=topic, startingOffsets="earliest")
+    source = spark().readStream.format("kafka").options(**at(node), subscribe=topic, startingOffsets="earliest")
     rows = source.option("maxOffsetsPerTrigger", 5000).load().select("partition", "value")
     sink = rows.writeStream.format("kafka").options(**at(node), topic=copy)
     query = sink.option("checkpointLocation", f"{node.directory.name}/{copy}").start()
@@ -126,7 +128,7 @@ def a_stream_writes_each_record_once_while_the_node_is_killed(client, node):
 def example(node):
     """Runs the example as its user would; in the end it is killed."""
     program = Path(__file__).with_name("streams.py")
-    command = [f"{HOME}/bin/spark-submit", *settings(node), program, node.kafka, f"{node.directory.name}/checkpoints"]
+    command = [f"{HOME}/bin/spark-submit", *settings(), program, node.kafka, f"{node.directory.name}/checkpoints"]
     process = subprocess.Popen(command, start_new_session=True)
     try:
         yield
