@@ -11,7 +11,7 @@ use flumen_engine::groups::{AnyGroupRequest, GroupRequest};
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, timeout};
-use flumen_model::node::limits::PEER_LEADER_MS_MAX;
+use flumen_model::node::limits::{PEER_BACKOFF_MS_MAX, PEER_LEADER_MS_MAX};
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use slab::Slab;
 use std::cell::RefCell;
@@ -22,6 +22,7 @@ use std::time::Duration;
 
 /// A call to a leader is retried after this time, or as soon as the leader changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const RECONNECT_TIMEOUT: Duration = Duration::from_millis(2 * PEER_BACKOFF_MS_MAX);
 /// How long a former leader still has to respond, and how often a waiting call checks for a new one.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often a node checks whether it has applied a metadata change that another node made.
@@ -139,6 +140,28 @@ impl<B: IoBackend> Router<B> {
                     CallOutcome::Response(response) => response.map(R::from_any),
                     CallOutcome::Lost { error, .. } => Err(error),
                 },
+            }
+        }
+    }
+
+    /// Like [`Router::call_node`], but outlasts the backoff of the link, which goes on for a moment after the
+    /// node has restarted.
+    ///
+    /// # Errors
+    /// Those of [`Router::call_node`].
+    pub async fn call_node_with_reconnect<R: Request + Clone>(
+        self: Rc<Self>,
+        node: NodeId,
+        shard: ShardId,
+        request: R,
+    ) -> Result<R::Response> {
+        let until = self.backend().now().plus(RECONNECT_TIMEOUT);
+        loop {
+            match self.call_node(node, shard, request.clone()).await {
+                Err(error) if error.code == Code::NotReady && self.backend().now() < until => {
+                    self.backend().sleep(RETRY_INTERVAL).await;
+                }
+                result => return result,
             }
         }
     }

@@ -147,7 +147,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             }
             let check =
                 async {
-                    router.call_node(node.id, CONTROLLER, CheckSource(source.clone())).await?;
+                    let request = CheckSource(source.clone());
+                    router.clone().call_node_with_reconnect(node.id, CONTROLLER, request).await?;
                     let mut drives = BTreeMap::new();
                     for shard in 0..node.shards {
                         let drive = router.call_node(node.id, ShardId(shard), DescribeDrive).await;

@@ -12,8 +12,8 @@ use flumen_io::local::timeout;
 use flumen_model::node::topic::{check_name, check_not_reserved};
 use flumen_model::security::Operation::Describe;
 use flumen_model::{Code, Error, RaftGroupId, Result, TopicId};
-use flumen_rpc::ChangeMetadata;
 use flumen_rpc::tiering::{CheckStore, DescribeTiers};
+use flumen_rpc::{CONTROLLER, ChangeMetadata};
 use flumen_wire::node::{TieringReply, TieringRequest};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -79,7 +79,15 @@ async fn check_nodes<B: IoBackend>(context: &RequestContext<B>, request: CheckSt
     let (backend, view, mut statuses) = (context.shard.backend(), context.shard.view(), Vec::new());
     let nodes = view.nodes().iter().filter(|node| node.state != NodeState::Lost);
     let calls = Vec::from_iter(nodes.map(|node| {
-        (node.id, backend.spawn(context.router.call_node(node.id, flumen_rpc::CONTROLLER, request.clone())))
+        let (router, node, request) = (context.router.clone(), node.id, request.clone());
+        let call = async move {
+            // A status reports an unreachable node at once.
+            match request.checks_rights {
+                true => router.call_node_with_reconnect(node, CONTROLLER, request).await,
+                false => router.call_node(node, CONTROLLER, request).await,
+            }
+        };
+        (node, backend.spawn(call))
     }));
     let until = backend.now().plus(CHECK_TIMEOUT);
     for (node, call) in calls {

@@ -260,6 +260,19 @@ fn compaction_queues_and_changes_that_would_lose_records_are_refused() {
 }
 
 #[test]
+fn the_store_can_be_set_as_soon_as_a_restarted_node_serves() {
+    with_store(4, |t| async move {
+        for node in [2, 1] {
+            t.nodes.kill(node);
+            t.wait(3).await;
+            t.nodes.start(node);
+            t.nodes.wait_ready().await;
+            t.nodes.tiering(Operation::Set(URL.into())).await.unwrap();
+        }
+    });
+}
+
+#[test]
 fn pausing_forgets_nothing_and_disabling_keeps_the_local_records() {
     with_store(1, |t| async move {
         t.write(0..40).await;
