@@ -147,7 +147,7 @@ fn check(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
 
 fn find(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
     let scratch = scratch(args)?;
-    let detector = Detector::new(&scratch, args.seeds_max, args.steps);
+    let detector = Detector::new(&scratch, bugs, args.seeds_max, args.steps);
     let mut outcomes: Vec<Outcome> = Vec::new();
     for (at, bug) in bugs.iter().enumerate() {
         let bar = bar(args.seeds_max, "seeds");

@@ -4,6 +4,7 @@
 use super::patch::{InjectedBug, Simulator};
 use super::scratch::Scratch;
 use super::search::Detection;
+use super::switches::{self, Switches};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -37,31 +38,36 @@ pub struct Detector<'a> {
     scratch: &'a Scratch,
     seeds_max: u64,
     steps: u64,
-    /// The simulator binaries without a bug, by simulator name.
-    bases: RefCell<BTreeMap<&'static str, PathBuf>>,
+    switches: Switches,
+    /// The builds with switches, by binary.
+    switched: RefCell<BTreeMap<&'static str, Result<PathBuf, String>>>,
 }
 
 impl<'a> Detector<'a> {
-    /// A detector that builds in a copy of the sources and runs at most `seeds_max` seeds per bug.
-    pub fn new(scratch: &'a Scratch, seeds_max: u64, steps: u64) -> Detector<'a> {
-        Detector { scratch, seeds_max, steps, bases: RefCell::default() }
+    /// A detector of these bugs that builds in a copy of the sources and runs at most `seeds_max` seeds per
+    /// bug.
+    pub fn new(scratch: &'a Scratch, bugs: &[InjectedBug], seeds_max: u64, steps: u64) -> Detector<'a> {
+        let switches = Switches::new(bugs, |path| scratch.text(path).map(str::to_owned));
+        Detector { scratch, seeds_max, steps, switches, switched: RefCell::default() }
     }
 
-    /// The bug-free binary to compare with. For the node simulators it is the current executable.
-    fn base(&self, run: Simulator) -> Result<PathBuf, String> {
-        if let Some(base) = self.bases.borrow().get(run.name()) {
-            return Ok(base.clone());
-        }
-        let base = match run {
-            Simulator::Sim | Simulator::Cluster => std::env::current_exe()
-                .map_err(|error| format!("failed to find the current executable: {error}"))?,
-            Simulator::Raft => {
-                self.scratch.inject(&[])?;
-                self.scratch.build(run, "base")?
-            }
+    /// The build with switches. It has no bug unless one is switched on.
+    fn switched(&self, run: Simulator) -> Result<PathBuf, String> {
+        let build = || {
+            self.scratch.write(&self.switches.files)?;
+            self.scratch.build(run, "switched")
         };
-        self.bases.borrow_mut().insert(run.name(), base.clone());
-        Ok(base)
+        self.switched.borrow_mut().entry(run.binary()).or_insert_with(build).clone()
+    }
+
+    /// The builds without and with a bug.
+    fn builds(&self, bug: &InjectedBug) -> Result<(PathBuf, PathBuf), String> {
+        let switched = self.switched(bug.run)?;
+        if self.switches.bugs.contains(&bug.name) {
+            return Ok((switched.clone(), switched));
+        }
+        self.scratch.inject(&[bug])?;
+        Ok((switched, self.scratch.build(bug.run, "with-bug")?))
     }
 
     /// Injects one bug and runs seeds until one detects it, calling `progress` after each seed.
@@ -76,10 +82,7 @@ impl<'a> Detector<'a> {
             took: nothing,
             error: None,
         };
-        let built = self.base(bug.run).and_then(|base| {
-            self.scratch.inject(&[bug])?;
-            Ok((base, self.scratch.build(bug.run, "with-bug")?))
-        });
+        let built = self.builds(bug);
         outcome.took.0 = began.elapsed();
         let searched =
             built.and_then(|(base, simulator)| self.search(&base, &simulator, &mut outcome, progress));
@@ -98,7 +101,8 @@ impl<'a> Detector<'a> {
         let mut first = 1;
         while first <= self.seeds_max {
             let seeds = (first, self.seeds_max);
-            let command = self.command(simulator, &outcome.bug, seeds);
+            let mut command = self.command(simulator, &outcome.bug, seeds);
+            command.env(switches::VARIABLE, &outcome.bug.name);
             let Some((seed, found)) = watch(command, outcome.bug.run, seeds, SEED_TIMEOUT, progress)? else {
                 outcome.seeds = self.seeds_max;
                 return Ok(());

@@ -3,6 +3,7 @@
 //! until an invariant is violated. The sources themselves are never modified.
 //!
 //! - [`patch`] parses and applies a patch; [`scratch`] manages the copy and its builds.
+//! - [`switches`] puts many bugs into one build.
 //! - [`search`] runs seeds inside the build with the bug; [`detector`] supervises that process.
 //! - [`table`] formats the results.
 
@@ -10,4 +11,5 @@ pub mod detector;
 pub mod patch;
 pub mod scratch;
 pub mod search;
+pub mod switches;
 pub mod table;
