@@ -22,6 +22,8 @@ pub mod security;
 mod time;
 pub mod topic;
 pub mod units;
+// Only the codecs export it.
+#[cfg_attr(not(feature = "compression"), allow(unreachable_pub))]
 mod varint;
 
 pub use error::{Code, Error, Kind, Result};

@@ -5,6 +5,8 @@ pub mod checksum;
 #[cfg(feature = "compression")]
 pub mod codec;
 pub mod compaction_report;
+// Only compressed batches are checked in pieces.
+#[cfg_attr(not(feature = "compression"), allow(dead_code))]
 pub mod due_time;
 pub mod features;
 pub mod keyless;
