@@ -17,7 +17,7 @@ from connect.worker import Worker
 from faces import Confluent
 from node import Cluster
 from programs import becomes
-from spark.scenarios import HOME, settings
+from spark.scenarios import HOME, SETTINGS
 
 CLUSTER_SETTINGS = NODE_SETTINGS
 HERE = Path(__file__).parent
@@ -140,7 +140,7 @@ def spark_reads_only_committed_records(client: Confluent, cluster: Cluster) -> N
     def start() -> Iterator[None]:
         job, options = HERE.parent / "security", directory / "options.json"
         options.write_text(json.dumps({"isolation.level": "read_committed"}))
-        command = [HOME / "bin/spark-submit", *settings(cluster.nodes[0]), f"--conf=spark.jars.ivySettings={job}/ivysettings.xml"]
+        command = [HOME / "bin/spark-submit", *SETTINGS, f"--conf=spark.jars.ivySettings={job}/ivysettings.xml"]
         command += [job / "spark_copy.py", cluster.kafka, options, "spark-in", "spark-out", directory / "checkpoints"]
         with subprocess.Popen(command, start_new_session=True) as process:
             try:

@@ -180,7 +180,7 @@ def kafkajs_with_scram_sha_512(client, node):
 
 
 def spark_copies_a_stream(client, node):
-    from spark.scenarios import HOME, settings
+    from spark.scenarios import HOME, SETTINGS
     from spark.scenarios import PATIENCE_SECONDS as SPARK_SECONDS
 
     secured, half = cluster(), len(RECORDS) // 2
@@ -190,7 +190,7 @@ def spark_copies_a_stream(client, node):
     job = [HERE / "spark_copy.py", secured.kafka, folder / "java.json", "spark", "spark-copy", folder / "checkpoints"]
     repositories = f"--conf=spark.jars.ivySettings={HERE / 'ivysettings.xml'}"
 
-    with started([HOME / "bin/spark-submit", *settings(node), repositories, *job]) as spark:
+    with started([HOME / "bin/spark-submit", *SETTINGS, repositories, *job]) as spark:
 
         def is_copied(records: list[str]) -> bool:
             assert spark.poll() is None, "Spark failed"

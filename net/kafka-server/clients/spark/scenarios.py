@@ -28,16 +28,13 @@ SETTINGS += ["--conf=spark.log.level=ERROR", "--conf=spark.ui.showConsoleProgres
 SETTINGS += [f"--packages=org.apache.spark:spark-sql-kafka-0-10_2.13:{pyspark.__version__}"]
 # Spark's temporary files. PySpark starts one JVM per process, so they must outlive every node.
 SCRATCH = tempfile.TemporaryDirectory(prefix="flumen-spark-", ignore_cleanup_errors=True)
+SETTINGS += [f"--driver-java-options=-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={SCRATCH.name}"]
 os.environ |= {"SPARK_LOCAL_IP": "127.0.0.1", "SPARK_HOME": str(HOME), "PYSPARK_PYTHON": sys.executable}
-
-
-def settings():
-    return [*SETTINGS, f"--driver-java-options=-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={SCRATCH.name}"]
 
 
 @cache
 def spark():
-    os.environ["PYSPARK_SUBMIT_ARGS"] = shlex.join([*settings(), "pyspark-shell"])
+    os.environ["PYSPARK_SUBMIT_ARGS"] = shlex.join([*SETTINGS, "pyspark-shell"])
     return SparkSession.builder.getOrCreate()
 
 
@@ -128,7 +125,7 @@ def a_stream_writes_each_record_once_while_the_node_is_killed(client, node):
 def example(node):
     """Runs the example as its user would; in the end it is killed."""
     program = Path(__file__).with_name("streams.py")
-    command = [f"{HOME}/bin/spark-submit", *settings(), program, node.kafka, f"{node.directory.name}/checkpoints"]
+    command = [f"{HOME}/bin/spark-submit", *SETTINGS, program, node.kafka, f"{node.directory.name}/checkpoints"]
     process = subprocess.Popen(command, start_new_session=True)
     try:
         yield
