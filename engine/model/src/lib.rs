@@ -22,7 +22,7 @@ pub mod security;
 mod time;
 pub mod topic;
 pub mod units;
-// Only the codecs export it.
+// `node::codec` re-exports its public items, but only with the compression feature.
 #[cfg_attr(not(feature = "compression"), allow(unreachable_pub))]
 mod varint;
 

@@ -5,7 +5,7 @@ pub mod checksum;
 #[cfg(feature = "compression")]
 pub mod codec;
 pub mod compaction_report;
-// Only compressed batches are checked in pieces.
+// Only the validation of compressed batches uses its incremental header check.
 #[cfg_attr(not(feature = "compression"), allow(dead_code))]
 pub mod due_time;
 pub mod features;

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 /// A call to a leader is retried after this time, or as soon as the leader changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Long enough for a link to finish its longest backoff and reconnect.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(2 * PEER_BACKOFF_MS_MAX);
 /// How long a former leader still has to respond, and how often a waiting call checks for a new one.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -144,8 +145,8 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// Like [`Router::call_node`], but outlasts the backoff of the link, which goes on for a moment after the
-    /// node has restarted.
+    /// Like [`Router::call_node`], but retries [`Code::NotReady`] for two seconds. The link to a node that has
+    /// just restarted may still be in its reconnect backoff. The request must be idempotent.
     ///
     /// # Errors
     /// Those of [`Router::call_node`].

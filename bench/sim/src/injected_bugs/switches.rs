@@ -94,7 +94,8 @@ impl Bodies {
         starts.zip(ends).map(|(start, end)| &text[start..end]).collect()
     }
 
-    /// A `const fn` cannot read a variable, and two bodies give an `impl Trait` two types.
+    /// Skips a `const fn`, which cannot read the environment, and a function that returns `impl Trait`,
+    /// whose two bodies could return different types.
     fn add(&mut self, signature: &syn::Signature, body: &syn::Block) {
         let mut returns = ImplTraitFinder(false);
         returns.visit_return_type(&signature.output);

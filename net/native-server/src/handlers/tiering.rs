@@ -81,7 +81,7 @@ async fn check_nodes<B: IoBackend>(context: &RequestContext<B>, request: CheckSt
     let calls = Vec::from_iter(nodes.map(|node| {
         let (router, node, request) = (context.router.clone(), node.id, request.clone());
         let call = async move {
-            // A status reports an unreachable node at once.
+            // Only `tiering set` checks rights. `tiering status` reports an unreachable node at once.
             match request.checks_rights {
                 true => router.call_node_with_reconnect(node, CONTROLLER, request).await,
                 false => router.call_node(node, CONTROLLER, request).await,
