@@ -140,7 +140,7 @@ def spark_reads_only_committed_records(client: Confluent, cluster: Cluster) -> N
     def start() -> Iterator[None]:
         job, options = HERE.parent / "security", directory / "options.json"
         options.write_text(json.dumps({"isolation.level": "read_committed"}))
-        command = [HOME / "bin/spark-submit", *SETTINGS, f"--conf=spark.jars.ivySettings={job}/ivysettings.xml"]
+        command: list[str | Path] = [HOME / "bin/spark-submit", *SETTINGS, f"--conf=spark.jars.ivySettings={job}/ivysettings.xml"]
         command += [job / "spark_copy.py", cluster.kafka, options, "spark-in", "spark-out", directory / "checkpoints"]
         with subprocess.Popen(command, start_new_session=True) as process:
             try:
