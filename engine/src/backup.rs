@@ -10,6 +10,7 @@ mod transactions;
 use crate::compacted_chunk::order_of;
 use crate::metadata::{MetadataView, state_replica};
 use crate::{CompactedChunk, Records, partition_snapshot};
+pub use async_trait::async_trait;
 use bytes::Bytes;
 use compacted::CompactedCopy;
 use flumen_io::local::{Either, Notify, select2};
@@ -33,51 +34,45 @@ pub const DEFER_COMPACTION: (Offset, Offset) = (Offset(i64::MAX as u64 - 1), Off
 /// The empty range that ends the deferral.
 pub const RESUME_COMPACTION: (Offset, Offset) = (Offset(i64::MAX as u64), Offset(i64::MAX as u64));
 
-/// The node or cluster that a backup copies from.
+/// The node or cluster that a backup copies from. It is a trait object, so that each source does not compile
+/// the backup again.
+#[async_trait(?Send)]
 pub trait BackupSource {
     /// The snapshot of a Raft group, as [`crate::catch_up::CatchUp::snapshot`] returns it.
-    fn snapshot(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
+    async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes>;
     /// A chunk of records, as [`crate::catch_up::RecordSource::records`] returns it.
-    fn records(
-        &mut self,
-        raft_group: RaftGroupId,
-        range: (Offset, Offset),
-    ) -> impl Future<Output = Result<Records>>;
+    async fn records(&mut self, raft_group: RaftGroupId, range: (Offset, Offset)) -> Result<Records>;
     /// A chunk of a compacted partition, as [`crate::catch_up::RecordSource::compacted_records_for_backup`] returns it.
-    fn compacted_records(
+    async fn compacted_records(
         &mut self,
         raft_group: RaftGroupId,
         range: (Offset, Offset),
-    ) -> impl Future<Output = Result<CompactedChunk>>;
+    ) -> Result<CompactedChunk>;
     /// Several snapshots from one request, during which markers are held back unless `hold_ms` is 0. Unavailable ones
     /// are empty. A node before release 0.1.2 returns [`Code::Unsupported`].
-    fn snapshots(
-        &mut self,
-        _raft_groups: &[RaftGroupId],
-        _hold_ms: u64,
-    ) -> impl Future<Output = Result<Vec<Bytes>>> {
-        async { Err(Error::new(Code::Unsupported, "this source returns snapshots one by one")) }
+    async fn snapshots(&mut self, _raft_groups: &[RaftGroupId], _hold_ms: u64) -> Result<Vec<Bytes>> {
+        Err(Error::new(Code::Unsupported, "this source returns snapshots one by one"))
     }
 
     /// Replaces a run's hold on all replicas, as [`BackupHolds::hold_records`] does, without retries. Returns the disks
     /// that were too full for it.
-    fn hold_records(
+    async fn hold_records(
         &mut self,
         _run: u64,
         _partitions: Vec<(RaftGroupId, Offset)>,
-    ) -> impl Future<Output = Result<Vec<Space>>> {
-        async { Err(Error::new(Code::Unsupported, "this source cannot hold records")) }
+    ) -> Result<Vec<Space>> {
+        Err(Error::new(Code::Unsupported, "this source cannot hold records"))
     }
 
     /// Makes the transaction coordinator hold back markers for at most this time, and returns a token. It is called
     /// only if there are transactions, and [`BackupSource::snapshots`] is unsupported.
-    fn hold_markers(&mut self, _timeout_ms: u64) -> impl Future<Output = Result<u64>> {
-        async { Err(Error::new(Code::Unsupported, "this source cannot copy transactions")) }
+    async fn hold_markers(&mut self, _timeout_ms: u64) -> Result<u64> {
+        Err(Error::new(Code::Unsupported, "this source cannot copy transactions"))
     }
 
     /// Ends a hold, and returns whether it has lasted until now.
-    fn release_markers(&mut self, _token: u64) -> impl Future<Output = Result<bool>> {
-        async { Ok(false) }
+    async fn release_markers(&mut self, _token: u64) -> Result<bool> {
+        Ok(false)
     }
 
     /// Whether to leave out the records that are only in the object store.
@@ -249,7 +244,7 @@ impl<B: IoBackend> BackupShard<B> {
         &self,
         raft_group: RaftGroupId,
         snapshot: RaftGroupState,
-        source: &mut impl BackupSource,
+        source: &mut dyn BackupSource,
     ) -> Result<()> {
         let log = self.log.raft_group(raft_group).expect("the metadata was applied first");
         check_history(&log.state(), &snapshot)?;

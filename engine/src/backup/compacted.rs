@@ -22,21 +22,21 @@ const RETRIES_MAX: usize = 16;
 const SMALL_SEGMENTS_MAX: u64 = 1_000;
 
 /// One run's copy of one partition.
-pub(super) struct CompactedCopy<'a, B: IoBackend, S> {
+pub(super) struct CompactedCopy<'a, B: IoBackend> {
     shard: &'a BackupShard<B>,
     log: &'a Rc<RaftGroupLog<B>>,
-    source: &'a mut S,
+    source: &'a mut dyn BackupSource,
     /// The state that the copy ends at. A newer compaction order at the source requires a newer one.
     snapshot: RaftGroupState,
     order: Option<CompactionOrder>,
     retries: usize,
 }
 
-impl<'a, B: IoBackend, S: BackupSource> CompactedCopy<'a, B, S> {
+impl<'a, B: IoBackend> CompactedCopy<'a, B> {
     pub(super) fn new(
         shard: &'a BackupShard<B>,
         log: &'a Rc<RaftGroupLog<B>>,
-        source: &'a mut S,
+        source: &'a mut dyn BackupSource,
         snapshot: RaftGroupState,
     ) -> Result<Self> {
         Ok(CompactedCopy { shard, log, source, order: order_of(&snapshot)?, snapshot, retries: 0 })

@@ -44,7 +44,7 @@ pub struct BackupOutcome {
 pub async fn back_up<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
-    source: &mut impl BackupSource,
+    source: &mut dyn BackupSource,
 ) -> Result<BackupOutcome> {
     let (_lock, names) = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
     let view = cut::current_view(source).await?;

@@ -237,9 +237,12 @@ where
     F: Future<Output = Result<T>> + 'static,
 {
     let (sender, receiver) = channel();
-    let main = move |backend| async move {
-        let _ = sender.send(work(backend).await);
-    };
+    // Boxed, so that all callers share one instance of the machine's generic code.
+    let main: crate::Main<M::Backend> = Box::new(move |backend| {
+        Box::pin(async move {
+            let _ = sender.send(work(backend).await);
+        })
+    });
     machine
         .run(vec![main])
         .map_err(|error| Error::new(Code::LogFailed, format!("failed to run the I/O backend: {error}")))?;

@@ -5,7 +5,7 @@ use super::sim_node;
 use crate::rng::Rng;
 use crate::transport::{NativeClient, Response};
 use bytes::{Bytes, BytesMut};
-use flumen_engine::backup::BackupSource;
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend};
 use flumen_io::{IoBackend, Space};
@@ -75,6 +75,7 @@ impl ClusterSource {
     }
 }
 
+#[async_trait(?Send)]
 impl BackupSource for ClusterSource {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self.copy(raft_group, None, Offset(0)).await?.runs.remove(0))

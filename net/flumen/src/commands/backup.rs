@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_admin::node_client::{self, NodeClient};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
-use flumen_engine::backup::BackupSource;
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::Space;
 use flumen_model::batch::{BatchView, Batches};
@@ -155,6 +155,7 @@ fn too_old() -> Error {
 }
 
 // These methods block, which is fine because the core has no other work.
+#[async_trait(?Send)]
 impl BackupSource for RemoteSource {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self.fetch(raft_group, None, Offset(0))?.piece)

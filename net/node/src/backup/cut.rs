@@ -44,7 +44,7 @@ impl Cut {
     /// `view` is the source's recent metadata.
     pub(super) async fn take(
         backend: &impl IoBackend,
-        source: &mut impl BackupSource,
+        source: &mut dyn BackupSource,
         view: &MetadataView,
     ) -> Result<Cut> {
         let mut earlier = read(source, view.partitions().map(|partition| partition.raft_group)).await?;
@@ -83,7 +83,7 @@ impl Cut {
 
     /// Adds the remaining partitions, and what was consumed earlier.
     async fn complete(
-        source: &mut impl BackupSource,
+        source: &mut dyn BackupSource,
         mut later: Snapshots,
         earlier: &Snapshots,
     ) -> Result<Cut> {
@@ -122,7 +122,7 @@ impl Cut {
 }
 
 /// The source's current metadata.
-pub(super) async fn current_view(source: &mut impl BackupSource) -> Result<MetadataView> {
+pub(super) async fn current_view(source: &mut dyn BackupSource) -> Result<MetadataView> {
     let snapshot =
         RaftGroupState::decode(source.snapshot(RaftGroupId::METADATA).await?, RaftGroupId::METADATA)?;
     Ok(Metadata::restore(&snapshot.machine)?.view())
@@ -141,7 +141,7 @@ fn with_transactions(view: &MetadataView, snapshots: &Snapshots) -> Result<BTree
 
 /// Reads snapshots in any order. Only a partition's error is kept in the result.
 async fn read(
-    source: &mut impl BackupSource,
+    source: &mut dyn BackupSource,
     raft_groups: impl IntoIterator<Item = RaftGroupId>,
 ) -> Result<Snapshots> {
     let mut snapshots = Snapshots::new();
@@ -166,7 +166,7 @@ async fn read(
 /// The `plain` ones are left out if there is no hold, or if each takes a round trip.
 async fn read_held(
     backend: &impl IoBackend,
-    source: &mut impl BackupSource,
+    source: &mut dyn BackupSource,
     transactional: &BTreeSet<RaftGroupId>,
     plain: &[RaftGroupId],
 ) -> Result<Option<Snapshots>> {
@@ -191,7 +191,7 @@ async fn read_held(
 
 async fn read_held_one_by_one(
     backend: &impl IoBackend,
-    source: &mut impl BackupSource,
+    source: &mut dyn BackupSource,
     raft_groups: &[RaftGroupId],
 ) -> Result<Vec<Bytes>> {
     let token = source.hold_markers(MARKER_HOLD_MS_MAX).await?;

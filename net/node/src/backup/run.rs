@@ -25,16 +25,16 @@ const CUTS_MAX: u32 = 12;
 /// The pause before a new cut grows by this much, so that a new leader can finish its compaction.
 const BACKOFF: Duration = Duration::from_millis(250);
 
-pub(super) struct Run<'a, B: IoBackend, S> {
+pub(super) struct Run<'a, B: IoBackend> {
     destination: &'a Destination<'a, B>,
-    source: HoldingSource<'a, B, S>,
+    source: HoldingSource<'a, B>,
     /// The partitions that the last cut has lost records of.
     outdated: BTreeSet<RaftGroupId>,
     deleted: BTreeSet<String>,
 }
 
-impl<'a, B: IoBackend, S: BackupSource> Run<'a, B, S> {
-    pub(super) fn new(destination: &'a Destination<'a, B>, source: &'a mut S) -> Self {
+impl<'a, B: IoBackend> Run<'a, B> {
+    pub(super) fn new(destination: &'a Destination<'a, B>, source: &'a mut dyn BackupSource) -> Self {
         let source = HoldingSource::new(destination.backend, source, &destination.config.data);
         Run { destination, source, outdated: BTreeSet::new(), deleted: BTreeSet::new() }
     }

@@ -1,7 +1,7 @@
 //! A backup's source that keeps a hold on the records that are not copied yet.
 
 use bytes::Bytes;
-use flumen_engine::backup::{BackupSource, DEFER_COMPACTION};
+use flumen_engine::backup::{BackupSource, DEFER_COMPACTION, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::{IoBackend, Mono, Space};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
@@ -13,9 +13,9 @@ use std::time::Duration;
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct HoldingSource<'a, B, S> {
+pub(super) struct HoldingSource<'a, B> {
     backend: &'a B,
-    source: &'a mut S,
+    source: &'a mut dyn BackupSource,
     destination: &'a Path,
     run: u64,
     needed_from: BTreeMap<RaftGroupId, Offset>,
@@ -26,8 +26,8 @@ pub(super) struct HoldingSource<'a, B, S> {
     has_given_way: bool,
 }
 
-impl<'a, B: IoBackend, S: BackupSource> HoldingSource<'a, B, S> {
-    pub(super) fn new(backend: &'a B, source: &'a mut S, destination: &'a Path) -> Self {
+impl<'a, B: IoBackend> HoldingSource<'a, B> {
+    pub(super) fn new(backend: &'a B, source: &'a mut dyn BackupSource, destination: &'a Path) -> Self {
         HoldingSource {
             backend,
             source,
@@ -95,7 +95,8 @@ impl<'a, B: IoBackend, S: BackupSource> HoldingSource<'a, B, S> {
     }
 }
 
-impl<B: IoBackend, S: BackupSource> BackupSource for HoldingSource<'_, B, S> {
+#[async_trait(?Send)]
+impl<B: IoBackend> BackupSource for HoldingSource<'_, B> {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         self.source.snapshot(raft_group).await
     }

@@ -6,7 +6,7 @@ mod interference;
 use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, ms};
 use bytes::Bytes;
-use flumen_engine::backup::BackupSource;
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::metadata::Metadata;
 use flumen_engine::offsets::Offsets;
 use flumen_engine::{CompactedChunk, Records};
@@ -28,6 +28,7 @@ pub const SPARE: usize = 3;
 
 pub struct Cluster(pub Rc<Nodes>);
 
+#[async_trait(?Send)]
 impl BackupSource for Cluster {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self

@@ -5,7 +5,7 @@ use super::fixture::*;
 use crate::common::{MemHost, NativeClient};
 use bytes::Bytes;
 use flumen_access::LoginConfig;
-use flumen_engine::backup::BackupSource;
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
 use flumen_io::mem::DiskTrigger;
@@ -233,6 +233,7 @@ fn a_node_that_was_offline_when_enforce_began_does_not_return_open() {
 
 struct Source(Rc<NativeClient>);
 
+#[async_trait(?Send)]
 impl BackupSource for Source {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self

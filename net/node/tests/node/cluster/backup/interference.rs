@@ -4,7 +4,7 @@ use super::{Cluster, SPARE};
 use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, ms};
 use bytes::Bytes;
-use flumen_engine::backup::BackupSource;
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::mem::{DiskTrigger, MemBackend};
 use flumen_io::{IoBackend, Space};
@@ -32,6 +32,7 @@ struct Source {
     chunks: u64,
 }
 
+#[async_trait(?Send)]
 impl BackupSource for Source {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         self.snapshots += 1;

@@ -5,7 +5,7 @@ use crate::cluster::backup::{Cluster, SPARE};
 use crate::cluster::each;
 use crate::cluster::nodes::ms;
 use bytes::Bytes;
-use flumen_engine::backup::BackupSource;
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
 use flumen_io::mem::{DiskTrigger, MemBackend};
@@ -51,6 +51,7 @@ impl Source {
     }
 }
 
+#[async_trait(?Send)]
 impl BackupSource for Source {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         self.cluster().snapshot(raft_group).await
