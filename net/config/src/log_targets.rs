@@ -27,6 +27,7 @@ const CRATES: &[&str] = &[
     "_native_server",
     "_node",
     "_peers",
+    "_real_node",
     "_replication",
     "_rpc",
     "_sasl",

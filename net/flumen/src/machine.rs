@@ -149,7 +149,5 @@ fn baseline_config(placement: &Placement) -> CoreConfig {
 
 /// Errors are ignored here; the node reports them when it opens the directory.
 pub(crate) fn read_superblock(data: &Path) -> Option<Superblock> {
-    let directory = data.to_path_buf();
-    let read = |backend| async move { Superblock::read(&backend, &directory).await };
-    flumen_node::on_one_core(for_tool(true).ok()?, read).ok()?.map(|(superblock, _)| superblock)
+    flumen_real_node::read_superblock(for_tool(true).ok()?, data.to_path_buf()).ok()?
 }

@@ -148,7 +148,7 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
     let thread = std::thread::Builder::new()
         .name("node".to_owned())
         .spawn(move || {
-            let result = flumen_node::run(machine, cores, node, observer.clone(), node_handle);
+            let result = flumen_real_node::run(machine, cores, node, observer.clone(), node_handle);
             if let Err(error) = &result {
                 observer.failed(machine_failed(error));
             }

@@ -88,7 +88,7 @@ fn only_the_binary_and_the_benchmarks_name_a_real_io_backend() {
     ];
     let may = |path: &str| {
         is_io_crate(path)
-            || ["net/flumen/", "bench/src/", "tuning/src/probe/"]
+            || ["net/flumen/", "net/real-node/", "bench/src/", "tuning/src/probe/"]
                 .iter()
                 .any(|folder| path.starts_with(folder))
     };

@@ -15,8 +15,7 @@ use flumen_io::Space;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
-use flumen_node::backup::back_up;
-use flumen_node::{NodeConfig, on_one_core};
+use flumen_node::NodeConfig;
 use flumen_wire::node::{
     CopyCompactedReply, CopyCompactedRequest, CopySnapshotsRequest, FEATURE_BACKUP, HoldMarkersRequest,
     HoldRecordsRequest, ReleaseMarkersRequest, SNAPSHOTS_BYTES_MAX, Snapshots,
@@ -24,6 +23,8 @@ use flumen_wire::node::{
 use flumen_wire::{Body, CopyReply, CopyRequest, FrameKind, HelloReply};
 use indicatif::ProgressBar;
 use serde::Serialize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// How long to wait for an election or a restart.
@@ -32,7 +33,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const SHORT_RETRY_TIMEOUT: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-#[derive(Serialize, Default)]
+#[derive(Serialize)]
 struct BackupSummary {
     directory: String,
     topics: usize,
@@ -47,6 +48,13 @@ struct BackupSummary {
     deleted: Vec<String>,
 }
 
+/// What the backup's thread has copied so far.
+#[derive(Default)]
+struct CopyCounters {
+    records: AtomicU64,
+    bytes: AtomicU64,
+}
+
 /// The cluster or node that is being backed up.
 struct RemoteSource {
     servers: Servers,
@@ -58,7 +66,7 @@ struct RemoteSource {
     /// When the rate limit allows the next fetch.
     due: Instant,
     bar: ProgressBar,
-    copied: BackupSummary,
+    copied: Arc<CopyCounters>,
 }
 
 impl RemoteSource {
@@ -114,15 +122,15 @@ impl RemoteSource {
     /// Counts a chunk towards the rate limit, the progress bar and the summary.
     fn count(&mut self, began: Instant, from: Offset, CopyReply { piece, end, .. }: CopyReply) -> Records {
         self.due = began + Duration::from_micros(piece.len() as u64 * 1_000_000 / self.bytes_per_second);
-        self.copied.bytes += piece.len() as u64;
+        self.copied.bytes.fetch_add(piece.len() as u64, Ordering::Relaxed);
         // The first batch may begin below the log start offset.
         let records =
             |batch: BatchView| batch.next_offset().0.saturating_sub(from.0).min(batch.record_count().into());
-        self.copied.records += Batches::new(&piece).map(records).sum::<u64>();
+        self.copied.records.fetch_add(Batches::new(&piece).map(records).sum(), Ordering::Relaxed);
         self.bar.inc(end.0.saturating_sub(from.0));
         // A compacted partition may be copied again as a whole.
         self.bar.set_length(self.bar.position().max(self.bar.length().unwrap_or_default()));
-        self.bar.set_message(units::bytes(self.copied.bytes));
+        self.bar.set_message(units::bytes(self.copied.bytes.load(Ordering::Relaxed)));
         Records { runs: vec![piece], end }
     }
 }
@@ -233,7 +241,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         is_local_only: args.local_only,
         due: began,
         bar: progress::fraction("copying"),
-        copied: BackupSummary::default(),
+        copied: Arc::default(),
     };
     let journal_bytes = remote.fetch(RaftGroupId::METADATA, None, Offset(0))?.journal_bytes;
     if super::credentials::security().is_enabled() {
@@ -252,11 +260,11 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         topic_defaults: Default::default(),
         version: env!("CARGO_PKG_VERSION"),
     };
-    let (backup, copied) = on_one_core(machine::for_tool(false)?, |backend| async move {
-        let backup = back_up(&backend, &config, &mut remote).await;
-        remote.bar.finish_and_clear();
-        backup.map(|backup| (backup, remote.copied))
-    })?;
+    let bar = remote.bar.clone();
+    let counters = remote.copied.clone();
+    let backup = flumen_real_node::back_up(machine::for_tool(false)?, config, Box::new(remote));
+    bar.finish_and_clear();
+    let backup = backup?;
     let copied = BackupSummary {
         directory: args.directory.display().to_string(),
         seconds: began.elapsed().as_secs_f64(),
@@ -266,7 +274,8 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         committed: backup.is_committed,
         missing: backup.missing.iter().map(|(partition, _)| partition.clone()).collect(),
         deleted: backup.deleted.iter().cloned().collect(),
-        ..copied
+        records: counters.records.load(Ordering::Relaxed),
+        bytes: counters.bytes.load(Ordering::Relaxed),
     };
     output.print(&copied, |it| match (it.committed, backup.previous) {
         (false, Some(previous)) => format!(

@@ -271,7 +271,7 @@ fn directories(paths: &[PathBuf]) -> Result<DataPaths> {
 /// `flumen check`
 pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
     let path = &directories(&args.directories)?;
-    let report = flumen_node::check::check(machine::for_tool(true)?, path.clone(), Limits::production())?;
+    let report = flumen_real_node::check(machine::for_tool(true)?, path.clone(), Limits::production())?;
     if report.unlocked {
         note(&format!(
             "failed to lock {} because its filesystem is read-only; the results may be wrong if a node \
@@ -353,7 +353,7 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
         let (name, partition) = (format!("{}/{}", lost.topic, lost.partition), lost.partition.0);
         let machine = machine::for_tool(false)?;
         let (topic, limits) = (lost.topic.clone(), Limits::production());
-        let outcome = flumen_node::repair::accept_loss(machine, path.clone(), limits, topic, lost.partition)
+        let outcome = flumen_real_node::accept_loss(machine, path.clone(), limits, topic, lost.partition)
             .inspect_err(|_| note(&format!("failed to repair {name}")))?;
         repaired.accepted.push(name);
         let ranges = Range::all_of(&outcome.lost).into_iter();
@@ -384,7 +384,7 @@ struct FinalizeResult {
 /// `flumen finalize`
 pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> {
     let directory = directory(&args.directory)?.to_path_buf();
-    let changed = flumen_node::finalize(machine::for_tool(false)?, directory.clone())?;
+    let changed = flumen_real_node::finalize(machine::for_tool(false)?, directory.clone())?;
     output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {
             true => {

@@ -31,19 +31,18 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
         let _ = start::create_directory(directory, true);
     }
     let (data, limits) = (config.data.clone(), sizing::limits(&config, machine::read_superblock)?);
-    let shards = flumen_node::on_one_core(machine::for_tool(false)?, move |backend| async move {
-        let Some(accepts_loss) = replacement else {
-            return flumen_node::retry_drive(&backend, (&data, index)).await;
-        };
-        let bar = progress::bytes("writing journals", 0);
-        let show = |done, total| {
-            bar.set_length(total);
-            bar.set_position(done);
-        };
-        let result = flumen_node::replace_drive(&backend, (&data, index), accepts_loss, &limits, show).await;
-        bar.finish_and_clear();
-        result
-    })?;
+    let machine = machine::for_tool(false)?;
+    let shards = match replacement {
+        Some(accepts_loss) => flumen_real_node::replace_drive(
+            machine,
+            data,
+            index,
+            accepts_loss,
+            limits,
+            progress::journal_writes(),
+        )?,
+        None => flumen_real_node::retry_drive(machine, data, index)?,
+    };
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
     let (directory, count) = (directory.display().to_string(), units::counted(shards.len() as u64, "shard"));
     let result =

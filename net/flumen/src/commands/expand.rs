@@ -31,17 +31,13 @@ pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
     let (data, shards, limits) =
         (config.data.clone(), config.shards, sizing::limits(&config, machine::read_superblock)?);
-    let Expansion { added, superblock } =
-        flumen_node::on_one_core(machine::for_tool(false)?, move |backend| async move {
-            let bar = progress::bytes("writing journals", 0);
-            let show = |done, total| {
-                bar.set_length(total);
-                bar.set_position(done);
-            };
-            let result = flumen_node::expand(&backend, &data, shards, &limits, show).await;
-            bar.finish_and_clear();
-            result
-        })?;
+    let Expansion { added, superblock } = flumen_real_node::expand(
+        machine::for_tool(false)?,
+        data,
+        shards,
+        limits,
+        progress::journal_writes(),
+    )?;
     let directories = config.data.texts().into_iter().enumerate().map(|(index, directory)| DirectoryResult {
         directory,
         shards: superblock.shards_in(index).map(|shard| shard.0).collect(),

@@ -1,11 +1,20 @@
 //! Progress bars. They are drawn on standard error, and only if it is a terminal.
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use std::io::IsTerminal;
 
 /// A bar that counts bytes.
 pub(crate) fn bytes(what: &'static str, total: u64) -> ProgressBar {
     bar(what, total, "{prefix} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
+}
+
+/// A callback that shows how much of the new journals is written. Dropping it clears the bar.
+pub(crate) fn journal_writes() -> flumen_real_node::Progress {
+    let bar = bytes("writing journals", 0).with_finish(ProgressFinish::AndClear);
+    Box::new(move |done, total| {
+        bar.set_length(total);
+        bar.set_position(done);
+    })
 }
 
 /// A bar that shows a fraction in steps of 0.01%, with a message.

@@ -1,0 +1,73 @@
+//! The code of the `flumen` binary: configuration, subcommands and the startup of a node. No other crate depends
+//! on it. It is a library because Cargo compiles a library beside its dependencies, and a binary only after them.
+#![forbid(unsafe_code)]
+
+mod cli;
+mod commands;
+mod exit;
+mod logging;
+mod machine;
+mod print;
+mod quickstart;
+mod start;
+mod tune;
+
+use cli::Command;
+use cli::node::{ConfigArgs, ShowConfigArgs};
+use exit::Exit;
+use flumen_config::{KeyNames, LoadedConfig};
+use std::process::ExitCode;
+
+/// Runs the subcommand that the arguments of this process name.
+pub fn run() -> ExitCode {
+    let cli = match cli::parse(std::env::args_os()) {
+        Ok(cli) => cli,
+        Err(error) => {
+            let _ = error.print();
+            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
+        }
+    };
+    match &cli.command {
+        Command::Tune(args) => tune::run(args.clone(), cli.json),
+        Command::Config(args) if args.command.is_none() => show_config(args, cli.json).into(),
+        Command::Bench(args) => commands::bench(args, &cli),
+        Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
+        Command::Start(args) => start_node(&args.config).into(),
+        _ => commands::run(&cli).into(),
+    }
+}
+
+/// `flumen config`
+fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
+    if args.sample {
+        print::out(&flumen_config::sample());
+        return Exit::Ok;
+    }
+    match LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()) {
+        Ok(loaded) if json => print::out(&flumen_config::effective_json(&loaded)),
+        Ok(loaded) => print::out(&flumen_config::effective_text(
+            &loaded,
+            print::label(KeyNames::Documented, KeyNames::Released),
+        )),
+        Err(error) => {
+            print::report_error(&error.message);
+            return Exit::Config;
+        }
+    }
+    Exit::Ok
+}
+
+/// `flumen start`
+fn start_node(args: &ConfigArgs) -> Exit {
+    let loaded = LoadedConfig::read(args.config.as_deref(), &args.overrides()).and_then(|loaded| {
+        logging::start(&loaded.config.log_level, loaded.config.log_format, loaded.config.security.is_some())?;
+        Ok(loaded)
+    });
+    match loaded {
+        Ok(loaded) => start::start(&loaded, args),
+        Err(error) => {
+            logging::report_error(&error.message);
+            Exit::Config
+        }
+    }
+}
