@@ -37,6 +37,7 @@ pub const CRATES: &[CrateEntry] = &[
     entry("flumen-sim", 4, 2, "simulator"),
     entry("flumen-bench", 4, 1, "benchmarks"),
     entry("flumen-tuning", 4, 0, "machine tuning"),
+    entry("flumen-node-tests", 3, 6, "simulated tests"),
     entry("flumen-node", 3, 5, "a node on any I/O backend"),
     entry("flumen-client-c", 3, 5, "the C library"),
     entry("flumen-native-server", 3, 4, "native server"),

@@ -10,7 +10,7 @@ const C_LIBRARY: &str = "net/client-c/src/";
 const UNSAFE: [(&str, &str); 3] = [
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
-    ("net/node/tests/node/common/allocator.rs", "a counting allocator measures a node's memory use"),
+    ("net/node-tests/tests/node/common/allocator.rs", "a counting allocator measures a node's memory use"),
 ];
 
 /// The crate names of the async runtimes.

@@ -1,8 +1,8 @@
 //! Tests of calls to other nodes. A fake remote node records the first core's requests, and the tests
 //! respond.
 
-use crate::node::{Node, run};
-use crate::{PROMPT, SECOND};
+use crate::router::node::{Node, run};
+use crate::router::{PROMPT, SECOND};
 use bytes::Bytes;
 use flumen_engine::Leadership;
 use flumen_io::IoBackend;

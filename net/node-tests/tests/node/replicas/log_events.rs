@@ -1,76 +1,23 @@
 //! Tests of the log events for leader changes and node liveness, and of the partition names in errors.
 
-use crate::cluster::{Cluster, NODES};
-use crate::node::id;
-use crate::run;
+use crate::common::log::{self, Line};
+use crate::replicas::cluster::{Cluster, NODES};
+use crate::replicas::node::id;
+use crate::replicas::run;
 use bytes::BytesMut;
 use flumen_engine::Acks;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_model::Code;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use tracing::field::Field;
-use tracing::{Level, span};
+use tracing::Level;
 
 const ELECTED: &str = "leader change: this node was elected";
 const STEPPED_DOWN: &str = "leader change: this node stepped down";
 const LEADER_LOST: &str = "leader lost; waiting for an election";
 
-#[derive(Debug)]
-struct Line {
-    level: Level,
-    fields: BTreeMap<&'static str, String>,
-}
-
-impl Line {
-    fn get(&self, key: &str) -> &str {
-        self.fields.get(key).map_or("", |value| value.trim_matches('"'))
-    }
-}
-
-thread_local! {
-    /// The engine's log on this test's thread, where the whole simulated cluster runs.
-    static LINES: RefCell<Option<Vec<Line>>> = const { RefCell::new(None) };
-}
-
-/// A global subscriber: with a per-thread one, another test's thread could disable a callsite for all threads.
-struct Capture;
-
-impl tracing::Subscriber for Capture {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        metadata.target().starts_with("flumen_engine")
-    }
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        LINES.with_borrow_mut(|lines| {
-            let Some(lines) = lines else { return };
-            let mut fields = BTreeMap::new();
-            event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
-                fields.insert(field.name(), format!("{value:?}"));
-            });
-            lines.push(Line { level: *event.metadata().level(), fields });
-        });
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-
-    fn enter(&self, _: &span::Id) {}
-
-    fn exit(&self, _: &span::Id) {}
-}
-
 /// Runs a test on one seed, and captures its log.
 fn captured<F: Future<Output = ()> + 'static>(main: impl Fn(Cluster) -> F + Copy + 'static) {
-    // Only the first call succeeds.
-    let _ = tracing::subscriber::set_global_default(Capture);
-    LINES.set(Some(Vec::new()));
+    log::capture();
     run(0..1, main);
 }
 
@@ -78,7 +25,8 @@ fn captured<F: Future<Output = ()> + 'static>(main: impl Fn(Cluster) -> F + Copy
 /// and those at `debug`.
 async fn take_log(cluster: &Cluster) -> (Vec<Line>, Vec<Line>) {
     cluster.sleep(6_000, 6_001).await;
-    LINES.replace(Some(Vec::new())).unwrap().into_iter().partition(|line| line.level <= Level::INFO)
+    let of_engine = log::take().into_iter().filter(|line| line.target.starts_with("flumen_engine"));
+    of_engine.partition(|line| line.level <= Level::INFO)
 }
 
 fn with_message<'a>(lines: &'a [Line], message: &'a str) -> impl Iterator<Item = &'a Line> {

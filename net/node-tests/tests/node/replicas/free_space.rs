@@ -1,7 +1,7 @@
 //! Tests of full and slow disks, and of journal space that a stalled partition could pin.
 
-use crate::cluster::NODES;
-use crate::some;
+use crate::replicas::cluster::NODES;
+use crate::replicas::some;
 use flumen_io::IoBackend;
 use flumen_model::Code;
 use flumen_model::batch::Batches;

@@ -1,7 +1,7 @@
 //! Tests of the replicated state machines: a node that was offline installs a snapshot of the whole state.
 
-use crate::cluster::{Cluster, NODES};
-use crate::some;
+use crate::replicas::cluster::{Cluster, NODES};
+use crate::replicas::some;
 use flumen_engine::metadata::{AlterTopic, Command};
 use flumen_engine::offsets::{self, Bounds, Commit, Entry, SubscriptionName};
 use flumen_io::IoBackend;

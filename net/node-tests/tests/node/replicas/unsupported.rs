@@ -1,7 +1,7 @@
 //! Tests of a follower whose leader commits a command that only a later release knows.
 
-use crate::cluster::NODES;
-use crate::run;
+use crate::replicas::cluster::NODES;
+use crate::replicas::run;
 use flumen_model::{Code, Offset};
 
 #[test]

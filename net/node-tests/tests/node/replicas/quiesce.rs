@@ -1,7 +1,7 @@
 //! Tests of quiescence: idle Raft groups cost almost nothing, and resume at once when needed.
 
-use crate::cluster::{Cluster, NODES};
-use crate::some;
+use crate::replicas::cluster::{Cluster, NODES};
+use crate::replicas::some;
 use flumen_engine::metadata::Topic;
 use flumen_io::local::timeout;
 use std::time::Duration;

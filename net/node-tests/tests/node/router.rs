@@ -1,6 +1,5 @@
 //! Tests of the router's guarantees: requests keep their order, each gets its own response, and every call
 //! completes.
-#![allow(clippy::unwrap_used, unreachable_pub, reason = "a test, helpers included")]
 
 mod node;
 mod other_nodes;

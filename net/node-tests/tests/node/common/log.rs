@@ -12,6 +12,7 @@ use tracing::{Event, Level, Metadata, span};
 #[derive(Debug)]
 pub struct Line {
     pub level: Level,
+    pub target: &'static str,
     fields: BTreeMap<&'static str, String>,
 }
 
@@ -54,7 +55,7 @@ impl tracing::Subscriber for Capture {
         event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
             fields.insert(field.name(), format!("{value:?}"));
         });
-        let line = Line { level: *event.metadata().level(), fields };
+        let line = Line { level: *event.metadata().level(), target: event.metadata().target(), fields };
         LINES.with_borrow_mut(|lines| lines.as_mut().map(|lines| lines.push(line)));
     }
 

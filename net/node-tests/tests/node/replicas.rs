@@ -1,6 +1,5 @@
 //! Replication tests with the shards of three nodes on one simulated core, without sockets. A seeded network
 //! drops, delays and reorders messages, and isolates nodes.
-#![allow(unreachable_pub, clippy::unwrap_used, clippy::print_stderr)]
 
 mod catch_up;
 mod cluster;

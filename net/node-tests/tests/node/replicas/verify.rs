@@ -1,6 +1,6 @@
 //! Checks of the nodes' logs against each other and against the producers' acknowledgements.
 
-use crate::producer::Written;
+use crate::replicas::producer::Written;
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_io::mem::MemBackend;

@@ -1,6 +1,5 @@
 //! Tests of consumer groups on whole shards of a simulated machine: every response to a member still holds
 //! after a crash at any moment.
-#![allow(unreachable_pub, clippy::unwrap_used, clippy::disallowed_types)]
 
 mod apply_metadata;
 mod before_metadata;

@@ -4,7 +4,7 @@
 //!
 //! Each folder in `tests/golden` holds the set for one format version. Its files never change: a version that
 //! cannot open them is broken. After a format change, write a new set into a new folder with
-//! `FLUMEN_GOLDEN_WRITE=v2 cargo test -p flumen-node --test node -- a_new_set`.
+//! `FLUMEN_GOLDEN_WRITE=v2 cargo test -p flumen-node-tests --test node -- a_new_set`.
 #![allow(clippy::disallowed_methods, reason = "the golden files are on the real disk")]
 
 mod generate;

@@ -1,7 +1,7 @@
 //! Tests of bit rot on one disk: other replicas serve the records and repair the corrupt copy.
 
-use crate::cluster::{Cluster, NODES};
-use crate::some;
+use crate::replicas::cluster::{Cluster, NODES};
+use crate::replicas::some;
 use flumen_engine::ReadFrom;
 use flumen_engine::metadata::Topic;
 use flumen_io::local::timeout;

@@ -1,9 +1,9 @@
 //! Test fixture: a cluster of three nodes with one shard each.
 
-use crate::network::{Network, Rng};
-use crate::node::{Node, directory, id};
-use crate::producer::{Producer, Written};
-use crate::verify;
+use crate::replicas::network::{Network, Rng};
+use crate::replicas::node::{Node, directory, id};
+use crate::replicas::producer::{Producer, Written};
+use crate::replicas::verify;
 use bytes::BytesMut;
 use flumen_engine::ReadFrom;
 use flumen_engine::Shard;

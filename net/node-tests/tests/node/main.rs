@@ -1,7 +1,7 @@
-//! Tests of whole nodes and clusters on the simulated machine.
+//! Tests of shards, nodes and clusters on the simulated machine.
 //!
 //! They are one binary, because each binary compiles the whole node again. Run a module or a single test
-//! with `cargo test -p flumen-node --test node NAME`.
+//! with `cargo test -p flumen-node-tests --test node NAME`.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_types,
@@ -25,6 +25,7 @@ mod fetch;
 mod first_start;
 mod full_disk;
 mod golden;
+mod group_coordinator;
 mod groups;
 mod journal_corruption;
 mod kafka;
@@ -34,6 +35,8 @@ mod native_cluster;
 mod offsets_corruption;
 mod queue_torture;
 mod queues;
+mod replicas;
+mod router;
 mod security;
 mod segment_corruption;
 mod settings;

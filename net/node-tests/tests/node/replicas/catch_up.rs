@@ -1,7 +1,7 @@
 //! Tests of catch-up after an outage: the latest snapshot first, then a backfill of the missed records.
 
-use crate::cluster::NODES;
-use crate::some;
+use crate::replicas::cluster::NODES;
+use crate::replicas::some;
 use flumen_model::Offset;
 
 #[test]

@@ -1,8 +1,8 @@
 //! Test fixture: idempotent producers with five batches in flight, which find the leader and retry
 //! unacknowledged batches.
 
-use crate::cluster::NODES;
-use crate::network::{Network, Rng};
+use crate::replicas::cluster::NODES;
+use crate::replicas::network::{Network, Rng};
 use bytes::BytesMut;
 use flumen_engine::{Ack, AckSink, Acks, Appended};
 use flumen_io::IoBackend;

@@ -1,7 +1,7 @@
 //! Test fixture: one node, with its own disk, a process that can be killed, and one shard.
 
-use crate::cluster::NODES;
-use crate::network::Network;
+use crate::replicas::cluster::NODES;
+use crate::replicas::network::Network;
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;

@@ -1,7 +1,7 @@
 //! Test of the order in which a partition notifies its watchers. Among competing workers, the first one
 //! notified gets the record.
 
-use crate::some;
+use crate::replicas::some;
 use flumen_engine::Watcher;
 use std::cell::RefCell;
 use std::rc::Rc;
