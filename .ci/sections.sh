@@ -26,16 +26,14 @@ skip() {
 with_history() {
     "$@" || { [[ $? -eq 75 ]] && skip "$* (the checkout has no history)"; }
 }
-# A filter that records what tests and client scenarios report as skipped. It drops the other output of passed tests.
+# A filter that records what tests and client scenarios report as skipped.
 record_skips() {
-    local line is_hidden=false
+    local line
     while IFS= read -r line; do
         case "$line" in
-        'skipped: '* | 'left out: '*) skip "${line#*: }"; continue ;;
-        successes:) is_hidden=true ;;
-        failures: | 'test result: '*) is_hidden=false ;;
+        'skipped: '* | 'left out: '*) skip "${line#*: }" ;;
+        *) printf '%s\n' "$line" ;;
         esac
-        $is_hidden || printf '%s\n' "$line"
     done
 }
 

@@ -11,6 +11,9 @@ mod probe;
 mod profile;
 mod root;
 mod run;
+#[cfg(test)]
+#[path = "../../engine/io/src/skip.rs"]
+mod skip;
 mod table;
 mod tuner;
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::profile::Quality;
+use crate::skip::skip;
 
 const SHORT: Effort = Effort { case: Duration::from_millis(1), rounds: 2, file_bytes: 16 << 20 };
 
@@ -11,7 +12,7 @@ fn directory() -> Option<tempfile::TempDir> {
     match Target::create(directory.path(), 1 << 20) {
         Ok(_) => Some(directory),
         Err(error) => {
-            println!("skipped: no direct I/O in {}: {error}", directory.path().display());
+            skip(&format!("no direct I/O in {}: {error}", directory.path().display()));
             None
         }
     }

@@ -33,14 +33,22 @@ pub fn root() -> PathBuf {
     Path::new(&here).ancestors().nth(2).expect("this crate is two levels below the root").to_path_buf()
 }
 
-/// The names in the root folder that git tracks, sorted; none in a source archive. Untracked entries are the
-/// user's own, such as the data directories of the README's commands.
-pub fn tracked_top_level(root: &Path) -> Vec<String> {
+/// The names in the root folder that git tracks, sorted. Untracked entries are the user's own, such as the data
+/// directories of the README's commands.
+///
+/// # Errors
+/// Git is missing or lists no file, as in a source archive.
+pub fn tracked_top_level(root: &Path) -> Result<Vec<String>, String> {
     let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root).output();
-    let listed = listed.expect("failed to run git; install it").stdout;
-    let paths = String::from_utf8_lossy(&listed);
+    let listed = listed.map_err(|error| format!("failed to run git: {error}"))?;
+    if !listed.status.success() || listed.stdout.is_empty() {
+        let printed = String::from_utf8_lossy(&listed.stderr);
+        let cause = printed.lines().next().unwrap_or("it tracks none in this folder");
+        return Err(format!("failed to list the files with git: {cause}"));
+    }
+    let paths = String::from_utf8_lossy(&listed.stdout);
     let names = paths.split_terminator('\0').map(|path| path.split_once('/').map_or(path, |(name, _)| name));
-    BTreeSet::from_iter(names).into_iter().map(str::to_owned).collect()
+    Ok(BTreeSet::from_iter(names).into_iter().map(str::to_owned).collect())
 }
 
 /// Every text file whose name ends in one of `endings`, sorted by path.

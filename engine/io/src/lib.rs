@@ -19,6 +19,8 @@ pub mod plain_backend;
 mod real;
 pub mod ring_backend;
 pub mod rng;
+#[cfg(test)]
+mod skip;
 pub mod traits;
 
 pub use real::compute::lower_priority;

@@ -6,6 +6,8 @@ mod dependencies;
 mod lexing;
 mod purity;
 mod root_folder;
+#[path = "../../../../engine/io/src/skip.rs"]
+mod skip;
 mod sources;
 mod types;
 mod vocabulary;

@@ -1,6 +1,7 @@
 //! Checks of the root folder's entries, and that no file names a path on a developer's machine.
 
 use crate::assert_no_findings;
+use crate::skip::skip;
 use flumen_workspace_checks::tree;
 
 const ROOT_ENTRIES: [&str; 11] = [
@@ -19,11 +20,20 @@ const ROOT_ENTRIES: [&str; 11] = [
 
 #[test]
 fn the_root_folder_has_only_the_listed_entries_and_dot_files() {
+    let tracked = match tree::tracked_top_level(&tree::root()) {
+        Ok(tracked) => tracked,
+        Err(cause) => return skip(&cause),
+    };
     let fits = |name: &String| name.starts_with('.') || ROOT_ENTRIES.contains(&name.as_str());
     assert_no_findings(
         "unexpected entry in the root folder",
-        tree::tracked_top_level(&tree::root()).into_iter().filter(|name| !fits(name)).collect(),
+        tracked.into_iter().filter(|name| !fits(name)).collect(),
     );
+}
+
+#[test]
+fn a_folder_without_tracked_files_is_not_reported_as_clean() {
+    assert!(tree::tracked_top_level(env!("CARGO_TARGET_TMPDIR").as_ref()).is_err());
 }
 
 #[test]

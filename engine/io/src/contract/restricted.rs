@@ -4,6 +4,7 @@
 
 #![allow(clippy::print_stderr)]
 
+use crate::skip::skip;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -28,7 +29,7 @@ fn files_hold_on(mount: &str) {
         command.stdin(Stdio::null()).output()
     };
     if !run("true").is_ok_and(|mounted| mounted.status.success()) {
-        return eprintln!("skipped: this machine does not allow: {mount}");
+        return skip(&format!("this machine does not allow: {mount}"));
     }
     passes(&run("TMPDIR=\"$DISK\" exec \"$0\" \"$@\"").unwrap());
 }
@@ -106,6 +107,6 @@ fn files_work_without_huge_pages_or_prefaulting() {
     forbid(&mut command, &[(libc::SYS_madvise, libc::EINVAL)]);
     match command.args(["executor::arena", "contract::on_plain::files"]).output() {
         Ok(output) => passes(&output),
-        Err(error) => eprintln!("skipped: this machine does not allow a seccomp filter: {error}"),
+        Err(error) => skip(&format!("this machine does not allow a seccomp filter: {error}")),
     }
 }

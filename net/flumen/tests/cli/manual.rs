@@ -66,8 +66,10 @@ fn the_single_node_examples_run_as_written() {
     let paste =
         |block: &str| run(&mut shell(&block.replace("localhost:9092", node.kafka()), directory.path()));
     assert_output(&paste(first), 0, "hello");
-    if std::env::var_os("CI").is_some() || paste("command -v kcat").status.success() {
+    if paste("command -v kcat").status.success() {
         assert_output(&paste(kcat), 0, "from kcat");
+    } else {
+        crate::common::skip::skip("the example with kcat, which is not installed");
     }
     assert!(
         read("net/client/examples/hello.rs")

@@ -1,6 +1,7 @@
 //! Tests in restricted environments: no io_uring, no locked memory, a filesystem without fallocate, a
 //! read-only filesystem.
 
+use crate::common::skip::skip;
 use crate::common::small_disk::on_small_disk;
 use crate::common::{FLUMEN, Node, flumen, output_text, start_command_with};
 use std::path::{Path, PathBuf};
@@ -133,7 +134,7 @@ fn a_node_runs_where_no_space_can_be_reserved_and_says_so_once() {
     on_small_disk(400, |disk| {
         let mounted = Command::new("sh").args(["-c", MOUNT]).current_dir(disk).output().unwrap();
         if !mounted.status.success() {
-            return eprintln!("skipped: this machine cannot mount ext3: {}", output_text(&mounted));
+            return skip(&format!("this machine cannot mount ext3: {}", output_text(&mounted)));
         }
         for backend in ["ring", "glommio", "plain"] {
             let data = disk.join("ext3").join(backend);

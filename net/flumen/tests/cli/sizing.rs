@@ -1,6 +1,7 @@
 //! Tests of sizing on the real machine: a directory from a machine with other cores, and a memory-backed
 //! disk.
 
+use crate::common::skip::skip;
 use crate::common::{FLUMEN, Node};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -53,7 +54,7 @@ fn a_journal_size_is_rounded_to_whole_blocks() {
 #[test]
 fn a_node_on_a_memory_backed_disk_warns_once() {
     let Ok(directory) = tempfile::tempdir_in("/dev/shm") else {
-        eprintln!("skipped: there is no /dev/shm");
+        skip("there is no /dev/shm");
         return;
     };
     let node = match Node::try_run(plain_start(directory.path(), &["--shards", "1"]), directory.path()) {

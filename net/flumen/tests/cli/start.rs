@@ -1,6 +1,7 @@
 //! Tests of `flumen start` as systemd and a shell see it: one ready line, one node per directory, clear
 //! errors, a clean shutdown.
 
+use crate::common::skip::skip;
 use crate::common::{
     BACKENDS, ChildGuard, FLUMEN, Node, output_text, send_signal, start_command, start_command_with,
 };
@@ -225,7 +226,7 @@ fn a_parent_filesystem_that_cannot_fsync_directories_does_not_prevent_a_start() 
         command
     };
     if !inside(&Command::new("true")).output().is_ok_and(|output| output.status.success()) {
-        println!("skipped: the test may not mount anything on this machine");
+        skip("the test may not mount anything on this machine");
         return;
     }
     let mut command = inside(&start_command(Path::new("/proc/fs/data"), "127.0.0.1:0"));

@@ -3,6 +3,7 @@
 //! waits or drops the connection. A single stalled core aborts the node.
 
 use crate::common::seed::rng_of_run;
+use crate::common::skip::skip;
 use crate::common::{ChildGuard, Node, output_text, send_signal, start_command};
 use flumen_client::blocking::{Client, Producer, RawConnection, Subscriber};
 use flumen_client::wire::PingRequest;
@@ -296,7 +297,7 @@ fn a_stalled_core_aborts_the_process() {
     command.arg(thread_of(&node, "core-1")).stdout(Stdio::piped());
     let mut stopping = ChildGuard(command.spawn().unwrap());
     if BufReader::new(stopping.0.stdout.take().unwrap()).lines().next().is_none() {
-        eprintln!("skipped: the test may not stop a thread of another process on this machine");
+        skip("the test may not stop a thread of another process on this machine");
         return;
     }
     let (status, printed) = node.wait();

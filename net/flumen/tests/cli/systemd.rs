@@ -2,6 +2,7 @@
 //! node needs; and the sample configuration matches the binary's.
 
 use crate::common::output_text;
+use crate::common::skip::skip;
 use std::fs;
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -29,7 +30,7 @@ fn analyze(args: &[&str]) -> Option<Output> {
     match Command::new("systemd-analyze").args(args).output() {
         Ok(output) => Some(output),
         Err(error) => {
-            println!("skipped: systemd-analyze cannot be run: {error}");
+            skip(&format!("systemd-analyze cannot be run: {error}"));
             None
         }
     }

@@ -1,6 +1,7 @@
 //! Tests of `flumen tune`. The one on the real kernel has a root directory that links only to a loop device and a network
 //! namespace of its own. Without the privileges for those it is skipped.
 
+use crate::common::skip::skip;
 use crate::common::{FLUMEN, assert_output, flumen, output_text};
 use std::process::Command;
 
@@ -43,7 +44,7 @@ fn a_real_kernel_takes_the_settings_and_undo_restores_them_after_kills() {
         .unwrap();
     let text = output_text(&output);
     if !text.starts_with("started") {
-        return eprintln!("skipped: no loop device or network namespace: {text}");
+        return skip(&format!("no loop device or network namespace: {text}"));
     }
     let expected = ["somaxconn: 128 → 4096", "\n4096\n4096\t8192\t16777216\n0\n", "[none]"];
     assert!(output.status.success() && expected.iter().all(|part| text.contains(part)), "{text}");

@@ -5,6 +5,8 @@
 pub mod cluster;
 pub mod security;
 pub mod seed;
+#[path = "../../../../engine/io/src/skip.rs"]
+pub mod skip;
 pub mod small_disk;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -4,6 +4,7 @@
 
 #![allow(clippy::print_stderr)]
 
+use crate::common::skip::skip;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -75,7 +76,7 @@ pub fn on_small_disk(mib: u32, body: impl FnOnce(&Path)) {
     let place = directory.path();
     std::fs::create_dir(place.join("disk")).unwrap();
     let Some(method) = MOUNT_METHODS.iter().find(|method| method.works(place, mib)) else {
-        eprintln!("skipped: {name}: the test may mount neither a loop device nor a tmpfs");
+        skip("the test may mount neither a loop device nor a tmpfs");
         return;
     };
     eprintln!("{name}: on {}", method.what);

@@ -4,7 +4,7 @@
 //!
 //! Each folder in `tests/golden` holds the set for one format version. Its files never change: a version that
 //! cannot open them is broken. After a format change, write a new set into a new folder with
-//! `FLUMEN_GOLDEN_WRITE=v2 cargo test -p flumen-node-tests --test node -- a_new_set`.
+//! `FLUMEN_GOLDEN_WRITE=v2 cargo test -p flumen-node-tests --test node -- --ignored a_new_set`.
 #![allow(clippy::disallowed_methods, reason = "the golden files are on the real disk")]
 
 mod generate;
@@ -173,8 +173,9 @@ fn packing_a_directory_round_trips() {
 
 /// Writes the set of a new version into the folder that `FLUMEN_GOLDEN_WRITE` names, which must not exist.
 #[test]
+#[ignore = "it writes into the sources; see tests/golden/README.md"]
 fn a_new_set_is_written_only_when_asked_and_never_over_an_old_one() {
-    let Some(version) = std::env::var_os("FLUMEN_GOLDEN_WRITE") else { return };
+    let version = std::env::var_os("FLUMEN_GOLDEN_WRITE").expect("FLUMEN_GOLDEN_WRITE names the new folder");
     let folder = folder().join(version);
     std::fs::create_dir(&folder).expect("a new set has a folder of its own");
     let mut bytes = 0;
