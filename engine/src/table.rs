@@ -2,7 +2,6 @@
 //! the same order.
 
 use flumen_model::RaftGroupId;
-use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 /// Fibonacci hashing for dense ids. The ids come from the controller's counter, never from untrusted input,
@@ -27,7 +26,8 @@ impl Hasher for IdHasher {
 }
 
 /// A hash map with the fixed hasher.
-pub type ById<K, T> = HashMap<K, T, BuildHasherDefault<IdHasher>>;
+#[expect(clippy::disallowed_types, reason = "the hasher is not random")]
+pub type ById<K, T> = std::collections::HashMap<K, T, BuildHasherDefault<IdHasher>>;
 
 /// The keys in ascending order, for any iteration whose order is observable.
 pub fn sorted_keys<K: Copy + Ord + Hash, T>(table: &ById<K, T>) -> Vec<K> {

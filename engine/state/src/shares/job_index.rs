@@ -4,7 +4,7 @@
 
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, UnixMillis};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
 
@@ -135,8 +135,8 @@ pub(super) struct JobIndex {
     /// Every scheduled job below this offset is counted. It is at least `indexed_to`.
     pub(super) counted_to: Offset,
     jobs: BTreeMap<Offset, Job>,
-    /// Never iterated, so its random order cannot affect a simulation.
-    last_of_key: HashMap<NonZeroU64, Offset>,
+    #[expect(clippy::disallowed_types, reason = "never iterated, so its order cannot affect a simulation")]
+    last_of_key: std::collections::HashMap<NonZeroU64, Offset>,
     phases: Phases,
     now: UnixMillis,
 }
