@@ -11,7 +11,7 @@ readonly target="$CARGO_TARGET_DIR"
 command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
 
 # The releases whose programs, directories and APIs must keep working, oldest first.
-readonly RELEASES=(97bf063 dd1e0c7)
+readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec)
 
 mkdir -p "$target"
 skips="$(mktemp "$target/skips-XXXXXX")"
@@ -90,6 +90,8 @@ check_release() {
     section "Release $1: rolling upgrade, its directories and client"
     with_history bench/upgrade "$1"
     with_history bench/compatibility "$1"
+    # The first two releases lack these features.
+    [[ " ${RELEASES[*]:0:2} " == *" $1 "* ]] || with_history bench/upgrade-features "$1"
 }
 
 as_root() {

@@ -120,7 +120,7 @@ typedef struct flumen_config flumen_config;
 typedef struct flumen_producer flumen_producer;
 typedef struct flumen_subscriber flumen_subscriber;
 typedef struct flumen_worker flumen_worker;
-// Release 0.1.2.
+// Release 0.1.2 (c9a7c4ec): the rest of its header.
 #define FLUMEN_EVENT_ASSIGNED 1
 #define FLUMEN_EVENT_REVOKED 2
 #define FLUMEN_EVENT_LOST 3
