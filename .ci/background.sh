@@ -1,7 +1,6 @@
 # Sourced by .ci/run: the builds and checks that need only CPU time, and so can run beside the tests.
 
-readonly DENY_VERSION=0.20.2
-readonly SEMVER_VERSION=0.51.0
+readonly DENY_VERSION=0.19.0
 readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 
 # AddressSanitizer checks that a buffer stays alive until the kernel completes the operation on it.
@@ -40,8 +39,7 @@ check_crates() {
     else
         skip 'advisories (`cargo deny fetch` downloads their database)'
     fi
-    install_cargo_tool semver-checks "$SEMVER_VERSION"
-    for release in "${RELEASES[@]}"; do with_history .ci/api "$release"; done
+    with_history .ci/api
     .ci/distribution quick
 }
 

@@ -9,6 +9,7 @@ unset CLIPPY_CONF_DIR
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
 readonly target="$CARGO_TARGET_DIR"
 command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
+readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/flumen"
 
 # The releases whose programs, directories and APIs must keep working, oldest first.
 readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec)
@@ -37,14 +38,18 @@ record_skips() {
     done
 }
 
-heading='' started=0
+heading='' started=0 cpu_seconds=0
 section() {
     end_section
     heading="$1" started=$SECONDS
     printf '\n=== %s\n' "$heading"
 }
 end_section() {
-    [[ -z $heading ]] || printf -- '--- %s: %d s (%d s in total)\n' "$heading" $((SECONDS - started)) "$SECONDS"
+    local before=$cpu_seconds
+    # The user and system time of the children that have ended, in hundredths of a second.
+    cpu_seconds="$(awk '{ print int(($16 + $17) / 100) }' "/proc/$$/stat")"
+    [[ -z $heading ]] ||
+        printf -- '--- %s: %d s, %d s of CPU time (%d s in total)\n' "$heading" $((SECONDS - started)) $((cpu_seconds - before)) "$SECONDS"
 }
 passed() {
     end_section
@@ -111,10 +116,17 @@ install_prerequisites() {
     rustc --version
     cargo metadata --locked --format-version 1 >/dev/null
 }
-# Installs a cargo subcommand unoptimized, which builds three times as fast.
+# Installs a version of a cargo subcommand into the cache, and puts it on the PATH. If conda-forge lacks it, this
+# builds it unoptimized, which is three times as fast.
 install_cargo_tool() {
-    [[ "$(cargo "$1" --version 2>/dev/null)" == "cargo-$1 $2" ]] ||
+    local prefix="$cache/tools/cargo-$1-$2"
+    # Cargo searches its own folder first, unless that is on the PATH.
+    PATH="$prefix/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin"
+    [[ "$(cargo "$1" --version 2>/dev/null)" != "cargo-$1 $2" ]] || return 0
+    rm -rf "$prefix"
+    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "cargo-$1==$2" &>/dev/null ||
         CARGO_TARGET_DIR="$target/tools" CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false \
             cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
-                --force --version "$2" "cargo-$1"
+                --root "$prefix" --version "$2" "cargo-$1"
+    rm -rf "$target/tools"
 }
