@@ -232,8 +232,8 @@ def go_load() -> str:
 
 def built(program: str, *what: str) -> str:
     """The path of a program of ours, once cargo has built it."""
-    subprocess.run(["cargo", "build", "--release", "--quiet", "--manifest-path", f"{ROOT}/Cargo.toml", *what], check=True)
-    return f"{TARGET}/release/{program}"
+    subprocess.run(["cargo", "build", "--profile=packaged", "--manifest-path", f"{ROOT}/Cargo.toml", *what], check=True)
+    return f"{TARGET}/packaged/{program}"
 
 
 def wait_for(process, port, output):

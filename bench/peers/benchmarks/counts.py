@@ -2,7 +2,7 @@
 
 Callgrind counts the instructions of all threads on the plain backend. A preloaded library counts allocations there, and
 copies on the default backend. Each count is the median of its rounds.
-Set FLUMEN to a binary to skip the build."""
+The recorded counts are for the profile `packaged`. Set FLUMEN to a binary to skip the build."""
 
 import argparse
 import contextlib
@@ -121,7 +121,7 @@ def counts(flumen: str, scratch: Path, only_allocations: bool) -> Counts:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--allocations", action="store_true", help="count only those, which needs no release build or valgrind")
+    parser.add_argument("--allocations", action="store_true", help="count only those, which needs no optimized build or valgrind")
     parser.add_argument("--record", action="store_true", help="write the counts to counts.json")
     options = parser.parse_args()
     os.makedirs(f"{TARGET}/peers", exist_ok=True)

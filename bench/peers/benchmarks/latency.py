@@ -97,7 +97,7 @@ def resumed(processes: list[subprocess.Popen[str]]) -> Iterator[None]:
 
 def build(options: argparse.Namespace) -> None:
     options.flumen = os.environ.get("FLUMEN") or built("flumen", "-p", "flumen", "-p", "flumen-client-c", "-p", "flumen-bench")
-    prefix, archive = f"{TARGET}/peers/c", f"{TARGET}/release/libflumen_client_c.a"
+    prefix, archive = f"{TARGET}/peers/c", f"{TARGET}/packaged/libflumen_client_c.a"
     subprocess.run([f"{ROOT}/net/client-c/install", prefix], check=True, env=os.environ | {"FLUMEN_ARCHIVE": archive})
     options.c = compiled("latency", f"-I{prefix}/include", f"{prefix}/lib/libflumen.so", f"-Wl,-rpath,{prefix}/lib", "-lrdkafka")
     options.admin = compiled("load", "-lrdkafka", "-lpthread")
@@ -118,7 +118,7 @@ def flumen_command(name: str, flumen: Flumen, topic: str, options: argparse.Name
     event = "read" if "subscriber" in name else "ack"
     return {
         "C": [options.c, "flumen", event, flumen.native, topic, "busy.poll.us", "10000" if POLLING in name else "0"],
-        "Rust": [f"{TARGET}/release/flumen-latency-load", flumen.native, topic],
+        "Rust": [f"{TARGET}/packaged/flumen-latency-load", flumen.native, topic],
         "librdkafka": [options.c, "librdkafka", event, flumen.address, topic],
     }[name.partition(",")[0]]
 

@@ -15,6 +15,7 @@ pub mod local;
 mod local_tests;
 #[cfg(any(test, feature = "simulated"))]
 pub mod mem;
+mod outlined;
 pub mod plain_backend;
 mod real;
 pub mod ring_backend;
@@ -35,6 +36,7 @@ pub fn io_uring_unavailable_reason() -> Option<String> {
 }
 
 /// The monotonic clock of the real backends, for other threads that share state with a node's cores.
+#[inline]
 pub fn monotonic_now() -> Mono {
     real::clock::mono()
 }

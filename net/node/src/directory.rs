@@ -15,6 +15,7 @@ pub use replace_drive::{replace_drive, retry_drive};
 use crate::NodeConfig;
 use crate::backup::label;
 use crate::security::marker;
+use crossbeam_queue::ArrayQueue;
 use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal::{self, JournalSpec};
@@ -23,7 +24,7 @@ use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::channel;
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// The files that an interrupted formatting may have left.
@@ -236,17 +237,18 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T>> + 'static,
 {
-    let (sender, receiver) = channel();
+    let result = Arc::new(ArrayQueue::new(1));
+    let slot = result.clone();
     // Boxed, so that all callers share one instance of the machine's generic code.
     let main: crate::Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
-            let _ = sender.send(work(backend).await);
+            let _ = slot.push(work(backend).await);
         })
     });
     machine
         .run(vec![main])
         .map_err(|error| Error::new(Code::LogFailed, format!("failed to run the I/O backend: {error}")))?;
-    receiver.recv().map_err(|_| Error::new(Code::Closed, "the I/O backend stopped without a result"))?
+    result.pop().ok_or_else(|| Error::new(Code::Closed, "the I/O backend stopped without a result"))?
 }
 
 /// Upgrades a stopped node's directory to the format features of a new one. Returns false if it already had

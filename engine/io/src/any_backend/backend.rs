@@ -3,6 +3,7 @@
 use super::future::AnyFuture;
 use super::{Any, dispatch, dispatch_future, dispatch_open, mixed_backends};
 use crate::local::map;
+use crate::outlined::Outlined;
 use crate::traits::{Access, Core, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;
 use std::io;
@@ -46,14 +47,9 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> impl Future<Output = T> + 'static {
-        match self {
-            Any::Own(backend) => AnyFuture::own(backend.spawn(future)),
-            Any::Glommio(backend) => {
-                // Boxed, so that glommio's task code is not compiled again for every future in the node.
-                let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
-                AnyFuture::glommio(backend.spawn(future))
-            }
-        }
+        // Boxed, so that the executors' task code is not compiled again for every future in the node.
+        let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(Outlined { future });
+        dispatch_future!(self, backend => backend.spawn(future))
     }
 
     fn sleep(&self, wait: Duration) -> impl Future<Output = ()> + 'static {
