@@ -82,6 +82,7 @@ impl Counters {
     }
 
     /// Counts received bytes.
+    #[inline]
     pub fn received(&self, bytes: usize) {
         self.0.borrow_mut().received_bytes += bytes as u64;
     }
@@ -92,11 +93,13 @@ impl Counters {
     }
 
     /// Records the latency of an append.
+    #[inline]
     pub fn appended(&self, time: Duration) {
         self.0.borrow_mut().appends.count(time);
     }
 
     /// Records the latency of one stage of an append.
+    #[inline]
     pub fn stage_completed(&self, stage: Stage, time: Duration) {
         self.0.borrow_mut().stages[stage as usize].count(time);
     }

@@ -123,6 +123,7 @@ impl StallRecorder {
     }
 
     /// Starts to time an append that is proposed now.
+    #[inline]
     pub(crate) fn start(self: &Rc<Self>, partition: RaftGroupId, received: Mono) -> AckTimer {
         let proposed = (self.clock)();
         self.last_append.set(proposed);

@@ -85,6 +85,7 @@ impl Conf {
 
     /// Whether the replica is the only voter. A joint configuration may have the same single voter on both
     /// sides, if only learners change.
+    #[inline]
     pub fn is_sole_voter(&self, id: ReplicaId) -> bool {
         self.voters == [id] && self.voters_outgoing.iter().all(|outgoing| *outgoing == id)
     }
@@ -92,7 +93,9 @@ impl Conf {
     /// Every replica in any of the lists, each once.
     pub fn members(&self) -> impl Iterator<Item = ReplicaId> {
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
-        let all: BTreeSet<ReplicaId> = lists.into_iter().flatten().copied().collect();
+        let mut all: Vec<ReplicaId> = lists.into_iter().flatten().copied().collect();
+        all.sort_unstable();
+        all.dedup();
         all.into_iter()
     }
 

@@ -200,6 +200,7 @@ impl Driver {
     }
 
     /// The newest term this replica knows.
+    #[inline]
     pub fn term(&self) -> Term {
         Term::from_raft(self.raw.raft.term)
     }
@@ -215,6 +216,7 @@ impl Driver {
     }
 
     /// The last entry, durable or not.
+    #[inline]
     pub fn last_index(&self) -> Index {
         Index(self.raw.raft.raft_log.last_index())
     }
@@ -237,6 +239,7 @@ impl Driver {
     }
 
     /// The current configuration: the newest one that was applied here.
+    #[inline]
     pub fn conf(&self) -> &Conf {
         self.raw.store().conf().1
     }

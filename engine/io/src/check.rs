@@ -50,6 +50,7 @@ pub(crate) struct ExclusiveUse<'a>(&'a Cell<bool>);
 
 impl<'a> ExclusiveUse<'a> {
     /// Sets the busy flag. Panics if it is already set, which is a bug in the caller.
+    #[inline]
     pub(crate) fn acquire(busy: &'a Cell<bool>, bug: &str) -> ExclusiveUse<'a> {
         assert!(!busy.replace(true), "{bug}");
         ExclusiveUse(busy)

@@ -125,6 +125,7 @@ impl Notify {
 
     /// Wakes the longest-waiting task. If there is none, stores a single permit that completes the next wait
     /// immediately.
+    #[inline]
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
         match first {
@@ -134,6 +135,7 @@ impl Notify {
     }
 
     /// Wakes all current waiters, without storing a permit.
+    #[inline]
     pub fn notify_all(&self) {
         self.rounds.set(self.rounds.get() + 1);
         let end = self.next_id.get();
@@ -227,6 +229,7 @@ impl Future for Notified<'_> {
 }
 
 impl Drop for Notified<'_> {
+    #[inline]
     fn drop(&mut self) {
         let Some(id) = self.id else { return };
         if self.done || self.notify.forget(id) {

@@ -181,6 +181,7 @@ impl RaftGroupState {
     }
 
     /// Records that `term` starts at `offset`, unless that term or a newer one is already recorded.
+    #[inline]
     pub fn note_epoch(&mut self, term: Term, offset: Offset) {
         if self.epochs.last().is_none_or(|&(last, _)| last < term) {
             self.epochs.push((term, offset));

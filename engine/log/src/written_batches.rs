@@ -47,6 +47,7 @@ impl WrittenBatches {
     }
 
     /// Moves a committed batch out of its receive buffer: to the buffer of its write, or else to a copy.
+    #[inline]
     pub(crate) fn relocate(&mut self, raft_group: RaftGroupId, batch: &mut BatchRef) {
         if batch.bytes.len() < SHARED_BATCH_BYTES_MIN {
             return;

@@ -170,6 +170,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// How the records are compressed.
+    #[inline]
     pub fn compression(&self) -> Compression {
         Compression::of_attributes(self.attributes()).expect("parse rejects unknown codecs")
     }
@@ -212,6 +213,7 @@ impl<'a> BatchView<'a> {
 
     /// The largest record timestamp according to the header. Some producers leave the max timestamp at -1
     /// (sarama before 1.45.1), so the base timestamp is taken into account too.
+    #[inline]
     pub fn max_timestamp(&self) -> UnixMillis {
         let declared = self.header.max_timestamp.get();
         // With `LogAppendTime` the base timestamp is still the producer's. In a batch with gaps it may be
@@ -355,6 +357,7 @@ impl Header {
 /// # Panics
 /// If `batch` is shorter than a header, or a number does not fit Kafka's signed fields. The caller must have
 /// parsed the batch.
+#[inline]
 pub fn assign(batch: &mut [u8], base_offset: Offset, leader_epoch: u32) {
     let header = header_mut(batch);
     header.base_offset = I64::new(i64::try_from(base_offset.0).expect("offsets stay below 2^63"));

@@ -43,6 +43,7 @@ pub fn append(to: &mut BytesMut, from: &[u8]) {
     from.chunks(PIECE_BYTES).for_each(|piece| to.extend_from_slice(piece));
 }
 
+#[inline]
 fn is_slow(to: *const u8, from: &[u8]) -> bool {
     let distance = to.addr().wrapping_sub(from.as_ptr().addr()) % PAGE_BYTES;
     from.len() > 4 * PIECE_BYTES && SLOW.contains(&distance)

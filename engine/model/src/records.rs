@@ -172,6 +172,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>>;
 
+    #[inline]
     fn next(&mut self) -> Option<Result<Record<'a>>> {
         if self.ended {
             return None;

@@ -35,6 +35,7 @@ impl ClientTraffic {
         ClientTraffic { opened, counters: RefCell::default() }
     }
 
+    #[inline]
     fn counters(&self) -> RefMut<'_, Counters> {
         RefMut::map(self.counters.borrow_mut(), |counters| &mut **counters.get_or_insert_default())
     }

@@ -18,6 +18,7 @@ const OFFSET_STEP: u64 = 1_000_000_000_000;
 
 /// Where the log resumes in `term`, if data was lost after its last batch. The result grows with the term,
 /// and so also exceeds the gaps of the lost log.
+#[inline]
 fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offset> {
     (term.0.saturating_sub(last_batch_term.0) >= Term::LOSS_STEP)
         .then(|| first_offset_in(term).max(after_gap(end)))

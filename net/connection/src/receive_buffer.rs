@@ -26,11 +26,13 @@ pub struct ReadPlan {
 impl ReadPlan {
     /// The `allocation_min` after a frame of this size. Another large frame would outgrow a buffer of the `usual` size, so
     /// only its start is read at first.
+    #[inline]
     pub fn allocation_after(frame_bytes: usize, usual: usize) -> usize {
         if frame_bytes > usual.max(RECEIVE_BYTES) / 2 { RECEIVE_BYTES_MIN } else { usual }
     }
 
     /// Reserves capacity for the next read.
+    #[inline]
     pub fn reserve(self, received: &mut BytesMut) {
         let allowed = received.len().saturating_mul(GROWTH).max(RECEIVE_BYTES).max(self.trusted);
         let needed = match received.len() {

@@ -34,6 +34,7 @@ impl SendBuffer {
     }
 
     /// Appends a copy of a small piece.
+    #[inline]
     pub fn copy(&mut self, piece: &[u8]) {
         self.reserve(piece.len());
         self.pack.put_slice(piece);
@@ -41,6 +42,7 @@ impl SendBuffer {
     }
 
     /// Appends the length prefix of a response. It does not count towards the connection's limits.
+    #[inline]
     pub fn length_prefix(&mut self, prefix: [u8; 4]) {
         self.reserve(prefix.len());
         self.pack.put_slice(&prefix);
@@ -53,6 +55,7 @@ impl SendBuffer {
         self.slices.push(slice);
     }
 
+    #[inline]
     fn reserve(&mut self, bytes: usize) {
         if self.pack.capacity() - self.pack.len() < bytes {
             self.seal();
@@ -60,6 +63,7 @@ impl SendBuffer {
         }
     }
 
+    #[inline]
     fn seal(&mut self) {
         if !self.pack.is_empty() {
             self.slices.push(self.pack.split().freeze());
@@ -67,6 +71,7 @@ impl SendBuffer {
     }
 
     /// Takes everything that is ready to be written; `None` if there is nothing.
+    #[inline]
     pub fn take(&mut self) -> Option<Vec<Bytes>> {
         self.seal();
         if self.slices.is_empty() {

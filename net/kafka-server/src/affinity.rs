@@ -43,6 +43,7 @@ impl CoreAffinity {
     }
 
     /// The core that a connection on core `here` should migrate to.
+    #[inline]
     pub(crate) fn preferred_core(&self, here: usize) -> Option<usize> {
         let wanted = REQUESTS_TO_MIGRATE.saturating_mul(1 << self.migrations.min(16));
         (self.core != here && self.requests >= wanted).then_some(self.core)

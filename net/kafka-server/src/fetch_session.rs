@@ -30,6 +30,7 @@ pub(crate) struct PartitionResponse {
 }
 
 impl PartitionResponse {
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.records.iter().map(Bytes::len).sum()
     }

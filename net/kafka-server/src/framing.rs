@@ -44,6 +44,7 @@ impl Framing for KafkaFraming {
     type Pending = ();
     type Response = Response;
 
+    #[inline]
     fn next_frame(received: &[u8]) -> Result<Frame<()>> {
         Ok(match request::Frame::next(received)? {
             request::Frame::Whole { bytes } => Frame::Complete { header: (), bytes },

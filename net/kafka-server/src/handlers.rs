@@ -267,6 +267,7 @@ pub(crate) fn count_coordinator_request<B: IoBackend>(context: &RequestContext<B
 }
 
 /// Looks up a partition by an untrusted number.
+#[inline]
 fn partition(topic: &Topic, number: i32) -> KafkaResult<&Partition> {
     let number = u32::try_from(number).ok().map(PartitionNumber);
     number.and_then(|number| topic.partition(number)).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)
@@ -287,6 +288,7 @@ fn outcome<T>(api: Api, result: &Result<T>) -> (i16, Option<StrBytes>) {
 }
 
 /// Kafka's error code and message, for hand-encoded responses.
+#[inline]
 fn refusal(api: Api, error: &Error) -> KafkaError {
     KafkaError(kafka_code(api, error), Some(error.message.clone()))
 }

@@ -275,6 +275,7 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// The API of the request at the start of `received`.
+#[inline]
 fn api_of(received: &[u8]) -> Option<Api> {
     let key = received.get(LENGTH_BYTES..)?.first_chunk()?;
     Api::of_key(i16::from_be_bytes(*key))

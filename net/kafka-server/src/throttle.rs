@@ -28,6 +28,7 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     /// Schedules a pause after the current request, and returns it as a `throttle_time_ms`.
+    #[inline]
     fn schedule(&self, kind: QuotaKind, time: Duration) -> i32 {
         if time.is_zero() {
             return 0;

@@ -29,6 +29,7 @@ pub struct Endpoint<'a> {
 
 impl Writer {
     /// Writes a partition's tagged fields: the leader hint under `tag`, if there is one.
+    #[inline]
     pub(crate) fn leader(&mut self, tag: u32, leader: Option<CurrentLeader>) {
         let Some(CurrentLeader { broker, epoch }) = leader else { return self.no_tags() };
         [1, tag, LEADER_BYTES].into_iter().for_each(|number| self.varint(number));
@@ -38,6 +39,7 @@ impl Writer {
     }
 
     /// Writes a response's tagged fields: the endpoints of the leaders that it names.
+    #[inline]
     pub(crate) fn endpoints(&mut self, endpoints: &[Endpoint<'_>]) {
         if endpoints.is_empty() {
             return self.no_tags();

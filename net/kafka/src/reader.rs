@@ -77,6 +77,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The length of a string or byte array; `None` for null. That many bytes are guaranteed to remain.
+    #[inline]
     fn length(&mut self, wide: bool) -> Result<Option<usize>> {
         let length = match (self.flexible, wide) {
             (true, _) => i64::from(self.varint()?) - 1,
@@ -96,6 +97,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A string; `None` for null.
+    #[inline]
     pub(crate) fn text(&mut self) -> Result<Option<&'a str>> {
         let Some(length) = self.length(false)? else { return Ok(None) };
         let text = std::str::from_utf8(self.take(length)?).map_err(|_| malformed("a string is not UTF-8"))?;
@@ -114,6 +116,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Reader::count`], for elements with a known decoded size.
+    #[inline]
     pub(crate) fn count_of(&mut self, element_bytes_min: usize, decoded: usize) -> Result<Option<usize>> {
         let count = match self.flexible {
             true => i64::from(self.varint()?) - 1,
@@ -139,6 +142,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips the tagged fields at the end of a structure.
+    #[inline]
     pub(crate) fn skip_tags(&mut self) -> Result<()> {
         let count = if self.flexible { self.varint()? as usize } else { 0 };
         for _ in 0..self.charge(count, TAG_BYTES)? {

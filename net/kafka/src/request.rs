@@ -34,6 +34,7 @@ impl Frame {
     ///
     /// # Errors
     /// An invalid length, from a malformed request or another protocol.
+    #[inline]
     pub fn next(received: &[u8]) -> Result<Frame> {
         let Some((length, rest)) = received.split_first_chunk::<LENGTH_BYTES>() else {
             return Ok(Frame::Partial { bytes: 0 });

@@ -20,6 +20,7 @@ impl Writer {
     }
 
     /// Writes the length of an array or byte array.
+    #[inline]
     pub(crate) fn length(&mut self, length: usize) {
         let length = u32::try_from(length).expect("a response fits a frame");
         match self.flexible {

@@ -271,6 +271,7 @@ impl Driver {
     ///
     /// # Panics
     /// If `index` was not handed out.
+    #[inline]
     pub fn applied(&mut self, index: Index) {
         let handed_out =
             self.committed.first().map_or(self.raw.raft.raft_log.applied, |next| next.index.0 - 1);

@@ -180,6 +180,7 @@ impl Driver {
 
     /// Moves the entries that are newly committed and durable here to `out`, in order and exactly once.
     /// Configuration changes among them are already applied.
+    #[inline]
     pub fn take_committed(&mut self, out: &mut Vec<Entry>) {
         self.pump();
         out.append(&mut self.committed);

@@ -34,6 +34,7 @@ impl Driver {
 
     /// Whether a proposal of this size stays within the limits on uncommitted entries; if not, it gets
     /// [`ProposeError::Full`].
+    #[inline]
     pub fn has_capacity(&self, bytes: usize) -> bool {
         let raft = &self.raw.raft;
         let (entries, held) = (raft.raft_log.last_index() - raft.raft_log.committed, raft.uncommitted_size());

@@ -66,6 +66,7 @@ impl IoBackend for CoreBackend {
         self.core
     }
 
+    #[inline]
     fn now(&self) -> Mono {
         clock::mono()
     }
@@ -137,6 +138,7 @@ impl IoBackend for CoreBackend {
         buf
     }
 
+    #[inline]
     fn buf_unzeroed(&self, len: usize) -> CoreBuf {
         self.running.buf(len)
     }

@@ -38,6 +38,7 @@ impl Transfer {
     }
 
     /// Whether all blocks have been transferred.
+    #[inline]
     pub(crate) fn is_done(&self) -> bool {
         self.done == self.blocks.len()
     }

@@ -84,7 +84,10 @@ impl WakeQueue {
 
     /// Moves the tasks that other threads have woken to the ready queue.
     pub(super) fn drain_woken(&self) {
-        while let Some(task) = self.woken.pop() {
+        // The check takes a fraction of the instructions of a pop that finds nothing.
+        while self.has_woken()
+            && let Some(task) = self.woken.pop()
+        {
             READY.with_borrow_mut(|ready| ready.push_back(task));
         }
     }

@@ -91,11 +91,13 @@ pub(crate) async fn send_all(
     }
 }
 
+#[inline]
 fn skip_empty(slices: &mut [Bytes]) -> &mut [Bytes] {
     let first = slices.iter().position(|slice| !slice.is_empty()).unwrap_or(slices.len());
     &mut slices[first..]
 }
 
+#[inline]
 fn advance(slices: &mut [Bytes], mut sent: usize) {
     for slice in slices {
         let part = sent.min(slice.len());

@@ -124,6 +124,7 @@ impl Queue {
     }
 
     /// Whether the queue nearly fills a write of `bytes`: another append of the average size would not fit.
+    #[inline]
     pub(crate) fn fills(&self, bytes: usize) -> bool {
         let mean = self.bytes / self.appends.len().max(1);
         self.urgent > 0 && self.bytes + mean > bytes

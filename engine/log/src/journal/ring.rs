@@ -164,11 +164,13 @@ impl Ring {
     }
 
     /// The free bytes in the current file.
+    #[inline]
     pub(crate) fn free_bytes(&self) -> u64 {
         self.current().header.file_bytes - self.current().position
     }
 
     /// Allocates `bytes` of the current file for a write.
+    #[inline]
     pub(crate) fn allocate(&mut self, bytes: u64) -> WriteTarget {
         assert!(bytes <= self.free_bytes(), "a write never spans files");
         let current = self.current.as_mut().expect("an open journal has a current file");
@@ -184,6 +186,7 @@ impl Ring {
     }
 
     /// The bytes that appends of any size can still take without using the reserved files.
+    #[inline]
     pub(crate) fn admissible(&self, spec: &JournalSpec) -> u64 {
         let current = self.free_bytes().saturating_sub(spec.append_cost_max());
         let whole = spec.usable_bytes();

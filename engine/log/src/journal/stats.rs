@@ -60,6 +60,7 @@ impl WriteTimes {
 
 impl Stats {
     /// Counts a write of this many bytes.
+    #[inline]
     pub(crate) fn count_write(&mut self, bytes: usize, padding: usize) {
         self.writes += 1;
         self.bytes += bytes as u64;
@@ -70,6 +71,7 @@ impl Stats {
     }
 
     /// Records the latency of a write.
+    #[inline]
     pub(crate) fn count_time(&mut self, took: Duration) {
         self.latency.count(took);
         if took > SLOW {

@@ -194,6 +194,7 @@ impl BatchBuilder {
 }
 
 /// The size of a record, excluding its length prefix.
+#[inline]
 pub(super) fn body_bytes(
     timestamp_delta: i64,
     offset_delta: u32,
@@ -218,6 +219,7 @@ fn nullable_bytes(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varint::bytes_of(bytes.len() as i64) + bytes.len())
 }
 
+#[inline]
 pub(super) fn put_body(
     out: &mut BytesMut,
     timestamp_delta: i64,
@@ -238,6 +240,7 @@ pub(super) fn put_body(
     }
 }
 
+#[inline]
 fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
     varint::put(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
     out.put_slice(bytes.unwrap_or_default());

@@ -50,6 +50,7 @@ impl<'a> Batches<'a> {
 impl<'a> Iterator for Batches<'a> {
     type Item = BatchView<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<BatchView<'a>> {
         if self.stop.is_some() {
             return None;

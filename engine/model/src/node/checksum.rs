@@ -75,6 +75,7 @@ fn times_power(crc: u32, powers: &Powers, bytes: usize) -> u32 {
 }
 
 /// The checksum in a batch's header, if deriving from it pays.
+#[inline]
 fn own_crc(batch: &[u8]) -> Option<u32> {
     if batch.len() < DERIVED_BYTES_MIN {
         return None;
@@ -84,6 +85,7 @@ fn own_crc(batch: &[u8]) -> Option<u32> {
 }
 
 /// `crc32c_append(crc, batch)`, for a batch whose own checksum was verified.
+#[inline]
 pub fn append_batch(crc: u32, batch: &[u8]) -> u32 {
     match own_crc(batch) {
         Some(own) => shift(crc32c_append(crc, &batch[..CRC_STARTS]), batch.len() - CRC_STARTS) ^ own,

@@ -59,6 +59,7 @@ impl LatencyHistogram {
     }
 
     /// Records a sample.
+    #[inline]
     pub fn count(&mut self, time: Duration) {
         self.count_ns(time.as_nanos() as u64);
     }

@@ -147,6 +147,7 @@ impl TopicSettings {
     }
 
     /// `retention.bytes`: the partition size above which the oldest records are deleted. `None` is unlimited.
+    #[inline]
     pub fn retention_bytes(&self) -> Option<u64> {
         u64::try_from(self.value(Key::RetentionBytes, None)).ok()
     }
@@ -177,6 +178,7 @@ impl TopicSettings {
     }
 
     /// `durability`: when a sole replica acknowledges an append. It treats [`REPLICATED_MEMORY`] as the default.
+    #[inline]
     pub fn durability(&self) -> Durability {
         match self.value(Key::Durability, None) {
             1 => Durability::QuorumMemory,
@@ -190,11 +192,13 @@ impl TopicSettings {
     }
 
     /// `min.insync.replicas`: the in-sync replicas that an `acks=all` append requires.
+    #[inline]
     pub fn replicas_min(&self) -> usize {
         self.value(Key::MinInsyncReplicas, None) as usize
     }
 
     /// `message.timestamp.type`: the source of record timestamps.
+    #[inline]
     pub fn timestamps(&self) -> Timestamps {
         match self.value(Key::TimestampType, None) {
             0 => Timestamps::CreateTime,
@@ -215,6 +219,7 @@ impl TopicSettings {
     }
 
     /// `queue`: whether records are deleted once the group with the topic's name has consumed them.
+    #[inline]
     pub fn is_queue(&self) -> bool {
         self.value(Key::Queue, None) == 1
     }
@@ -350,6 +355,7 @@ impl TopicSettings {
         text.or_else(|| self.set[place].map(|value| setting.format(value)))
     }
 
+    #[inline]
     fn value(&self, key: Key, limits: Option<&Limits>) -> i64 {
         let index = key as usize;
         self.set[index].unwrap_or_else(|| SETTINGS[index].default(limits))

@@ -173,6 +173,7 @@ impl Partition {
 
     /// The replica on a node, if any. During a reassignment between two shards of that node, the target
     /// replica.
+    #[inline]
     pub fn on(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.node == node)
     }

@@ -203,6 +203,7 @@ impl MetadataView {
     }
 
     /// The largest batch that every node's journal accepts; `None` until a node has announced its limit.
+    #[inline]
     pub fn batch_bytes_max(&self) -> Option<u32> {
         self.nodes().iter().map(|node| node.batch_bytes_max).filter(|&bytes| bytes > 0).min()
     }

@@ -22,6 +22,7 @@ pub struct BatchSequence {
 
 impl BatchSequence {
     /// The sequence of a batch; `None` for a control batch or one without a producer.
+    #[inline]
     pub fn of(batch: &BatchView<'_>) -> Option<BatchSequence> {
         let producer = batch.producer_id().filter(|_| !batch.is_control())?;
         Some(BatchSequence {

@@ -143,6 +143,7 @@ impl Producer {
     }
 
     /// The next result of a record sent with [`Producer::send`], if one is available. Does not block.
+    #[inline]
     pub fn next_completed(&mut self) -> Option<(Ticket, Result<RecordMetadata>)> {
         if self.completed.is_empty() {
             self.driver.turn();

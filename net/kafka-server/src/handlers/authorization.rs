@@ -141,6 +141,7 @@ impl<B: IoBackend> RequestContext<B> {
     }
 }
 
+#[inline]
 fn required(operation: Option<Operation>) -> Operation {
     operation.expect("a handler checks only the resources that its API's rule names")
 }

@@ -310,6 +310,7 @@ fn partition_response<B: IoBackend>(
 }
 
 /// Keeps only the last entry of a partition that a request names more than once, as Kafka does.
+#[inline]
 fn drop_repeats(topics: &mut [FetchTopic]) {
     if matches!(topics, [only] if only.partitions.is_sorted_by(|a, b| a.number < b.number)) {
         return;

@@ -220,6 +220,7 @@ fn uncompressed_keyless(records: &[u8]) -> KeylessRecords {
         .unwrap_or_default()
 }
 
+#[inline]
 fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
     match acks {
         0 => Ok(Acks::None),
@@ -244,6 +245,7 @@ fn unavailable(code: i16) -> ProducePartitionResult {
     refusal(code, if is_denied { NOT_AUTHORIZED } else { "the partition does not exist" }.to_owned())
 }
 
+#[inline]
 fn refusal(error: i16, message: String) -> ProducePartitionResult {
     let message = Some(message).filter(|message| !message.is_empty());
     ProducePartitionResult {
@@ -258,6 +260,7 @@ fn refusal(error: i16, message: String) -> ProducePartitionResult {
     }
 }
 
+#[inline]
 fn produced(number: i32, result: Result<Appended>) -> ProducePartitionResult {
     match result {
         Err(error) => {

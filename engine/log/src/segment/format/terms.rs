@@ -31,6 +31,7 @@ impl Terms {
     }
 
     /// Records the next batch's index and term.
+    #[inline]
     pub(crate) fn note(&mut self, index: u64, term: u32) {
         match self.runs.last_mut() {
             Some(last) if last.term == term => last.last_index = index,

@@ -61,6 +61,7 @@ impl BypassState {
         self.uncommitted.push_back(batch);
     }
 
+    #[inline]
     pub(in crate::segment) fn committed(&mut self, index: u64) {
         while self.uncommitted.pop_front_if(|batch| batch.index <= index).is_some() {}
     }
@@ -88,6 +89,7 @@ impl BypassState {
     }
 
     /// The last reference that overlaps a location.
+    #[inline]
     fn under(&self, location: BatchLocation) -> Option<&ReferencedBatch> {
         let (_, one) =
             self.referenced.range((location.segment, 0)..(location.segment, location.end())).next_back()?;

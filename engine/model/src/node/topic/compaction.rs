@@ -63,6 +63,7 @@ impl CompactionSettings {
 
 impl TopicSettings {
     /// Whether the topic is compacted. A queue never is, even if concurrent changes gave it that policy.
+    #[inline]
     pub fn is_compacted(&self) -> bool {
         self.names_compact() && !self.is_queue()
     }

@@ -153,7 +153,12 @@ impl SubscriberEngine {
 
     /// The offset ranges that were deleted before they were read, since the last call. Records that compaction
     /// removed are not reported.
+    #[inline]
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
+        // Callers ask after every record.
+        if self.gaps.is_empty() {
+            return Vec::new();
+        }
         let gap = |(id, gap): (PartId, _)| (self.parts[id].topic.clone(), self.parts[id].number, gap);
         std::mem::take(&mut self.gaps).into_iter().map(gap).collect()
     }
