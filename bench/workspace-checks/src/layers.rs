@@ -26,6 +26,7 @@ const fn entry(name: &'static str, layer: u8, tier: u8, purpose: &'static str) -
 /// All workspace crates, from the top layer down. Add a line for each new crate.
 pub const CRATES: &[CrateEntry] = &[
     entry("flumen", 5, 3, "the binary"),
+    entry("flumen-cli", 5, 2, "arguments, admin subcommands"),
     entry("flumen-http", 5, 2, "metrics, console"),
     entry("flumen-admin", 5, 1, "admin client, health"),
     entry("flumen-secrets", 5, 1, "security files"),
@@ -102,11 +103,19 @@ pub const UPWARD_DEV_DEPENDENCIES: &[(&str, &str, &str)] = &[];
 /// machine or only measures must not become a dependency of the node.
 pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen", &[]),
-    ("flumen-bench", &["flumen"]),
-    ("flumen-tuning", &["flumen", "flumen-config", "flumen-bench"]),
+    ("flumen-bench", &["flumen", "flumen-cli"]),
+    ("flumen-tuning", &["flumen", "flumen-cli", "flumen-config", "flumen-bench"]),
     (
         "flumen-client",
-        &["flumen", "flumen-admin", "flumen-http", "flumen-client-c", "flumen-bench", "flumen-sim"],
+        &[
+            "flumen",
+            "flumen-cli",
+            "flumen-admin",
+            "flumen-http",
+            "flumen-client-c",
+            "flumen-bench",
+            "flumen-sim",
+        ],
     ),
 ];
 
@@ -118,7 +127,7 @@ pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
     ("socket2", &["flumen-io"]),
     ("affinity", &["flumen-io"]),
     ("libc", &["flumen-io", "flumen-bench"]),
-    ("rustix", &["flumen-client", "flumen-tuning", "flumen-config", "flumen"]),
+    ("rustix", &["flumen-client", "flumen-tuning", "flumen-config", "flumen-cli", "flumen"]),
     ("tokio", &["flumen-client", "flumen-bench", "flumen-http", "flumen-store", "flumen"]),
     ("raft", &["flumen-replication"]),
     ("protobuf", &["flumen-replication"]),

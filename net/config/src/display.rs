@@ -79,6 +79,7 @@ pub fn duration(duration: Duration) -> String {
 }
 
 /// `2026-03-01T12:00:00.25Z`, or the raw milliseconds if they are outside the calendar's range.
+#[inline]
 pub fn time(time: UnixMillis) -> String {
     match jiff::Timestamp::from_millisecond(time.0) {
         Ok(timestamp) => timestamp.to_string(),

@@ -12,6 +12,7 @@ const CRATES: &[&str] = &[
     "_access",
     "_admin",
     "_bench",
+    "_cli",
     "_client",
     "_config",
     "_connection",

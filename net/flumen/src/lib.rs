@@ -2,25 +2,23 @@
 //! on it. It is a library because Cargo compiles a library beside its dependencies, and a binary only after them.
 #![forbid(unsafe_code)]
 
-mod cli;
 mod commands;
-mod exit;
 mod logging;
 mod machine;
-mod print;
 mod quickstart;
 mod start;
 mod tune;
 
-use cli::Command;
-use cli::node::{ConfigArgs, ShowConfigArgs};
-use exit::Exit;
+use flumen_cli::args::Command;
+use flumen_cli::args::node::{ConfigArgs, ShowConfigArgs};
+use flumen_cli::exit::Exit;
+use flumen_cli::print;
 use flumen_config::{KeyNames, LoadedConfig};
 use std::process::ExitCode;
 
 /// Runs the subcommand that the arguments of this process name.
 pub fn run() -> ExitCode {
-    let cli = match cli::parse(std::env::args_os()) {
+    let cli = match flumen_cli::args::parse(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
             let _ = error.print();

@@ -10,8 +10,8 @@ mod text;
 
 pub(crate) use stalls::StallNotes;
 
-use crate::print::escape;
 use filter::LogFilter;
+use flumen_cli::print::escape;
 use flumen_config::LogFormat;
 use flumen_model::{Code, Error, Result};
 use json::JsonFormat;

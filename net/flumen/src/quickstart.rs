@@ -9,13 +9,13 @@ mod report;
 mod source;
 mod verifier;
 
-use crate::cli::node::QuickstartArgs;
-use crate::exit::Exit;
 use crate::logging;
-use crate::print::{self, OutputFormat, progress, units};
 use crate::start::stop_on_signals;
 use flumen_admin::node_client::NodeClient;
 use flumen_admin::status;
+use flumen_cli::args::node::QuickstartArgs;
+use flumen_cli::exit::Exit;
+use flumen_cli::print::{self, OutputFormat, progress, units};
 use flumen_model::{Result, ShardId};
 use indicatif::ProgressBar;
 use node::{Node, Topic};

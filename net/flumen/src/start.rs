@@ -12,11 +12,11 @@ mod watchdog;
 pub(crate) use preflight::{create_directory, prepare_other_drives};
 pub(crate) use signals::stop_on_signals;
 
-use crate::cli::node::ConfigArgs;
-use crate::exit::Exit;
 use crate::logging;
 use crate::machine;
-use crate::print;
+use flumen_cli::args::node::ConfigArgs;
+use flumen_cli::exit::Exit;
+use flumen_cli::print;
 use flumen_config::sizing;
 use flumen_config::{Config, LoadedConfig};
 use flumen_http::HttpServer;
@@ -315,7 +315,7 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
     // Started before the node, so that probes report that it is starting.
     let http = config
         .http
-        .map(|address| HttpServer::open(address, config, security.clone(), env!("FLUMEN_COMMIT")))
+        .map(|address| HttpServer::open(address, config, security.clone(), flumen_cli::COMMIT))
         .transpose()?;
     let running = launch(config, security.as_ref().map(|security| security.config.clone()))?;
     let on_native = |native| {

@@ -1,7 +1,7 @@
 //! `flumen tune`. The tuning crate does the work; this file completes its flags from the node's configuration.
 
-use crate::exit::Exit;
-use crate::print;
+use flumen_cli::exit::Exit;
+use flumen_cli::print;
 use flumen_config::{Config, Cores, LoadedConfig, split_directories};
 use flumen_model::Result;
 use flumen_tuning::{PlanArgs, Root, TuneArgs, TuneCommand};

@@ -1,12 +1,12 @@
 //! `flumen backup`: fetches all data from a running node or cluster, with a rate limit, and writes it as a
 //! data directory.
 
-use crate::cli::node::BackupArgs;
-use crate::exit::Exit;
 use crate::machine;
-use crate::print::{self, OutputFormat, json_keys, progress, units};
 use bytes::{Bytes, BytesMut};
 use flumen_admin::node_client::{self, NodeClient};
+use flumen_cli::args::node::BackupArgs;
+use flumen_cli::exit::Exit;
+use flumen_cli::print::{self, OutputFormat, json_keys, progress, units};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::backup::{BackupSource, async_trait};
@@ -244,7 +244,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         copied: Arc::default(),
     };
     let journal_bytes = remote.fetch(RaftGroupId::METADATA, None, Offset(0))?.journal_bytes;
-    if super::credentials::security().is_enabled() {
+    if flumen_cli::commands::credentials::security().is_enabled() {
         // The backup reports a directory that it cannot create.
         let _ = crate::start::create_directory(&args.directory, true);
     }

@@ -3,13 +3,14 @@
 
 mod members;
 
-use super::credentials;
-use crate::cli::Cli;
-use crate::{machine, print};
+use crate::machine;
 use flumen_bench::args::Common;
 use flumen_bench::cluster::Members;
 use flumen_bench::subject::{ChildNodes, SECURED_HOST, Start};
 use flumen_bench::{BenchArgs, Launchers};
+use flumen_cli::args::Cli;
+use flumen_cli::commands::credentials;
+use flumen_cli::print;
 use members::Processes;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -27,7 +28,7 @@ pub(crate) fn run(args: &BenchArgs, cli: &Cli) -> ExitCode {
         print::report_error(
             "the benchmark uses --credentials only for a running node; name it with --server",
         );
-        return crate::exit::Exit::Usage.into();
+        return flumen_cli::exit::Exit::Usage.into();
     }
     args.common.credentials = credentials::path(cli);
     args.common.json_only |= cli.json;

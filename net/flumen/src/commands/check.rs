@@ -1,11 +1,11 @@
 //! `flumen check`, `repair` and `finalize`, which work on a stopped node's data directory. The node crate
 //! does the work; this file calls it and prints the results.
 
-use crate::cli::node::{CheckArgs, FinalizeArgs, RepairArgs};
-use crate::exit::Exit;
-use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, json_keys, label, note, units};
 use crate::{logging, machine};
+use flumen_cli::args::node::{CheckArgs, FinalizeArgs, RepairArgs};
+use flumen_cli::exit::Exit;
+use flumen_cli::print::table::{Align, Table};
+use flumen_cli::print::{OutputFormat, json_keys, label, note, units};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_node::DataPaths;

@@ -1,9 +1,9 @@
 //! `flumen drive`. The node crate does the work; this file reads the configuration and prints the result.
 
 use super::expand::require_owner;
-use crate::cli::drive::{DriveArgs, DriveCommand};
-use crate::print::{OutputFormat, note, progress, units};
 use crate::{machine, start};
+use flumen_cli::args::drive::{DriveArgs, DriveCommand};
+use flumen_cli::print::{OutputFormat, note, progress, units};
 use flumen_config::{LoadedConfig, sizing};
 use flumen_model::{Code, Error, Result};
 use serde_json::json;

@@ -1,9 +1,9 @@
 //! `flumen expand`. The node crate does the work; this file reads the configuration and prints the result.
 
-use crate::cli::node::ConfigArgs;
-use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, note, progress, units};
 use crate::{machine, start};
+use flumen_cli::args::node::ConfigArgs;
+use flumen_cli::print::table::{Align, Table};
+use flumen_cli::print::{OutputFormat, note, progress, units};
 use flumen_config::LoadedConfig;
 use flumen_config::sizing;
 use flumen_model::{Code, Error, Result};

@@ -2,15 +2,15 @@
 //! written.
 
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
-use super::topic::is_compacted;
-use crate::cli::records::{Acks, Compression, ProduceArgs};
-use crate::cli::values::unescaped;
-use crate::exit::Exit;
 use crate::logging::StallNotes;
-use crate::print::{self, OutputFormat, progress, units};
 use flumen_admin::node_client::now;
 use flumen_admin::node_client::{NodeClient, client};
 use flumen_admin::status;
+use flumen_cli::args::records::{Acks, Compression, ProduceArgs};
+use flumen_cli::args::values::unescaped;
+use flumen_cli::commands::{credentials, is_compacted, is_queue};
+use flumen_cli::exit::Exit;
+use flumen_cli::print::{self, OutputFormat, progress, units};
 use flumen_client::blocking::Producer;
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
 use flumen_model::node::due_time::DUE_HEADER;
@@ -315,7 +315,7 @@ fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Resul
         Some((_, bytes)) => bytes.parse().ok(),
         // The status needs a right that producers lack. Trying it would be audited, and would hold up
         // `flumen security enforce`.
-        None if super::credentials::security().is_enabled() => None,
+        None if credentials::security().is_enabled() => None,
         None => {
             status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize)
         }
@@ -336,7 +336,7 @@ fn check_scheduling(args: &ProduceArgs, topic: &TopicMetadata) -> Result<()> {
     let name = &topic.name;
     let message = if due_header(args).is_none() {
         return Ok(());
-    } else if !super::queue::is_queue(topic) {
+    } else if !is_queue(topic) {
         format!("{name} is not a queue, and only queues schedule jobs; remove --delay or --at")
     } else if !is_enabled {
         format!(

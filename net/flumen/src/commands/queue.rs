@@ -1,19 +1,20 @@
 //! `flumen queue …`: the subcommands that apply only to queues.
 
-pub(super) mod redrive;
+mod redrive;
 mod shell;
 mod worker;
 
 use super::consume;
-use super::credentials::is_denied;
-use crate::cli::queue::QueueCommand;
-use crate::cli::records::ConsumeArgs;
-use crate::cli::values::OffsetSpec;
-use crate::exit::Exit;
 use crate::logging::StallNotes;
-use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, json_keys, label, note, units};
 use flumen_admin::node_client::{NodeClient, now};
+use flumen_cli::args::queue::QueueCommand;
+use flumen_cli::args::records::ConsumeArgs;
+use flumen_cli::args::values::OffsetSpec;
+use flumen_cli::commands::credentials::is_denied;
+use flumen_cli::commands::is_queue;
+use flumen_cli::exit::Exit;
+use flumen_cli::print::table::{Align, Table};
+use flumen_cli::print::{OutputFormat, json_keys, label, note, units};
 use flumen_client::Servers;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
@@ -40,11 +41,6 @@ pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputForma
         QueueCommand::Purge { name } => purge(&mut NodeClient::connect(servers)?, name, output)?,
     }
     Ok(Exit::Ok)
-}
-
-/// Whether a topic is a queue.
-pub(super) fn is_queue(topic: &TopicMetadata) -> bool {
-    topic.settings.iter().any(|(key, value)| key == "queue" && value == "true")
 }
 
 /// The record counts of a queue.

@@ -1,6 +1,6 @@
 //! Notes that say why a subcommand is waiting. The client library logs the cause of a stall, and keeps retrying.
 
-use crate::print;
+use flumen_cli::print;
 use std::fmt::Debug;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};

@@ -82,7 +82,7 @@ impl Node {
 
     /// Serves the web console at the usual address or on a free port, and returns that address.
     pub(crate) fn open_console(&self) -> Result<SocketAddr> {
-        let open = |address| HttpServer::open(address, &Config::default(), None, env!("FLUMEN_COMMIT"));
+        let open = |address| HttpServer::open(address, &Config::default(), None, flumen_cli::COMMIT);
         let server = open(HTTP).or_else(|_| open(SocketAddr::new(HTTP.ip(), 0)))?;
         server.attach(self.running.handle.clone(), self.address);
         Ok(server.address)

@@ -2,8 +2,8 @@
 //! I/O.
 
 use super::readers::ReadResult;
-use crate::print::{json_keys, label, units};
 use flumen_bench::measure::Histogram;
+use flumen_cli::print::{json_keys, label, units};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::PathBuf;

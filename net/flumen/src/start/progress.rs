@@ -2,7 +2,7 @@
 //! or as a log line every few seconds.
 
 use super::notify;
-use crate::print::{progress, units};
+use flumen_cli::print::{progress, units};
 use indicatif::ProgressBar;
 use sd_notify::NotifyState;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The reload of the configuration file at SIGHUP.
 
 use super::RunningNode;
-use crate::cli::node::ConfigArgs;
+use flumen_cli::args::node::ConfigArgs;
 use flumen_config::{Config, LoadedConfig};
 
 /// Gives the node the live settings of its file and flags. `started` is their result at startup.

@@ -3,10 +3,10 @@
 
 use super::last::start_of_last;
 use super::selected_partitions;
-use crate::cli::records::ConsumeArgs;
-use crate::cli::values::OffsetSpec;
 use crate::commands::committer::Offsets;
 use flumen_admin::node_client::NodeClient;
+use flumen_cli::args::records::ConsumeArgs;
+use flumen_cli::args::values::OffsetSpec;
 
 use bytes::Bytes;
 use flumen_client::Record;

@@ -1,8 +1,8 @@
 //! Standard output of `flumen consume`. It tracks which records have not been written yet, and does not block
 //! its caller while a pipe is full.
 
-use crate::commands::format::Format;
 use bytes::{Buf, BufMut, BytesMut};
+use flumen_cli::format::Format;
 use flumen_client::Record;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;

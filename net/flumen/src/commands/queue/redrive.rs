@@ -5,11 +5,11 @@
 //! that finds an unfinished transfer repeats its append, which the partition ignores if it already has the
 //! batch.
 
-use crate::commands::rights::Rights;
-use crate::print::{self, OutputFormat, units};
 use bytes::Bytes;
 use flumen_access::Resource;
 use flumen_admin::node_client::{NodeClient, connect, connect_for, now, settings};
+use flumen_cli::commands::{REDRIVE_GROUP_PREFIX, Rights};
+use flumen_cli::print::{self, OutputFormat, units};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;
@@ -30,8 +30,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
 
-/// The start of the name of the group that stores a transfer.
-pub(crate) const GROUP_PREFIX: &str = "flumen-redrive.";
 /// Every worker receives the whole batch that contains its job, so batches are kept small.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// How long a request is retried, and how long another run is waited for.
@@ -108,7 +106,7 @@ impl Redrive {
         queue: TopicMetadata,
         dead_letters: &TopicMetadata,
     ) -> Result<Redrive> {
-        let subscription = format!("{GROUP_PREFIX}{}", dead_letters.id.0.simple());
+        let subscription = format!("{REDRIVE_GROUP_PREFIX}{}", dead_letters.id.0.simple());
         Rights(&mut node_client).require(
             &[Operation::Read, Operation::Delete]
                 .map(|operation| (operation, Resource::Group(&subscription))),

@@ -2,13 +2,13 @@
 //! once the `--exec` command has succeeded.
 
 use super::shell;
-use crate::cli::queue::WorkerArgs;
-use crate::commands::credentials::security;
-use crate::commands::format::Format;
-use crate::exit::Exit;
-use crate::print::{self, OutputFormat};
 use crate::start::stop_on_signals;
 use flumen_admin::node_client::{NodeClient, settings};
+use flumen_cli::args::queue::WorkerArgs;
+use flumen_cli::commands::credentials::security;
+use flumen_cli::exit::Exit;
+use flumen_cli::format::Format;
+use flumen_cli::print::{self, OutputFormat};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
 use std::io::{self, Write};

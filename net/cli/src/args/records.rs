@@ -1,0 +1,164 @@
+//! Arguments of `flumen produce` and `flumen consume`.
+
+use super::values::{OffsetSpec, existing_path, partition};
+use crate::format::Format;
+use clap::builder::ArgPredicate;
+use clap::{Args, ValueEnum};
+use flumen_client::Header;
+use flumen_model::PartitionNumber;
+use std::path::PathBuf;
+
+/// When a record is acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Acks {
+    /// Do not wait for an acknowledgement.
+    #[value(alias = "0")]
+    None,
+    /// When the leader has the record on stable storage.
+    #[value(alias = "1")]
+    Leader,
+    /// When a majority of the replicas have the record: on stable storage, unless the topic's durability
+    /// setting says otherwise.
+    #[value(aliases = ["all", "-1"])]
+    Quorum,
+}
+
+/// The compression codec for batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Compression {
+    /// No compression.
+    None,
+    /// gzip.
+    Gzip,
+    /// Snappy.
+    Snappy,
+    /// LZ4.
+    Lz4,
+    /// Zstandard.
+    Zstd,
+}
+
+/// `KEY=VALUE`, `KEY:VALUE`, or a key alone.
+fn header(text: &str) -> Result<Header, String> {
+    let (key, value) = text.split_once(['=', ':']).map_or((text, None), |(key, value)| (key, Some(value)));
+    let header = Header { key: key.to_owned().into(), value: value.map(|value| value.to_owned().into()) };
+    Some(header).filter(|_| !key.is_empty()).ok_or_else(|| "must be KEY=VALUE".to_owned())
+}
+
+/// `flumen produce`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Each line becomes a record, without its line break (LF or CR LF). Exits once every record is acknowledged.
+
+Examples:
+  echo hello | flumen produce greetings
+  echo opened | flumen produce ledger --partition 0 --expect-offset 42
+  flumen produce orders --file orders.txt --key-separator : --compression zstd")]
+pub struct ProduceArgs {
+    /// The topic.
+    pub topic: String,
+    /// Read lines from this file [default: -, standard input].
+    #[arg(long, value_name = "FILE", value_parser = existing_path())]
+    pub file: Option<PathBuf>,
+    /// Produce to this partition [default: chosen by key, or round-robin for records without a key].
+    #[arg(short, long, value_name = "P", value_parser = partition)]
+    pub partition: Option<PartitionNumber>,
+    /// Append only if the partition ends at this offset, and stop as soon as another producer writes to it. A
+    /// refusal names the real end, and exits with 73. A topic with several partitions needs --partition.
+    #[arg(long, alias = "expected-offset", value_name = "OFFSET", value_parser = clap::value_parser!(u64).range(..=i64::MAX as u64), conflicts_with_all = ["acks", "skip_too_large"])]
+    pub expect_offset: Option<u64>,
+    /// Split each line into key and value at the first occurrence of this text. \t is a tab, and \x1f is that
+    /// byte.
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub key_separator: Option<String>,
+    /// The key for records whose line has none.
+    #[arg(short, long, value_name = "TEXT")]
+    pub key: Option<String>,
+    /// A header to add to every record. Can be repeated.
+    #[arg(short = 'H', long, value_name = "KEY=VALUE", value_parser = header)]
+    pub header: Vec<Header>,
+    /// Schedule each job for this long after its line is read, such as 10m. The queue needs queue.schedule.enable=true.
+    #[arg(long, value_name = "DURATION", value_parser = super::values::duration_ms)]
+    pub delay: Option<u64>,
+    /// Schedule the jobs for this time, such as '2027-01-04 09:30' (local time unless a zone is given).
+    #[arg(long, value_name = "TIME", value_parser = super::values::due_time, conflicts_with = "delay")]
+    pub at: Option<flumen_model::UnixMillis>,
+    /// Produce empty values as null (tombstones). With --null=TEXT, values equal to TEXT are null.
+    #[arg(short = 'Z', long, aliases = ["tombstone", "null-marker"], value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    pub null: Option<String>,
+    /// Keep every byte except the line feed, including carriage returns and a byte order mark.
+    #[arg(long)]
+    pub raw: bool,
+    /// Skip lines that are too large for a record instead of stopping.
+    #[arg(long)]
+    pub skip_too_large: bool,
+    /// When a record is acknowledged.
+    #[arg(long, value_enum, allow_negative_numbers = true, default_value_t = Acks::Quorum)]
+    pub acks: Acks,
+    /// The compression codec for batches.
+    #[arg(short = 'z', long, alias = "compression-codec", value_enum, default_value_t = Compression::None)]
+    pub compression: Compression,
+}
+
+/// `flumen consume`
+#[derive(Args, Clone, Debug, Default)]
+#[command(after_help = "\
+Prints records as they arrive, until interrupted. Consumers with the same --group share the partitions and resume from the
+group's committed offsets; --from then only applies to a new group.
+
+A position is start, end, an offset, or a time: 2026-12-21, '2026-12-21 03:00' (local time unless a zone is given),
+@yesterday, @-1h30m, or @SECONDS or @MILLISECONDS since 1970.
+
+Examples:
+  flumen consume orders --group billing --from start
+  flumen consume greetings --from start --to-end
+  flumen consume orders refunds --last 10 --format %t/%p:%o:%v
+  flumen consume orders --partition 3 --from 1500 --count 10 --format json
+  flumen consume orders --from @yesterday --until @-1h")]
+pub struct ConsumeArgs {
+    /// The topics. A pattern with * or ? selects the topics that match when the command starts.
+    #[arg(required = true, value_name = "TOPIC")]
+    pub topics: Vec<String>,
+    /// Treat the topics as regular expressions.
+    #[arg(short, long)]
+    pub regex: bool,
+    /// Join this consumer group, which Kafka consumers can share, and commit offsets to it.
+    #[arg(short, long, value_name = "NAME", conflicts_with_all = ["subscription", "partition", "until"])]
+    pub group: Option<String>,
+    /// Consume only this partition.
+    #[arg(short, long, value_name = "P", value_parser = partition)]
+    pub partition: Option<PartitionNumber>,
+    /// Where to start.
+    #[arg(short = 'o', long, aliases = ["offset", "since"], value_name = "POSITION", allow_hyphen_values = true, default_value = "end", default_value_ifs = [("from_beginning", ArgPredicate::from("true"), "start"), ("until", ArgPredicate::IsPresent, "start")])]
+    pub from: OffsetSpec,
+    /// Same as --from start.
+    #[arg(long, conflicts_with = "from")]
+    pub from_beginning: bool,
+    /// Stop at the current end of each partition. With --group, stop when the whole group has reached it.
+    #[arg(short = 'e', long)]
+    pub to_end: bool,
+    /// Stop before this position, or at the current end. Starts at the beginning unless --from is given.
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    pub until: Option<OffsetSpec>,
+    /// Print the newest N records, oldest first, and stop.
+    #[arg(long, alias = "tail", value_name = "N", conflicts_with_all = ["from", "from_beginning", "group", "subscription", "count"])]
+    pub last: Option<u64>,
+    /// With --last: print N records from each partition.
+    #[arg(long, requires = "last")]
+    pub per_partition: bool,
+    /// Stop after this many records.
+    #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N")]
+    pub count: Option<u64>,
+    /// Resume from this named subscription's committed offsets, and commit to it. Meant for one consumer: two
+    /// would each get every record.
+    #[arg(long, value_name = "NAME")]
+    pub subscription: Option<String>,
+    /// value, json, or a template with %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d
+    /// date, %T milliseconds.
+    #[arg(short, long, default_value = "value")]
+    pub format: Format,
+    /// Print a null value (a tombstone) as NULL, or with --null=TEXT as TEXT [default: as an empty value]. JSON
+    /// always has null.
+    #[arg(short = 'Z', long, value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "NULL")]
+    pub null: Option<String>,
+}

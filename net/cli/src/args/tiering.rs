@@ -1,0 +1,42 @@
+//! Arguments of `flumen tiering` and `flumen topic restore`.
+
+use super::values::KeyValue;
+use clap::{Args, Subcommand};
+
+/// `flumen tiering …`
+#[derive(Subcommand, Clone, Debug)]
+pub enum TieringCommand {
+    /// Set the cluster's object store, after every node has verified it.
+    #[command(after_help = "\
+A topic then opts in with remote.storage.enable=true. The nodes use their own credentials.
+
+Examples:
+  flumen tiering set 's3://archive/flumen?region=eu-west-1'
+  flumen tiering set 's3://archive?endpoint=http://storage:8333'
+  flumen tiering set file:///mnt/archive")]
+    Set {
+        /// s3://BUCKET/PREFIX or file:///DIRECTORY.
+        url: String,
+    },
+    /// Show the store, whether each node reaches it, and the sizes and upload lag of the tiered topics.
+    Status,
+}
+
+/// `flumen topic restore …`
+#[derive(Args, Clone, Debug)]
+pub struct RestoreTopic {
+    /// The topic's name in the store.
+    pub name: String,
+    /// The URL that the old cluster had in `flumen tiering set`.
+    #[arg(long, value_name = "URL")]
+    pub from: String,
+    /// The name of the new topic [default: the same].
+    #[arg(long = "as", value_name = "NAME")]
+    pub new_name: Option<String>,
+    /// The old topic's id, if the store has several topics of that name.
+    #[arg(long)]
+    pub id: Option<String>,
+    /// Change one of the topic's settings. It may be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub set: Vec<KeyValue>,
+}

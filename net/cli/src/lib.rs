@@ -1,0 +1,14 @@
+//! The command line: the arguments of all subcommands, their output and exit codes, and the subcommands that
+//! administer a cluster. A release build does not optimize this crate, so code that runs for each record belongs
+//! in the `flumen` crate.
+#![forbid(unsafe_code)]
+
+#[allow(missing_docs, reason = "clap turns doc comments into help texts")]
+pub mod args;
+pub mod commands;
+pub mod exit;
+pub mod format;
+pub mod print;
+
+/// The abbreviated commit of this build, or `unknown`.
+pub const COMMIT: &str = env!("FLUMEN_COMMIT");
