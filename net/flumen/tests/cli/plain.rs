@@ -105,8 +105,10 @@ fn a_filesystem_that_became_read_only_can_be_checked() {
         node.ok(&["topic", "create", "orders"]);
         node.produce(&["orders"], &numbers(1, 1000));
         node.kill();
+        // In a user namespace, the current options name a user id that the kernel would reject.
+        let flags = ["--options-mode", "ignore", "-o", "remount,ro"];
         // The kernel closes the files of a killed node's ring shortly after the process exits.
-        let remount = || Command::new("mount").args(["-o", "remount,ro"]).arg(disk).output().unwrap();
+        let remount = || Command::new("mount").args(flags).arg(disk).output().unwrap();
         let is_done = || {
             remount().status.success() || {
                 std::thread::sleep(Duration::from_millis(100));
