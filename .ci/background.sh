@@ -1,13 +1,15 @@
 # Sourced by .ci/run: the builds and checks that need only CPU time, and so can run beside the tests.
 
 readonly DENY_VERSION=0.19.0
+# .ci/long also runs the programs of the first release.
+readonly RECENT_RELEASES=("${RELEASES[@]:1}")
 readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 
 # AddressSanitizer checks that a buffer stays alive until the kernel completes the operation on it.
 host="$(rustc -vV | sed -n 's/^host: //p')"
 sanitized() {
     # RUSTC_BOOTSTRAP rebuilds the procedural macros, which would invalidate the tests' build in a shared target directory.
-    RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address CARGO_PROFILE_DEV_OPT_LEVEL=0 cargo test --quiet --locked \
+    RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address CARGO_PROFILE_DEBUGGING_DEBUG=0 cargo test --quiet --locked --profile debugging \
         --target-dir "$target/sanitized" --target "$host" -p flumen-io --lib "$@"
 }
 
@@ -23,8 +25,8 @@ simulate() {
     grep -E '^[0-9]+ seeds' "$target/simulated.txt"
 }
 
-build_last_release() {
-    bench/upgrade --build-only "${RELEASES[-1]}" || [[ $? -eq 75 ]]
+build_releases() {
+    for release in "${RECENT_RELEASES[@]}"; do bench/upgrade --build-only "$release" || [[ $? -eq 75 ]]; done
 }
 
 build_sanitized() {

@@ -7,6 +7,7 @@ use super::trace::{EventKind, Trace};
 use super::trigger::DiskTrigger;
 use super::wait::{Op, OpWait};
 use crate::Mono;
+use crate::outlined::Outlined;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -146,6 +147,7 @@ impl Process {
         let op = Rc::new(Op::default());
         let done = Rc::clone(&op);
         if self.exit.get().is_none() {
+            let future = Outlined { future };
             let task = Box::pin(async move { done.finish(future.await) });
             self.exec.add_task(Rc::clone(self), core, std::any::type_name::<F>(), task);
         }
