@@ -30,8 +30,6 @@ const KAFKA_PORT: u16 = 9092;
 const PEERS_PORT: u16 = 9555;
 /// The supervisor's minimum restart delay.
 const RESTART_DELAY: Duration = Duration::from_millis(50);
-/// The size of a shard's journal: small, so that its files are recycled.
-const JOURNAL_BYTES: u64 = 16 << 20;
 
 /// A machine and its current process.
 pub(super) struct SimNode {
@@ -122,7 +120,7 @@ pub(super) fn data(drives: usize) -> DataPaths {
 
 /// The limits of each node.
 pub(super) fn limits() -> Limits {
-    Limits { journal_bytes: JOURNAL_BYTES, ..Limits::simulation() }
+    Limits::simulation()
 }
 
 /// A node's native protocol address.

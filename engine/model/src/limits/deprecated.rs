@@ -177,6 +177,9 @@ impl Limits {
 
     /// The defaults for the simulator.
     pub fn simulation() -> Limits {
-        Limits::from_node(&node::limits::Limits::simulation())
+        Limits {
+            journal_bytes: Limits::small().journal_bytes,
+            ..Limits::from_node(&node::limits::Limits::simulation())
+        }
     }
 }

@@ -297,6 +297,8 @@ impl Limits {
     /// The defaults for the simulator, small enough that every limit is reached within seconds.
     pub fn simulation() -> Limits {
         Limits {
+            // Below the minimum of a real node, because each run first fills its journals with random bytes.
+            journal_bytes: 16 << 20,
             cache_bytes: 256 * 1024,
             segment_flush_bytes: CHUNK_BYTES,
             journal_bypass_bytes_min: 2 * BLOCK_BYTES,

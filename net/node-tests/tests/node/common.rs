@@ -37,7 +37,7 @@ pub fn config(shards: u16) -> NodeConfig {
         cluster: None,
         security: None,
         shards,
-        limits: Limits::simulation(),
+        limits: limits_with_real_journal(),
         topic_defaults: TopicSettings::default(),
         version: "test",
     }
@@ -327,4 +327,14 @@ pub fn values_of(batches: &Bytes) -> Vec<(u64, String)> {
         }
     }
     values
+}
+
+/// The simulator's limits with the smallest journal of a real node, which large batches and states need.
+pub fn limits_with_real_journal() -> Limits {
+    Limits { journal_bytes: Limits::small().journal_bytes, ..Limits::simulation() }
+}
+
+/// The first position of a text in a file's bytes. A loop in this unoptimized crate would take seconds for a journal.
+pub fn position_of(needle: &[u8], bytes: &[u8]) -> Option<usize> {
+    memchr::memmem::find(bytes, needle)
 }

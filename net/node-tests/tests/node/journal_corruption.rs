@@ -22,7 +22,7 @@ fn checked(world: &MemWorld) -> Report {
 fn corrupt(world: &MemWorld, needle: &str) -> (PathBuf, u64) {
     for (path, _) in world.files() {
         let bytes = world.read_file(&path).unwrap();
-        if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle.as_bytes()) {
+        if let Some(at) = position_of(needle.as_bytes(), &bytes) {
             world.corrupt(&path, at as u64, 0x40).unwrap();
             return (path, at as u64);
         }

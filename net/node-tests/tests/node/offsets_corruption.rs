@@ -18,7 +18,7 @@ fn corrupt_a_commit(world: &MemWorld) {
     let needle = SUBSCRIPTION.as_bytes();
     for (path, _) in world.files() {
         let bytes = world.read_file(&path).unwrap();
-        if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {
+        if let Some(at) = position_of(needle, &bytes) {
             return world.corrupt(&path, at as u64, 0x40).unwrap();
         }
     }

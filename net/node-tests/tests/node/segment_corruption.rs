@@ -71,7 +71,7 @@ fn corrupt(world: &MemWorld, number: u64) -> Range<u64> {
     let bytes = world.read_file(&path).unwrap();
     let place = |number: u64| {
         let needle = format!("order {number}.");
-        bytes.windows(needle.len()).position(|window| window == needle.as_bytes()).unwrap()
+        position_of(needle.as_bytes(), &bytes).unwrap()
     };
     let (first, second) = (place(offsets.start), place(offsets.start + 1));
     let batch_bytes = second - first;

@@ -3,6 +3,7 @@
 use crate::cluster::client::{describe, fetch};
 use crate::cluster::nodes::{Nodes, ms};
 use crate::cluster::{codes, each};
+use crate::common::position_of;
 use crate::common::values_of;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
@@ -157,7 +158,7 @@ impl Nodes {
             disk.files().into_iter().filter(|(path, _)| path.to_string_lossy().contains("/journal/"));
         let places = journals.filter_map(|(path, size)| {
             let bytes = disk.read_range(&path, 0..size).unwrap();
-            Some((bytes.windows(text.len()).position(|there| there == text.as_bytes())?, path))
+            Some((position_of(text.as_bytes(), &bytes)?, path))
         });
         assert!(places.map(|(at, path)| disk.corrupt(&path, at as u64, 1).unwrap()).count() > 0);
     }

@@ -8,6 +8,8 @@ use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_wire::ReplicasRequest;
 
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
+/// The two journals of 16 MiB leave almost nothing of this.
+const FULL_DRIVE_BYTES: u64 = 35 << 20;
 
 impl Nodes {
     /// Gives the first node a second drive, with shards 2 and 3.
@@ -72,7 +74,7 @@ fn partitions_move_to_added_shards_while_clients_write_and_the_node_loses_power(
 fn a_new_drive_relieves_a_full_one() {
     each(1, |nodes| async move {
         nodes.create_topics().await;
-        nodes.machine(0).world().mount("/data", 131 << 20);
+        nodes.machine(0).world().mount("/data", FULL_DRIVE_BYTES);
         nodes.expand().await;
         nodes.start_expanded();
         nodes.assert_shards([2, 2, 3, 3], 10).await;
@@ -85,7 +87,7 @@ fn a_full_standalone_node_moves_its_partitions_as_a_cluster_of_one() {
         nodes.start_with(0, |config| config.cluster = None);
         nodes.wait_ready().await;
         nodes.create_topics().await;
-        nodes.machine(0).world().mount("/data", 131 << 20);
+        nodes.machine(0).world().mount("/data", FULL_DRIVE_BYTES);
         nodes.expand().await;
         nodes.start_with(0, |config| {
             config.data = paths("/data /more");
@@ -99,7 +101,7 @@ fn a_full_standalone_node_moves_its_partitions_as_a_cluster_of_one() {
 fn a_rebalance_names_a_drive_that_it_cannot_relieve_until_that_has_space() {
     each(1, |nodes| async move {
         nodes.create_topics().await;
-        nodes.machine(0).world().mount("/data", 131 << 20);
+        nodes.machine(0).world().mount("/data", FULL_DRIVE_BYTES);
         nodes.backend.sleep(ms(5_000)).await;
         nodes.admin_operation(AdminOperation::Balance).await.unwrap();
         nodes.backend.sleep(ms(10_000)).await;

@@ -1,6 +1,7 @@
 //! Tests of fetch errors: which error a consumer gets, and how often.
 
 use super::*;
+use crate::common::position_of;
 
 #[test]
 fn an_error_is_returned_immediately_and_retries_are_throttled() {
@@ -67,7 +68,7 @@ fn consumers_read_up_to_corrupt_records_and_then_get_an_error() {
             let place = world.files().into_iter().find_map(|(path, _)| {
                 let bytes = world.read_file(&path).unwrap();
                 let is_log = path.extension().is_some_and(|extension| extension == "log");
-                let at = bytes.windows(needle.len()).position(|window| window == needle);
+                let at = position_of(needle, &bytes);
                 at.filter(|_| is_log).map(|at| (path, at))
             });
             let (path, at) = place.expect("the first records are stored");

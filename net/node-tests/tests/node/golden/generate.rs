@@ -352,7 +352,7 @@ fn corrupt(world: &MemWorld, folder: &str, needle: &str) {
     let files = world.files();
     for (path, _) in files.iter().filter(|(path, _)| path.to_string_lossy().contains(folder)) {
         let bytes = world.read_file(path).unwrap();
-        if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle.as_bytes()) {
+        if let Some(at) = position_of(needle.as_bytes(), &bytes) {
             return world.corrupt(path, at as u64, 0x40).unwrap();
         }
     }

@@ -23,7 +23,7 @@ pub fn limits() -> Limits {
         group_retention_ms: 200_000,
         consumer_groups_max: 500,
         group_members_max: 1_000,
-        ..Limits::simulation()
+        ..crate::common::limits_with_real_journal()
     }
 }
 

@@ -2,6 +2,7 @@
 //! start moves.
 
 use super::*;
+use crate::common::position_of;
 use flumen_io::mem::MemMachine;
 use flumen_node::simulated::accept_loss;
 
@@ -93,7 +94,7 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
         let needle = format!("job {lost}.");
         for (path, _) in world.files() {
             let bytes = world.read_file(&path).unwrap();
-            if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle.as_bytes()) {
+            if let Some(at) = position_of(needle.as_bytes(), &bytes) {
                 world.corrupt(&path, at as u64, 0x40).unwrap();
                 break;
             }
