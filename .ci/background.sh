@@ -51,5 +51,5 @@ check_simulator_and_documentation() {
     simulate "$CLUSTER_SEEDS" --cluster
     simulate "$COMBINED_SEEDS" --cluster --scenario combined
     "$programs/flumen-injected-bugs" --check
-    RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --quiet
+    RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --quiet
 }

@@ -2,7 +2,7 @@
 //!
 //! [`ControllerService`] validates requests and commits them to the metadata Raft group, whose local replica is
 //! the engine's `Controller`. [`ReassignmentManager`] reconciles the cluster with that metadata, using the plans
-//! of the balancer. [`recover`] restores a cluster that has lost its majority, and so has no controller.
+//! of the balancer. [`recover()`] restores a cluster that has lost its majority, and so has no controller.
 #![forbid(unsafe_code)]
 
 mod admin_operations;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Acquires records of a queue, which locks them for the worker for a limited time. The response has the
 /// available records of the first partition that has any, as soon as there are some. It is empty after the
-/// timeout or a [`CompleteFetch`](crate::CompleteFetch).
+/// timeout or a [`CompleteFetch`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Acquire {
     /// Identifies the request, so that its wait can be ended.
