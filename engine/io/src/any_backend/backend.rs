@@ -47,9 +47,15 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> impl Future<Output = T> + 'static {
-        // Boxed, so that the executors' task code is not compiled again for every future in the node.
-        let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(Outlined { future });
-        dispatch_future!(self, backend => backend.spawn(future))
+        let future = Outlined { future };
+        match self {
+            Any::Own(backend) => AnyFuture::own(backend.spawn(future)),
+            Any::Glommio(backend) => {
+                // Boxed, so that glommio's task code is not compiled again for every future in the node.
+                let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
+                AnyFuture::glommio(backend.spawn(future))
+            }
+        }
     }
 
     fn sleep(&self, wait: Duration) -> impl Future<Output = ()> + 'static {

@@ -93,10 +93,20 @@ impl Core {
     }
 
     /// Spawns a task. It runs to completion even if its handle is dropped.
-    pub(crate) fn spawn<T: 'static>(
+    pub(crate) fn spawn<T: 'static, F: Future<Output = T> + 'static>(
         self: &Rc<Self>,
-        future: impl Future<Output = T> + 'static,
+        future: F,
     ) -> TaskHandle<T> {
+        // async-task boxes a future of this size anyway. As trait objects, they all share one copy of its code.
+        if const { size_of::<F>() >= 2048 } {
+            let boxed: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
+            self.add_task(boxed)
+        } else {
+            self.add_task(future)
+        }
+    }
+
+    fn add_task<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> TaskHandle<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
         let (core, key) = (Rc::clone(self), entry.key());
