@@ -134,10 +134,10 @@ impl Node {
         self.child.id()
     }
 
-    /// The node's resident memory in bytes (`VmRSS`, a multiple of 1 KiB).
+    /// The node's resident memory in bytes, without the pages of its code, which depend on the build.
     pub fn resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
     }
 
