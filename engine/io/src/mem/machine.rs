@@ -9,8 +9,10 @@ use super::trigger::DiskTrigger;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
 use crate::rng::Rng;
 use crate::traits::{Core, Machine};
+use std::cell::Cell;
 use std::future::Future;
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -55,22 +57,23 @@ impl MemMachine {
         self.bounds.poll_budget = Some(polls);
         self
     }
-}
 
-impl Machine for MemMachine {
-    type Backend = MemBackend;
-
-    fn channel<T: Send + 'static>(&mut self, capacity: usize) -> (MemTxHalf<T>, MemRxHalf<T>) {
-        channel(capacity)
+    /// Runs `main` on one core. Returns its result, or `None` if the process was killed first.
+    pub fn block_on<T: 'static, F: Future<Output = T> + 'static>(
+        self,
+        main: impl FnOnce(MemBackend) -> F + 'static,
+    ) -> io::Result<Option<T>> {
+        self.block_on_boxed(boxed(main))
     }
 
-    /// Succeeds when the mains return or the test's stop condition is reached (see [`MemWorld::last_run`]).
-    /// Fails on a deadlock, naming the waiting tasks, and when the poll budget is used up.
-    fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
-    where
-        M: FnOnce(MemBackend) -> F + Send + 'static,
-        F: Future<Output = ()> + 'static,
-    {
+    fn block_on_boxed<T: 'static>(self, main: BoxedMain<T>) -> io::Result<Option<T>> {
+        let result = Rc::new(Cell::new(None));
+        let slot = result.clone();
+        self.run_boxed(vec![boxed(async move |backend| slot.set(Some(main(backend).await)))])?;
+        Ok(result.take())
+    }
+
+    fn run_boxed(self, mains: Vec<BoxedMain<()>>) -> io::Result<()> {
         let start = self.world.0.clock.get();
         let trace = Rc::new(Trace::default());
         self.world.begin_run(self.seed, start, trace.clone());
@@ -96,12 +99,35 @@ impl Machine for MemMachine {
     }
 }
 
+impl Machine for MemMachine {
+    type Backend = MemBackend;
+
+    fn channel<T: Send + 'static>(&mut self, capacity: usize) -> (MemTxHalf<T>, MemRxHalf<T>) {
+        channel(capacity)
+    }
+
+    /// Succeeds when the mains return or the test's stop condition is reached (see [`MemWorld::last_run`]).
+    /// Fails on a deadlock, naming the waiting tasks, and when the poll budget is used up.
+    fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
+    where
+        M: FnOnce(MemBackend) -> F + Send + 'static,
+        F: Future<Output = ()> + 'static,
+    {
+        self.run_boxed(mains.into_iter().map(boxed).collect())
+    }
+}
+
+/// A core's main function. It is boxed so that the machine is not compiled again for every test.
+pub(super) type BoxedMain<T> = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = T>>>>;
+
+pub(super) fn boxed<F: Future + 'static>(
+    main: impl FnOnce(MemBackend) -> F + 'static,
+) -> BoxedMain<F::Output> {
+    Box::new(move |backend| Box::pin(main(backend)))
+}
+
 /// Spawns one main per core of a process.
-pub(super) fn add_mains<M, F>(process: &Rc<Process>, world: &MemWorld, mains: Vec<M>)
-where
-    M: FnOnce(MemBackend) -> F + 'static,
-    F: Future<Output = ()> + 'static,
-{
+pub(super) fn add_mains(process: &Rc<Process>, world: &MemWorld, mains: Vec<BoxedMain<()>>) {
     for (core, main) in mains.into_iter().enumerate() {
         let backend = MemBackend::new(Rc::clone(process), world.clone(), Core(core));
         // A main is called on its own core, as on a real machine.

@@ -225,7 +225,6 @@ mod tests {
     use flumen_model::{Lsn, ShardId};
     use std::collections::BTreeMap;
     use std::path::PathBuf;
-    use std::sync::mpsc;
     use std::time::Duration;
     use uuid::Uuid;
 
@@ -248,15 +247,14 @@ mod tests {
     /// Formats both journals. Returns the result and the last progress report, or `None` if the process was
     /// killed first.
     fn format(world: &MemWorld, machine: MemMachine) -> Option<(Result<()>, (u64, u64))> {
-        let (tx, rx) = mpsc::channel();
         let main = move |backend: MemBackend| async move {
             let mut reported = (0, 0);
             let result = format_all(&backend, &journals(), |done, total| reported = (done, total)).await;
-            tx.send((result, reported)).expect("the test waits");
+            (result, reported)
         };
-        machine.run(vec![main]).expect("the run ends");
+        let result = machine.block_on(main).expect("the run ends");
         assert!(world.last_run().is_some());
-        rx.try_recv().ok()
+        result
     }
 
     /// The last block of each write that was done.

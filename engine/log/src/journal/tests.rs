@@ -9,8 +9,8 @@ mod torn;
 mod writing;
 
 use bytes::Bytes;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
-use flumen_io::{IoBackend, Machine};
 use flumen_model::{Lsn, RaftGroupId, ShardId};
 use std::future::Future;
 use std::pin::Pin;
@@ -43,10 +43,7 @@ fn run<T: Send + 'static, F: Future<Output = T> + 'static>(
     machine: MemMachine,
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) -> Option<T> {
-    let (tx, rx) = mpsc::channel();
-    let main = move |backend| async move { tx.send(main(backend).await).expect("the test waits") };
-    machine.run(vec![main]).expect("the run ends");
-    rx.try_recv().ok()
+    machine.block_on(main).expect("the run ends")
 }
 
 /// Formats a journal.

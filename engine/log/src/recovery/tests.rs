@@ -86,13 +86,10 @@ fn run<F: Future<Output = ()> + 'static>(
     seed: u64,
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
-    let (done, ended) = mpsc::channel();
-    let main = move |backend| async move {
-        main(backend).await;
-        done.send(()).expect("the test waits");
-    };
-    MemMachine::new(world.clone(), seed).run(vec![main]).expect("the run ends");
-    ended.recv().expect("the main ran to its end");
+    MemMachine::new(world.clone(), seed)
+        .block_on(main)
+        .expect("the run ends")
+        .expect("the main ran to its end");
 }
 
 /// A batch with one record at this offset. Its Raft index follows from the offset.

@@ -70,14 +70,12 @@ fn on<T: Send + 'static, F: Future<Output = T> + 'static>(
     machine: MemMachine,
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) -> Option<T> {
-    let (tx, rx) = mpsc::channel();
     let main = move |backend: MemBackend| async move {
         backend.create_dir_all(Path::new(DIR)).await.expect("made");
         backend.sync_dir(Path::new("/")).await.expect("flushed");
-        tx.send(main(backend).await).expect("the test waits");
+        main(backend).await
     };
-    machine.run(vec![main]).expect("the run ends");
-    rx.try_recv().ok()
+    machine.block_on(main).expect("the run ends")
 }
 
 /// A world with a superblock written this many times.

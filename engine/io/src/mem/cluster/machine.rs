@@ -2,7 +2,7 @@
 
 use super::MemCluster;
 use crate::mem::backend::MemBackend;
-use crate::mem::machine::{MemMachine, add_mains};
+use crate::mem::machine::{MemMachine, add_mains, boxed};
 use crate::mem::process::{Exit, Process};
 use crate::mem::trigger::DiskTrigger;
 use crate::mem::world::MemWorld;
@@ -74,7 +74,7 @@ impl ClusterMachine {
             wire.process_gone(id);
         });
         process.log_event("starts");
-        add_mains(&process, &self.world, mains);
+        add_mains(&process, &self.world, mains.into_iter().map(boxed).collect());
         if process.is_done() {
             process.end(Exit::Done);
         }

@@ -15,7 +15,7 @@ use super::backend::MemBackend;
 use super::event_log::EventLog;
 use super::exec::{Bounds, Exec};
 use super::injector::{FaultCounts, FaultInjector};
-use super::machine::{REBOOT_NANOS, add_mains, verdict};
+use super::machine::{REBOOT_NANOS, add_mains, boxed, verdict};
 use super::process::{Exit, Process};
 use super::trace::{EventKind, Trace};
 use super::wait::Sleep;
@@ -135,7 +135,7 @@ impl MemCluster {
         let exec = Exec::new(Rng::with_salt(seed, SCHEDULER_SALT), trace, Rc::clone(&self.0.time));
         let outside = self.world(0);
         let process = Process::new(&exec, &outside.0.injector, "script");
-        add_mains(&process, &outside, vec![script]);
+        add_mains(&process, &outside, vec![boxed(script)]);
         let run = Run { exec: Rc::clone(&exec), seed, script: Rc::clone(&process), processes: Vec::new() };
         *self.0.run.borrow_mut() = Some(run);
         let outcome =

@@ -6,16 +6,15 @@ use crate::segment::{
 };
 use crate::{PartitionLabel, RollLimits};
 use bytes::Bytes;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::rng::Rng;
-use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId, UnixMillis};
 use std::cell::RefCell;
 use std::future::Future;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::mpsc;
 
 pub(super) const DIR: &str = "/data/t/topic/0";
 pub(super) const SEED: u32 = 0x5eed;
@@ -95,13 +94,9 @@ where
     M: FnOnce(MemBackend) -> F + Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    let (tx, rx) = mpsc::channel();
     WORLD.set(Some(world.clone()));
-    let main = move |backend: MemBackend| async move {
-        tx.send(main(backend).await).expect("the test waits");
-    };
-    MemMachine::new(world.clone(), seed).poll_budget(50_000_000).run(vec![main]).expect("the run ends");
-    rx.recv().expect("the main ran to its end")
+    let machine = MemMachine::new(world.clone(), seed).poll_budget(50_000_000);
+    machine.block_on(main).expect("the run ends").expect("the main ran to its end")
 }
 
 /// The label of partition 3 of a topic whose name is not known yet.
