@@ -10,7 +10,7 @@ host="$(rustc -vV | sed -n 's/^host: //p')"
 sanitized() {
     # RUSTC_BOOTSTRAP rebuilds the procedural macros, which would invalidate the tests' build in a shared target directory.
     RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address CARGO_PROFILE_DEBUGGING_DEBUG=0 cargo test --quiet --locked --profile debugging \
-        --target-dir "$target/sanitized" --target "$host" -p flumen-io --lib "$@"
+        --target-dir "$target/sanitized" --target "$host" -p flumen-io --lib -p flumen-io-contract --test contract "$@"
 }
 
 # Every change of the code gets new seeds, and a second run of the same code repeats them.

@@ -5,8 +5,6 @@
 
 pub mod any_backend;
 mod check;
-#[cfg(test)]
-mod contract;
 pub mod executor;
 #[cfg(feature = "glommio")]
 pub mod glommio_backend;
@@ -17,9 +15,13 @@ mod local_tests;
 pub mod mem;
 mod outlined;
 pub mod plain_backend;
+#[cfg(test)]
+mod polling;
 mod real;
 pub mod ring_backend;
 pub mod rng;
+#[cfg(test)]
+mod seccomp;
 #[cfg(test)]
 mod skip;
 pub mod traits;

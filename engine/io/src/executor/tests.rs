@@ -2,9 +2,9 @@
 //! flight, signals, and descriptor flags and leaks.
 
 use super::{CoreBackend, CoreConfig, DsyncMethod, SPIN_ALWAYS, SPIN_DEDICATED, cpus_allowed};
-use crate::contract::eventually;
 use crate::local::join2;
 use crate::plain_backend::PlainMachine;
+use crate::polling::eventually;
 use crate::ring_backend::RingMachine;
 use crate::{Access, Buf, Durability, File, IoBackend, Listener, Machine, Stream};
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -98,7 +98,7 @@ fn stopping_a_core_drops_its_tasks_and_waits_for_writes() {
             buf.bytes_mut().fill(7);
             let durability = if block % 2 == 0 { Durability::Durable } else { Durability::Background };
             let write = opened.write_at(buf, block * BLOCK_BYTES as u64, durability);
-            crate::contract::poll_once_and_drop(write).await;
+            crate::polling::poll_once_and_drop(write).await;
         }
         // A task that waits forever while it owns a listener.
         let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
@@ -242,8 +242,13 @@ fn cancelled_opens_leak_no_descriptors() {
         let path = dir.join("f");
         drop(backend.open(&path, Access::WRITE).await.unwrap());
         for _ in 0..50 {
-            crate::contract::poll_once_and_drop(backend.open(&path, Access::READ)).await;
+            crate::polling::poll_once_and_drop(backend.open(&path, Access::READ)).await;
         }
         eventually(&backend, "no descriptor is left", || flags_of(&path).is_empty()).await;
     });
+}
+
+#[test]
+fn the_arena_works_without_huge_pages_or_prefaulting() {
+    crate::seccomp::passes_without(&[(libc::SYS_madvise, libc::EINVAL)], &["executor::arena"]);
 }

@@ -82,7 +82,7 @@ fn durable_files_have_a_descriptor_with_o_dsync_and_all_are_closed_on_exec() {
         assert!(all.iter().all(|flags| flags & libc::O_CLOEXEC != 0), "{all:?}");
         drop(file);
         let _volatile = backend.open(&path, Access::WRITE).await.unwrap();
-        crate::contract::eventually(&backend, "only the ordinary descriptor is left", || {
+        crate::polling::eventually(&backend, "only the ordinary descriptor is left", || {
             let all = flags_of(&path);
             all.len() == 1 && all[0] & libc::O_DSYNC == 0
         })
@@ -111,8 +111,8 @@ fn cancelled_opens_leak_no_descriptors() {
         let path = dir.join("f");
         drop(backend.open(&path, Access::WRITE).await.unwrap());
         for _ in 0..50 {
-            crate::contract::poll_once_and_drop(backend.open(&path, Access::READ)).await;
+            crate::polling::poll_once_and_drop(backend.open(&path, Access::READ)).await;
         }
-        crate::contract::eventually(&backend, "no descriptor is left", || flags_of(&path).is_empty()).await;
+        crate::polling::eventually(&backend, "no descriptor is left", || flags_of(&path).is_empty()).await;
     });
 }

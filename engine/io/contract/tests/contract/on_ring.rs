@@ -1,12 +1,12 @@
-//! The contract tests on the plain backend.
+//! The contract tests on the ring backend.
 
 use super::{Fixture, whole_contract};
-use crate::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
-use crate::plain_backend::PlainMachine;
+use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+use flumen_io::ring_backend::RingMachine;
 use std::time::Duration;
 
 /// Cores that spin and write with `RWF_DSYNC`, then cores that park and use fdatasync.
-fn fixtures() -> impl Iterator<Item = Fixture<PlainMachine>> {
+fn fixtures() -> impl Iterator<Item = Fixture<RingMachine>> {
     let kinds = [(SPIN_DEDICATED, DsyncMethod::ODsync), (Duration::ZERO, DsyncMethod::WriteFlush)];
     kinds.into_iter().map(|(spin, dsync)| {
         let keep = tempfile::tempdir().unwrap();
@@ -15,7 +15,7 @@ fn fixtures() -> impl Iterator<Item = Fixture<PlainMachine>> {
         // With a single CPU, both cores share it.
         cpus.push(cpus[0]);
         let config = CoreConfig { cpus, spin, dsync, read_only: false };
-        Fixture { machine: PlainMachine::new(config), dir, keep: Some(keep) }
+        Fixture { machine: RingMachine::new(config), dir, keep: Some(keep) }
     })
 }
 

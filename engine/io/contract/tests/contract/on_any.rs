@@ -1,10 +1,10 @@
 //! The contract tests on the backend that is chosen at run time.
 
 use super::{Fixture, whole_contract};
-use crate::any_backend::AnyMachine;
-use crate::executor::{CoreConfig, DsyncMethod, cpus_allowed};
-use crate::glommio_backend::{GlommioConfig, GlommioMachine};
-use crate::ring_backend::RingMachine;
+use flumen_io::any_backend::AnyMachine;
+use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
+use flumen_io::glommio_backend::{GlommioConfig, GlommioMachine};
+use flumen_io::ring_backend::RingMachine;
 use std::time::Duration;
 
 /// One machine for each variant of `Any`.

@@ -1,7 +1,7 @@
 //! Contract tests for files: contents, sizes, errors and cancellation safety.
 
 use super::{Fixture, eventually, poll_once_and_drop};
-use crate::{Access, Buf, Durability, File, IoBackend, Machine};
+use flumen_io::{Access, Buf, Durability, File, IoBackend, Machine};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::io::ErrorKind;
 use std::path::Path;

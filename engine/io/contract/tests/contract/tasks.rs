@@ -1,8 +1,8 @@
 //! Contract tests for tasks, timers, clocks and entropy.
 
 use super::Fixture;
-use crate::local::{Elapsed, timeout};
-use crate::{Core, IoBackend, Machine};
+use flumen_io::local::{Elapsed, timeout};
+use flumen_io::{Core, IoBackend, Machine};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Contract tests for directories, renames, locks and free space.
 
 use super::{Fixture, poll_once_and_drop};
-use crate::{Access, File, IoBackend, Machine, PathKind};
+use flumen_io::{Access, File, IoBackend, Machine, PathKind};
 use std::io::ErrorKind;
 use std::time::Duration;
 

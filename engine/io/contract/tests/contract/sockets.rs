@@ -2,9 +2,9 @@
 
 use super::streams::{LOCALHOST, connected, read_exactly, send};
 use super::{Fixture, main_of};
-use crate::local::{join2, timeout};
-use crate::{IoBackend, Listener, Machine, Read, Receiver, Sender, Stream};
 use bytes::BytesMut;
+use flumen_io::local::{join2, timeout};
+use flumen_io::{IoBackend, Listener, Machine, Read, Receiver, Sender, Stream};
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;

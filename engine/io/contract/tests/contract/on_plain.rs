@@ -1,12 +1,12 @@
-//! The contract tests on the ring backend.
+//! The contract tests on the plain backend.
 
 use super::{Fixture, whole_contract};
-use crate::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
-use crate::ring_backend::RingMachine;
+use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+use flumen_io::plain_backend::PlainMachine;
 use std::time::Duration;
 
 /// Cores that spin and write with `RWF_DSYNC`, then cores that park and use fdatasync.
-fn fixtures() -> impl Iterator<Item = Fixture<RingMachine>> {
+fn fixtures() -> impl Iterator<Item = Fixture<PlainMachine>> {
     let kinds = [(SPIN_DEDICATED, DsyncMethod::ODsync), (Duration::ZERO, DsyncMethod::WriteFlush)];
     kinds.into_iter().map(|(spin, dsync)| {
         let keep = tempfile::tempdir().unwrap();
@@ -15,7 +15,7 @@ fn fixtures() -> impl Iterator<Item = Fixture<RingMachine>> {
         // With a single CPU, both cores share it.
         cpus.push(cpus[0]);
         let config = CoreConfig { cpus, spin, dsync, read_only: false };
-        Fixture { machine: RingMachine::new(config), dir, keep: Some(keep) }
+        Fixture { machine: PlainMachine::new(config), dir, keep: Some(keep) }
     })
 }
 

@@ -1,7 +1,7 @@
 //! The contract tests on the glommio backend.
 
 use super::{Fixture, whole_contract};
-use crate::glommio_backend::{DsyncMethod, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
+use flumen_io::glommio_backend::{DsyncMethod, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
 use std::time::Duration;
 
 /// Cores that spin and use `O_DSYNC`, then cores that park and use fdatasync.

@@ -1,8 +1,8 @@
 //! Contract tests for cross-core channels.
 
 use super::{Fixture, main_of};
-use crate::local::join2;
-use crate::{IoBackend, Machine, Receiver, Sender, TrySend};
+use flumen_io::local::join2;
+use flumen_io::{IoBackend, Machine, Receiver, Sender, TrySend};
 use std::time::Duration;
 
 /// Larger than any backend's minimum channel capacity.

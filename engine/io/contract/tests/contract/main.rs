@@ -1,12 +1,13 @@
 //! The contract of the I/O traits, as tests that run against every backend. They check only what the traits
 //! guarantee, and nothing about performance.
+#![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
-pub(crate) mod channels;
-pub(crate) mod files;
-pub(crate) mod names;
-pub(crate) mod sockets;
-pub(crate) mod streams;
-pub(crate) mod tasks;
+mod channels;
+mod files;
+mod names;
+mod sockets;
+mod streams;
+mod tasks;
 
 mod on_any;
 mod on_glommio;
@@ -15,12 +16,18 @@ mod on_plain;
 mod on_ring;
 mod restricted;
 
-use crate::{IoBackend, Machine};
-use std::future::{Future, poll_fn};
+#[path = "../../../src/polling.rs"]
+mod polling;
+#[path = "../../../src/seccomp.rs"]
+mod seccomp;
+#[path = "../../../src/skip.rs"]
+mod skip;
+
+use flumen_io::{IoBackend, Machine};
+use polling::{eventually, poll_once_and_drop};
+use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::task::Poll;
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// A machine and an empty directory to work in.
@@ -58,25 +65,6 @@ where
     Box::new(move |backend| Box::pin(main(backend)))
 }
 
-/// Polls a future once and drops it, which cancels it at the worst moment.
-pub(crate) async fn poll_once_and_drop(future: impl Future) {
-    let mut future = Box::pin(future);
-    poll_fn(|cx| {
-        let _ = future.as_mut().poll(cx);
-        Poll::Ready(())
-    })
-    .await;
-}
-
-/// Polls until `done`; panics after a timeout.
-pub(crate) async fn eventually<B: IoBackend>(backend: &B, what: &str, done: impl Fn() -> bool) {
-    let start = backend.now();
-    while !done() {
-        assert!(backend.now().since(start) < Duration::from_secs(20), "timed out waiting for: {what}");
-        backend.sleep(Duration::from_millis(1)).await;
-    }
-}
-
 /// Declares one test per contract function for a backend. `$fixtures` returns the fixtures to run each test on.
 macro_rules! contract {
     ($fixtures:path: $($module:ident :: { $($test:ident),* $(,)? })*) => {
@@ -84,7 +72,7 @@ macro_rules! contract {
             $(#[test]
             fn $test() {
                 for fixture in $fixtures() {
-                    crate::contract::$module::$test(fixture);
+                    crate::$module::$test(fixture);
                 }
             })*
         })*
@@ -95,7 +83,7 @@ pub(crate) use contract;
 /// Declares all contract tests.
 macro_rules! whole_contract {
     ($fixtures:path) => {
-        crate::contract::contract! { $fixtures:
+        crate::contract! { $fixtures:
             files::{
                 written_data_is_read_back_after_reopening,
                 durable_writes_and_syncs_keep_the_bytes,

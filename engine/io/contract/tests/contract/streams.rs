@@ -1,9 +1,9 @@
 //! Contract tests for connected streams.
 
 use super::{Fixture, eventually, poll_once_and_drop};
-use crate::local::{join2, timeout};
-use crate::{IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
+use flumen_io::local::{join2, timeout};
+use flumen_io::{IoBackend, Listener, Machine, Read, Stream};
 use std::cell::Cell;
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4};

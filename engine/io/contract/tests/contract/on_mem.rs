@@ -1,7 +1,7 @@
 //! The contract tests on the simulated backend, with several seeds each.
 
 use super::{Fixture, whole_contract};
-use crate::mem::{MemMachine, MemWorld};
+use flumen_io::mem::{MemMachine, MemWorld};
 use std::path::PathBuf;
 
 const SEEDS: u64 = 8;
