@@ -176,7 +176,7 @@ fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_byp
 fn member(data: &Path, more: &[&str]) -> (Node, String) {
     // Local connections use 127.0.0.1 as their source, so none takes this port in the meantime.
     let peer = std::net::TcpListener::bind("127.0.0.2:0").unwrap().local_addr().unwrap().to_string();
-    let mut command = crate::common::start_command_with(data, "127.0.0.1:0", 2, &["spin_us=0"]);
+    let mut command = crate::common::start_command(data, "127.0.0.1:0");
     command.args(["--peer", &peer]).args(more);
     (Node::try_run(command, data).unwrap(), peer)
 }

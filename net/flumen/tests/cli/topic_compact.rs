@@ -26,7 +26,7 @@ fn segments_with(directory: &Path, text: &str) -> usize {
         false if path.extension().is_none_or(|extension| extension != "log") => 0,
         false => {
             let bytes = std::fs::read(path).unwrap_or_default();
-            usize::from(bytes.windows(text.len()).any(|window| window == text.as_bytes()))
+            usize::from(memchr::memmem::find(&bytes, text.as_bytes()).is_some())
         }
     };
     directory.read_dir().unwrap().map(|entry| count(&entry.unwrap().path())).sum()

@@ -84,7 +84,7 @@ impl Cluster {
     pub fn command(&self, id: usize, settings: &[&str]) -> Command {
         let Addresses { native, kafka, peer, http } = self.addresses(id);
         let members: Vec<_> = (1..=3).map(|id| format!("{id}={}", self.addresses(id).peer)).collect();
-        let own = [format!("kafka={kafka}"), format!("http={http}"), "spin_us=0".to_string()];
+        let own = [format!("kafka={kafka}"), format!("http={http}")];
         let all: Vec<_> =
             own.iter().chain(&self.settings).map(String::as_str).chain(settings.iter().copied()).collect();
         let mut command = start_command_with(&self.data(id), native, 1, &all);

@@ -22,8 +22,9 @@ pub const FLUMEN: &str = env!("CARGO_BIN_EXE_flumen");
 /// The io_uring backends. Tests that kill or starve processes run on each of them.
 pub const BACKENDS: [&str; 2] = ["ring", "glommio"];
 
-/// Small sizes, so that many nodes fit on a test machine, and a free Kafka port.
-const SMALL: [&str; 7] = [
+/// Small sizes and no busy polling, so that many nodes fit on a test machine, and a free Kafka port.
+const SMALL: [&str; 8] = [
+    "spin_us=0",
     "kafka=127.0.0.1:0",
     "journal_bytes=64MiB",
     "cache_bytes=8MiB",
