@@ -44,6 +44,7 @@ impl fmt::Debug for Entry {
 
 impl Entry {
     /// Converts from the `raft` crate's form. Moves the payload.
+    #[inline]
     pub(crate) fn from_raft(entry: eraftpb::Entry) -> Entry {
         Entry {
             index: Index(entry.index),

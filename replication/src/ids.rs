@@ -33,6 +33,7 @@ impl Term {
     ///
     /// # Panics
     /// If it exceeds 32 bits. Four billion elections in one Raft group can only be a bug.
+    #[inline]
     pub(crate) fn from_raft(term: u64) -> Term {
         Term(u32::try_from(term).expect("a Raft term fits Kafka's 32-bit leader epoch"))
     }

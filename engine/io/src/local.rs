@@ -151,6 +151,7 @@ impl Notify {
         Notified { notify: self, id: None, round: self.rounds.get(), done: false }
     }
 
+    #[inline]
     fn pop_before(&self, end: u64) -> Option<Waker> {
         let mut waiters = self.waiters.borrow_mut();
         if waiters.front().is_some_and(|(id, _)| *id < end) {

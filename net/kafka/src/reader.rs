@@ -64,7 +64,19 @@ impl<'a> Reader<'a> {
     }
 
     /// An unsigned varint of 32 bits.
+    #[inline]
     pub(crate) fn varint(&mut self) -> Result<u32> {
+        match self.bytes.get(self.at) {
+            Some(&byte) if byte < 0x80 => {
+                self.at += 1;
+                Ok(byte.into())
+            }
+            _ => self.long_varint(),
+        }
+    }
+
+    #[inline(never)]
+    fn long_varint(&mut self) -> Result<u32> {
         let mut value = 0_u64;
         for shift in (0..35).step_by(7) {
             let byte = self.array::<1>()?[0];
@@ -77,7 +89,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The length of a string or byte array; `None` for null. That many bytes are guaranteed to remain.
-    #[inline]
+    #[inline(always)]
     fn length(&mut self, wide: bool) -> Result<Option<usize>> {
         let length = match (self.flexible, wide) {
             (true, _) => i64::from(self.varint()?) - 1,
@@ -116,7 +128,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Reader::count`], for elements with a known decoded size.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count_of(&mut self, element_bytes_min: usize, decoded: usize) -> Result<Option<usize>> {
         let count = match self.flexible {
             true => i64::from(self.varint()?) - 1,
@@ -145,6 +157,11 @@ impl<'a> Reader<'a> {
     #[inline]
     pub(crate) fn skip_tags(&mut self) -> Result<()> {
         let count = if self.flexible { self.varint()? as usize } else { 0 };
+        if count == 0 { Ok(()) } else { self.skip_fields(count) }
+    }
+
+    #[inline(never)]
+    fn skip_fields(&mut self, count: usize) -> Result<()> {
         for _ in 0..self.charge(count, TAG_BYTES)? {
             let (_tag, length) = (self.varint()?, self.varint()?);
             self.take(length as usize)?;

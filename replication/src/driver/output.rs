@@ -63,12 +63,11 @@ impl Driver {
         let write = Write {
             point: point_of(ready.snapshot()),
             hard_state: ready.hs().map(HardState::from_raft),
-            entries: self.convert(ready.take_entries()),
+            entries: if ready.entries().is_empty() { Vec::new() } else { self.convert(ready.take_entries()) },
             must_sync: ready.must_sync(),
         };
-        let now = ready.take_messages();
-        let at_once = !now.is_empty();
-        let messages = if at_once { now } else { ready.take_persisted_messages() };
+        let at_once = !ready.messages().is_empty();
+        let messages = if at_once { ready.take_messages() } else { ready.take_persisted_messages() };
         // Raft expects the log view to contain whatever it hands out here.
         if let Some(point) = &write.point {
             self.committed.clear();
@@ -84,7 +83,7 @@ impl Driver {
     }
 
     fn convert(&mut self, appended: Vec<eraftpb::Entry>) -> Vec<Entry> {
-        let mut entries = if appended.is_empty() { Vec::new() } else { std::mem::take(&mut self.spare) };
+        let mut entries = std::mem::take(&mut self.spare);
         entries.reserve_exact(appended.len());
         entries.extend(appended.into_iter().map(Entry::from_raft));
         entries

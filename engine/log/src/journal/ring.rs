@@ -159,6 +159,7 @@ impl Ring {
         self.next_first = header.end_max();
     }
 
+    #[inline]
     fn current(&self) -> &Current {
         self.current.as_ref().expect("an open journal has a current file")
     }

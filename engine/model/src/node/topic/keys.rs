@@ -518,6 +518,7 @@ impl Setting {
     }
 
     /// The default value.
+    #[inline]
     pub(super) fn default(&self, limits: Option<&Limits>) -> i64 {
         match self.default_value {
             DefaultValue::Fixed(value) => value,
