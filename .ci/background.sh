@@ -27,6 +27,10 @@ build_releases() {
     for release in "${RELEASES[@]}"; do bench/upgrade --build-only "$release" || [[ $? -eq 75 ]]; done
 }
 
+build_tests() {
+    "${command[@]}" --no-run --quiet --message-format json-render-diagnostics >"$target/built.json"
+}
+
 build_sanitized() {
     sanitized --no-run
 }
@@ -61,11 +65,14 @@ check_with_miri() {
     fi
 }
 
-# These use the build of the tests.
-check_simulator_and_documentation() {
+check_simulator() {
     simulate "$SINGLE_NODE_SEEDS"
     simulate "$CLUSTER_SEEDS" --cluster
     simulate "$COMBINED_SEEDS" --cluster --scenario combined
+}
+
+# These reuse the dependencies in the build of the tests.
+check_injected_bugs_and_documentation() {
     "$programs/flumen-injected-bugs" --check
     RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --quiet
 }
