@@ -57,7 +57,7 @@ use user::UserCommand;
     arg_required_else_help = true,
     subcommand_required = true
 )]
-pub struct Cli {
+pub struct CommandLine<C: Subcommand> {
     /// The node to connect to: host, port or host:port, or a comma-separated list of them [default:
     /// $FLUMEN_SERVER, the servers of --credentials, or 127.0.0.1:9644].
     #[arg(id = "node", short = 'b', short_alias = 's', long = "server", aliases = ["bootstrap-server", "brokers", "broker-list"], global = true, value_name = "ADDR", value_parser = values::servers)]
@@ -71,8 +71,11 @@ pub struct Cli {
     pub json: bool,
     /// The subcommand.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: C,
 }
+
+/// The command line with all subcommands.
+pub type Cli = CommandLine<Command>;
 
 impl Cli {
     /// The bootstrap nodes, which are tried in order until one responds.
@@ -184,9 +187,28 @@ pub enum Command {
 pub fn parse(
     args: impl IntoIterator<Item = impl Into<std::ffi::OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(rewrite_bench_json_flag(args.into_iter().map(Into::into).collect()))
+    let args = rewrite_bench_json_flag(args.into_iter().map(Into::into).collect());
+    parse_record_command(&args)
+        .map_or_else(|| Cli::try_parse_from(&args), Ok)
         .map_err(hints::add)
         .and_then(hints::reject_server_without_listener)
+}
+
+/// The subcommands that scripts may run once for each record.
+#[derive(Subcommand)]
+enum RecordCommand {
+    Produce(ProduceArgs),
+    Consume(ConsumeArgs),
+}
+
+/// Parses a valid `produce` or `consume`. Defining all other subcommands would take longer than sending a record.
+fn parse_record_command(args: &[OsString]) -> Option<Cli> {
+    let CommandLine { node, credentials, json, command } = CommandLine::try_parse_from(args).ok()?;
+    let command = match command {
+        RecordCommand::Produce(args) => Command::Produce(args),
+        RecordCommand::Consume(args) => Command::Consume(args),
+    };
+    Some(Cli { node, credentials, json, command })
 }
 
 /// The `bench` flag that names the JSON report file.

@@ -298,3 +298,14 @@ fn released_flags_of_start_set_the_same_keys_as_their_documented_names() {
     );
     assert!(refused("flumen start --io-backend ring --host plain").contains("cannot be used with"));
 }
+
+#[test]
+fn produce_and_consume_parse_alike_without_the_other_subcommands() {
+    for line in ["flumen -b 9000 produce t --json", "flumen --json consume t --from start --credentials ."] {
+        let args: Vec<OsString> = line.split(' ').map(Into::into).collect();
+        assert_eq!(
+            format!("{:?}", parse_record_command(&args).unwrap()),
+            format!("{:?}", Cli::try_parse_from(&args).unwrap())
+        );
+    }
+}
