@@ -200,7 +200,7 @@ pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock>
         io::ErrorKind::WouldBlock => Error::new(
             Code::Busy,
             format!(
-                "another node runs on {}; stop it first, or give this node its own data directory",
+                "another node runs on {}; stop it first (a second node needs its own data directory)",
                 data.display()
             ),
         ),

@@ -62,6 +62,10 @@ impl FrameHeader {
 
     fn check(&self, body_bytes_max: usize) -> Result<()> {
         if self.version != FRAME_VERSION {
+            if self.as_bytes().starts_with(b"HTTP/") {
+                let message = "the server responded in HTTP; use the native port, which is 9644 by default";
+                return Err(Error::new(Code::Unsupported, message));
+            }
             return Err(Error::new(
                 Code::Unsupported,
                 format!("frame version {} is not supported, only {FRAME_VERSION}", self.version),
@@ -188,6 +192,12 @@ mod tests {
         let mut out = BytesMut::new();
         write(19, 7, &mut out, |out| out.put_bytes(1, body)).unwrap();
         out.to_vec()
+    }
+
+    #[test]
+    fn an_http_response_is_named() {
+        let error = next(b"HTTP/1.1 400 Bad Request", 5).unwrap_err();
+        assert!(error.message.contains("use the native port"), "{error}");
     }
 
     #[test]
