@@ -11,6 +11,10 @@ use crate::exit::Exit;
 use flumen_model::Error;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::sync::OnceLock;
+
+static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// The format of a subcommand's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +48,31 @@ impl OutputFormat {
 pub fn out(text: &str) {
     let mut out = io::stdout().lock();
     let text = if out.is_terminal() { escape::lines(text) } else { text.into() };
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush())
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        OUTPUT_ERROR.get_or_init(|| error);
+    }
+}
+
+/// The first failure of [`out`]. It does not stop the subcommand, which may be in the middle of a change.
+pub fn output_error() -> Option<&'static io::Error> {
+    OUTPUT_ERROR.get()
 }
 
 /// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the one of release 0.1.0,
 /// which scripts match on.
 pub fn label<T>(terminal: T, piped: T) -> T {
     if io::stdout().is_terminal() { terminal } else { piped }
+}
+
+/// A path as one word of a shell command.
+pub fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    if text.chars().all(|char| char.is_ascii_alphanumeric() || "/._-:@+".contains(char)) {
+        return text.into_owned();
+    }
+    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 /// Prints an error message.

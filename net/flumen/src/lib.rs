@@ -25,14 +25,19 @@ pub fn run() -> ExitCode {
             return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
         }
     };
-    match &cli.command {
+    let exit = match &cli.command {
         Command::Tune(args) => tune::run(args.clone(), cli.json),
         Command::Config(args) if args.command.is_none() => show_config(args, cli.json).into(),
         Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
-        Command::Start(args) => start_node(&args.config).into(),
+        Command::Start(args) => return start_node(&args.config).into(),
         _ => commands::run(&cli).into(),
-    }
+    };
+    let Some(error) = print::output_error() else { return exit };
+    print::report_error(&format!(
+        "failed to write to standard output: {error}; the command has run, but its output is incomplete"
+    ));
+    if exit == ExitCode::SUCCESS { Exit::Io.into() } else { exit }
 }
 
 /// `flumen config`

@@ -3,7 +3,7 @@
 
 use super::readers::ReadResult;
 use flumen_bench::measure::Histogram;
-use flumen_cli::print::{json_keys, label, units};
+use flumen_cli::print::{json_keys, label, shell_word, units};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -220,7 +220,7 @@ impl Report {
         } else {
             format!(" --server {}", self.server)
         };
-        let (topic, data) = (&self.topic, self.data.display());
+        let (topic, data) = (&self.topic, shell_word(&self.data));
         let mut text = String::from("\nTry next");
         text.push_str(if keeps_running { ", in another terminal:\n" } else { ":\n" });
         if !keeps_running {

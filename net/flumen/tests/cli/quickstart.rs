@@ -127,3 +127,11 @@ fn it_listens_on_the_port_that_it_is_given() {
     assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
     assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["server"], free.to_string());
 }
+
+#[test]
+fn the_suggested_command_quotes_a_directory_with_a_space() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = log(directory.path());
+    let text = output_text(&quickstart(directory.path(), &[file.to_str().unwrap(), "--data", "my data"]));
+    assert!(text.contains("flumen start --data '") && text.contains("my data' --http"), "{text}");
+}

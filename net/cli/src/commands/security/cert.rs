@@ -1,11 +1,12 @@
 //! `flumen security cert`: issues or renews a certificate in a directory that `flumen security init` wrote.
 
 use super::client_files::{self, ClientProfile, Login};
-use super::folder::{self, ADMIN_VERIFIERS, CA, CA_KEY, CERTIFICATE, PASSWORD, PEER_SECRET, shell_word};
+use super::folder::{self, ADMIN_VERIFIERS, CA, CA_KEY, CERTIFICATE, PASSWORD, PEER_SECRET};
 use super::names;
 use super::node_files::{ClusterFiles, NodeReport};
 use crate::args::security::CertArgs;
 use crate::print::OutputFormat;
+use crate::print::shell_word;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_tls::issue::Authority;
 use flumen_tls::{CertificateInfo, Pem};

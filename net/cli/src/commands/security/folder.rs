@@ -113,12 +113,3 @@ fn failed(path: &Path, error: &io::Error) -> Error {
 pub(super) fn random_hex<const N: usize>() -> String {
     flumen_model::hex::encode(&flumen_tls::random_bytes::<N>())
 }
-
-/// A path as one word of a shell command.
-pub(super) fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text.chars().all(|char| char.is_ascii_alphanumeric() || "/._-:@+".contains(char)) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
-}

@@ -1,11 +1,12 @@
 //! `flumen security init`: creates the CA, the node folders and the admin's folder.
 
 use super::client_files::{self, ClientProfile, Login};
-use super::folder::{self, ADMIN, ADMIN_VERIFIERS, CA, CA_KEY, Entry, PEER_SECRET, shell_word};
+use super::folder::{self, ADMIN, ADMIN_VERIFIERS, CA, CA_KEY, Entry, PEER_SECRET};
 use super::names;
 use super::node_files::{ClusterFiles, NodeReport};
 use crate::args::security::InitArgs;
 use crate::print::OutputFormat;
+use crate::print::shell_word;
 use flumen_model::security::ScramMechanism;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_sasl::{ITERATIONS, SALT_BYTES, credential_from_password};
