@@ -16,7 +16,8 @@ fn with_topic(flags: &[&str], test: impl FnOnce(&Node)) {
 /// The values on all pages, and whether a scan reached its limit.
 fn values(node: &Node, query: &str) -> (Vec<String>, bool) {
     let (mut values, mut cursor, mut is_limited) = (Vec::new(), String::new(), false);
-    for _ in 0..50 {
+    // On a busy machine, the time limit can end a page after one record.
+    for _ in 0..500 {
         let (_, body) =
             http_request(http_of(node), &format!("GET /console/api/records?name=t&{query}&{cursor}"));
         let page: Value = serde_json::from_str(&body).expect(&body);

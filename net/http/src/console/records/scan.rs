@@ -119,7 +119,8 @@ impl<'a> Scan<'a> {
                 }
                 range.start = batch.next_offset().0.clamp(range.start, range.end);
                 self.bytes += payload.len().max(batch.total_bytes());
-                if self.bytes >= self.bytes_max {
+                // One fetch can decompress to the whole byte limit.
+                if self.bytes >= self.bytes_max || Instant::now() > self.until {
                     break;
                 }
             }
