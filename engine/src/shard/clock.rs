@@ -215,11 +215,12 @@ impl<B: IoBackend> Shard<B> {
         if self.drive.tick(self.backend.now(), &self.log) {
             self.jobs.leaders.wake();
         }
-        let now_ticks = self.now_ticks();
-        self.clock.awake_at.set(Some(now_ticks));
-        if self.has_disk_changed() | self.liveness.expire(now_ticks) {
+        if self.has_disk_changed() | self.liveness.expire(self.now_ticks()) {
             self.wake_all();
         }
+        // Waking reads the clock too, and no timer may be ahead of this reading.
+        let now_ticks = self.now_ticks();
+        self.clock.awake_at.set(Some(now_ticks));
         let mut timers = self.clock.timers.take();
         timers.retain_mut(|timer| {
             timer.next_at > now_ticks

@@ -189,7 +189,7 @@ impl IoBackend for MemBackend {
     }
 
     fn now(&self) -> Mono {
-        Mono(self.0.clock.read(self.0.process.now().0))
+        Mono(self.0.clock.read(self.0.process.now().0) + self.0.world.0.read_steps.advance())
     }
 
     fn wall_ms(&self) -> i64 {

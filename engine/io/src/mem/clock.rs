@@ -54,6 +54,21 @@ impl WallClock {
     }
 }
 
+/// The time that passes on a machine's monotonic clocks within polls, while simulated time stands still.
+#[derive(Debug, Default)]
+pub(super) struct ReadSteps {
+    pub(super) step_nanos: Cell<u64>,
+    total_nanos: Cell<u64>,
+}
+
+impl ReadSteps {
+    /// Counts one reading of a clock, and returns the sum of all steps.
+    pub(super) fn advance(&self) -> u64 {
+        self.total_nanos.update(|total| total + self.step_nanos.get());
+        self.total_nanos.get()
+    }
+}
+
 /// One core's monotonic clock, for one run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CoreClock {

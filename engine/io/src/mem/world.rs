@@ -1,7 +1,7 @@
 //! The state that outlives a run of the simulated machine: disk, network and time. Tests use it to crash,
 //! corrupt, fill and inspect the disk, between runs or during one.
 
-use super::clock::WallClock;
+use super::clock::{ReadSteps, WallClock};
 use super::cluster::Attachment;
 use super::disk::{Disk, DiskOp};
 use super::exec::Outcome;
@@ -46,6 +46,7 @@ pub(super) struct Inner {
     pub(super) net: RefCell<Net>,
     pub(super) injector: Rc<FaultInjector>,
     pub(super) clock: Cell<u64>,
+    pub(super) read_steps: ReadSteps,
     pub(super) wall: WallClock,
     /// The offset of the monotonic clocks from simulated time: each machine has its own origin.
     pub(super) uptime: Cell<u64>,
@@ -76,6 +77,7 @@ impl MemWorld {
             net: RefCell::new(Net::new(Rng::with_salt(0, NET_SALT), Rc::clone(&injector))),
             injector,
             clock: Cell::new(0),
+            read_steps: ReadSteps::default(),
             wall: WallClock::default(),
             uptime: Cell::new(0),
             attachment,
@@ -223,6 +225,11 @@ impl MemWorld {
         let until = self.0.injector.now().saturating_add(time.as_nanos() as u64);
         self.0.disk.borrow_mut().hangs_until = until;
         self.0.injector.log_event(|| format!("the disk hangs for {} ms", time.as_millis()));
+    }
+
+    /// Advances the monotonic clocks with each reading, as if the thread were preempted between any two.
+    pub fn set_clock_step(&self, step: Duration) {
+        self.0.read_steps.step_nanos.set(step.as_nanos() as u64);
     }
 
     /// Sets the wall clock's error in milliseconds and its drift in parts per million. For random jumps, see

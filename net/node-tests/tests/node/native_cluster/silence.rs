@@ -168,3 +168,26 @@ fn a_new_client_passes_a_frozen_first_server() {
         assert!(writer.settle(&nodes.backend).await < RESUMES_WITHIN);
     });
 }
+
+/// A node's silence wakes the quiesced Raft groups in the middle of a tick.
+#[test]
+fn idle_partitions_fail_over_while_time_passes_within_a_tick() {
+    on_three(3, |nodes| async move {
+        let backend = nodes.backend.clone();
+        nodes.connect(0, 0).await.create("t", 6).await;
+        let server = nodes.native(0).to_string();
+        let set_step = |step| (0..3).for_each(|node| nodes.world(node).set_clock_step(step));
+        for round in 1..=12 {
+            backend.sleep(2 * RESUMES_WITHIN).await;
+            nodes.freeze(round % 3);
+            set_step(Duration::from_micros(300 * round as u64));
+            backend.sleep(Duration::from_secs(1)).await;
+            set_step(Duration::ZERO);
+            nodes.thaw(round % 3);
+        }
+        let (writer, reader) = (Writer::start(&backend, &server, 6), Reader::start(&backend, &server));
+        writer.send(20);
+        writer.settle(&backend).await;
+        reader.has_all(&backend, &writer).await;
+    });
+}
