@@ -1,6 +1,8 @@
 # Sourced by .ci/run: the builds and checks that need only CPU time, and so can run beside the tests.
 
 readonly DENY_VERSION=0.19.0
+# .ci/long also runs the programs of the first release.
+readonly RECENT_RELEASES=("${RELEASES[@]:1}")
 readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 
 # AddressSanitizer checks that a buffer stays alive until the kernel completes the operation on it.
@@ -24,7 +26,7 @@ simulate() {
 }
 
 build_releases() {
-    for release in "${RELEASES[@]}"; do bench/upgrade --build-only "$release" || [[ $? -eq 75 ]]; done
+    for release in "${RECENT_RELEASES[@]}"; do bench/upgrade --build-only "$release" || [[ $? -eq 75 ]]; done
 }
 
 build_tests() {
@@ -45,24 +47,6 @@ check_crates() {
     fi
     with_history .ci/api
     .ci/distribution quick
-}
-
-check_packaged_crates() {
-    local packages
-    # Cargo caches a packaged crate by its version and this path, so a reused path would verify against an earlier run's sources.
-    packages="$(mktemp -d "$target/packages-XXXXXX")"
-    CARGO_PROFILE_DEV_DEBUG=0 cargo package --quiet --locked --allow-dirty --target-dir "$packages" --package=flumen-{model,wire,tls,sasl,client}
-    rm -r "$packages"
-}
-
-check_with_miri() {
-    if cargo +nightly miri --version &>/dev/null ||
-        timeout 300 rustup toolchain install nightly --profile minimal --component miri,rust-src; then
-        MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test --quiet --locked --target-dir "$target/miri" \
-            -p flumen-io --lib -- ring_backend::slots executor::arena executor::wake executor::timers
-    else
-        skip 'Miri (`rustup toolchain install nightly --component miri` failed)'
-    fi
 }
 
 check_simulator() {

@@ -91,6 +91,14 @@ finish() {
     return "$code"
 }
 
+check_release() {
+    section "Release $1: rolling upgrade, its directories and client"
+    with_history bench/upgrade "$1"
+    with_history bench/compatibility "$1"
+    # The first two releases lack these features.
+    [[ " ${RELEASES[*]:0:2} " == *" $1 "* ]] || with_history bench/upgrade-features "$1"
+}
+
 as_root() {
     if [[ $EUID -eq 0 ]]; then "$@"; else sudo -n "$@"; fi
 }
