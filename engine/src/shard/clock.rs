@@ -58,6 +58,12 @@ impl RaftClock {
     pub(super) fn is_running(&self) -> bool {
         self.awake_at.get().is_some()
     }
+
+    /// Starts a quiesced timer again. A pause that is not counted yet also counts against its leader's lease.
+    fn resume(&self, timer: RaftTimer, now_ticks: u64) {
+        let ticked_at = self.awake_at.get().filter(|at| now_ticks - at >= PAUSE_TICKS).unwrap_or(now_ticks);
+        self.timers.borrow_mut().push(RaftTimer { led_at: now_ticks, ticked_at, ..timer });
+    }
 }
 
 /// The timer state of one Raft group.
@@ -145,26 +151,21 @@ impl<B: IoBackend> Shard<B> {
     /// Resumes the timer of a quiesced Raft group.
     pub(super) fn wake(&self, replica: &dyn RaftReplica<B>) {
         replica.quiesced().set(false);
-        let timer = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group());
-        let now = self.now_ticks();
-        self.clock.timers.borrow_mut().extend(timer.map(|timer| RaftTimer {
-            led_at: now,
-            ticked_at: now,
-            ..timer
-        }));
+        if let Some(timer) = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group()) {
+            self.clock.resume(timer, self.now_ticks());
+        }
     }
 
     /// Resumes the timers of all quiesced Raft groups, because the conditions for quiescence may have
     /// changed.
     pub(super) fn wake_all(&self) {
-        self.wake_all_as_of(self.now_ticks());
+        self.wake_all_at(self.now_ticks());
     }
 
-    fn wake_all_as_of(&self, ticked_at: u64) {
-        let led_at = self.now_ticks();
+    fn wake_all_at(&self, now_ticks: u64) {
         for (raft_group, timer) in self.clock.quiesced.take() {
             self.with_replica(raft_group, |replica| replica.quiesced().set(false));
-            self.clock.timers.borrow_mut().push(RaftTimer { led_at, ticked_at, ..timer });
+            self.clock.resume(timer, now_ticks);
         }
     }
 
@@ -193,24 +194,26 @@ impl<B: IoBackend> Shard<B> {
     /// Checks whether the process was paused. Call it when a client request arrives, which may be before the
     /// next tick: a leader must not serve it on a lease that expired during the pause.
     pub fn detect_pause(&self) {
-        let Some(awake_at) = self.clock.awake_at.get() else { return };
-        let now_ticks = self.now_ticks();
-        let missed = now_ticks - awake_at;
+        if self.clock.is_running() {
+            self.count_pause(self.now_ticks());
+        }
+    }
+
+    fn count_pause(&self, now_ticks: u64) {
+        let missed = now_ticks - self.clock.awake_at.get().unwrap_or(now_ticks);
         if missed <= IDLE_TICKS + 1 {
             return;
         }
-        self.clock.awake_at.set(Some(now_ticks));
         if missed >= PAUSE_TICKS {
-            // The pause counts for quiesced Raft groups too.
-            self.wake_all_as_of(now_ticks - missed);
+            self.wake_all_at(now_ticks);
         }
+        self.clock.awake_at.set(Some(now_ticks));
         for timer in self.clock.timers.borrow_mut().iter_mut() {
             self.with_replica(timer.raft_group, |replica| timer.count_missed_ticks(replica, now_ticks));
         }
     }
 
     fn tick(&self) {
-        self.detect_pause();
         self.check_disk();
         if self.drive.tick(self.backend.now(), &self.log) {
             self.jobs.leaders.wake();
@@ -220,6 +223,7 @@ impl<B: IoBackend> Shard<B> {
         }
         // Waking reads the clock too, and no timer may be ahead of this reading.
         let now_ticks = self.now_ticks();
+        self.count_pause(now_ticks);
         self.clock.awake_at.set(Some(now_ticks));
         let mut timers = self.clock.timers.take();
         timers.retain_mut(|timer| {

@@ -58,12 +58,18 @@ impl WallClock {
 #[derive(Debug, Default)]
 pub(super) struct ReadSteps {
     pub(super) step_nanos: Cell<u64>,
+    /// The readings that remain before one long step, and its length.
+    pub(super) jump: Cell<Option<(u32, u64)>>,
     total_nanos: Cell<u64>,
 }
 
 impl ReadSteps {
     /// Counts one reading of a clock, and returns the sum of all steps.
     pub(super) fn advance(&self) -> u64 {
+        match self.jump.take() {
+            Some((0, nanos)) => self.total_nanos.update(|total| total + nanos),
+            later => self.jump.set(later.map(|(readings, nanos)| (readings - 1, nanos))),
+        }
         self.total_nanos.update(|total| total + self.step_nanos.get());
         self.total_nanos.get()
     }

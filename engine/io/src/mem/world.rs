@@ -232,6 +232,16 @@ impl MemWorld {
         self.0.read_steps.step_nanos.set(step.as_nanos() as u64);
     }
 
+    /// Advances the monotonic clocks once, after so many readings, as if the process were paused within a task.
+    pub fn jump_clock_after(&self, readings: u32, jump: Duration) {
+        self.0.read_steps.jump.set(Some((readings, jump.as_nanos() as u64)));
+    }
+
+    /// Whether the jump of [`MemWorld::jump_clock_after`] is still to come.
+    pub fn is_clock_jump_pending(&self) -> bool {
+        self.0.read_steps.jump.get().is_some()
+    }
+
     /// Sets the wall clock's error in milliseconds and its drift in parts per million. For random jumps, see
     /// [`Faults`].
     pub fn set_wall_clock(&self, error_ms: i64, drift_ppm: i64) {

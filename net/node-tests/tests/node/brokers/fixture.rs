@@ -162,6 +162,15 @@ impl Three {
         each(MemProcess::resume);
     }
 
+    /// Lets `duration` pass for one node between two readings of its clock, and waits for that moment.
+    pub async fn pause_after_readings(&self, id: i32, readings: u32, duration: Duration) {
+        let world = self.node(id).machine.world();
+        world.jump_clock_after(readings, duration);
+        while world.is_clock_jump_pending() {
+            self.backend.sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     /// Drops all packets between two nodes.
     pub fn cut(&self, a: i32, b: i32) {
         self.cluster.set_links(&self.node(a).machine, &self.node(b).machine, Link::CUT);

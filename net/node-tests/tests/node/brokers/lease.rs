@@ -47,6 +47,23 @@ fn a_starved_partition_leader_gives_no_stale_log_end() {
 }
 
 #[test]
+fn an_idle_leader_loses_its_lease_in_a_pause_within_a_tick() {
+    for readings in 0..60 {
+        on_three(16, move |three| async move {
+            three.make(topic("orders", 1, 3, &[])).await;
+            three.backend.sleep(Duration::from_secs(2)).await;
+            let old = three.leader("orders").await;
+            let stale = three.client(old).await;
+            assert_eq!(list_offsets(&stale, "orders", &[LATEST]).await[0].0, 0);
+            three.isolate(old);
+            three.pause_after_readings(old, readings, Duration::from_secs(5)).await;
+            let error = list_offsets(&stale, "orders", &[LATEST]).await[0].0;
+            assert_eq!(error, codes::NOT_LEADER_OR_FOLLOWER, "after {readings} readings");
+        });
+    }
+}
+
+#[test]
 fn a_starved_controller_does_not_deny_a_topic_that_its_successor_created() {
     on_three(17, |three| async move {
         let old = three.controller().await;
