@@ -14,6 +14,7 @@ use crate::device::{self, Disk, Mount};
 use crate::item::{Item, Report, SCHEMA, Verdict};
 use crate::profile::{self, Fingerprint};
 use crate::root::Root;
+use flumen_model::node::shell::shell_word;
 use std::path::Path;
 
 /// The free and total bytes of a filesystem, which are not available from `/proc` or `/sys`.
@@ -91,7 +92,7 @@ fn profile_item(root: &Root, data: &Path, mount: Option<&Mount>, disks: &[Disk])
         "The profile tells the node which durable write method is faster on this device, and its normal \
          latency.",
     );
-    let remedy = format!("Run `flumen tune probe --data {}` while the machine is quiet.", data.display());
+    let remedy = format!("Run `flumen tune probe --data {}` while the machine is quiet.", shell_word(data));
     let Some(profile) = profile::load_profile(&root.path(data)) else {
         return item.now("none").verdict(Verdict::Absent).remedy(remedy);
     };

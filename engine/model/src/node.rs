@@ -14,6 +14,7 @@ pub mod latency;
 pub mod limits;
 pub mod live;
 pub mod racks;
+pub mod shell;
 pub mod topic;
 pub mod transaction_report;
 pub mod transactions;

@@ -6,12 +6,12 @@ pub mod table;
 
 pub use flumen_admin::{escape, json_keys, note};
 pub use flumen_config::display as units;
+pub use flumen_model::node::shell::shell_word;
 
 use crate::exit::Exit;
 use flumen_model::Error;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
-use std::path::Path;
 use std::sync::OnceLock;
 
 static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
@@ -48,7 +48,12 @@ impl OutputFormat {
 pub fn out(text: &str) {
     let mut out = io::stdout().lock();
     let text = if out.is_terminal() { escape::lines(text) } else { text.into() };
-    if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush())
+    record_output(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
+}
+
+/// Keeps the result of a write to standard output for [`output_error`].
+pub fn record_output(result: io::Result<()>) {
+    if let Err(error) = result
         && error.kind() != io::ErrorKind::BrokenPipe
     {
         OUTPUT_ERROR.get_or_init(|| error);
@@ -64,15 +69,6 @@ pub fn output_error() -> Option<&'static io::Error> {
 /// which scripts match on.
 pub fn label<T>(terminal: T, piped: T) -> T {
     if io::stdout().is_terminal() { terminal } else { piped }
-}
-
-/// A path as one word of a shell command.
-pub fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text.chars().all(|char| char.is_ascii_alphanumeric() || "/._-:@+".contains(char)) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 /// Prints an error message.

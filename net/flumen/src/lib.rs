@@ -20,9 +20,13 @@ use std::process::ExitCode;
 pub fn run() -> ExitCode {
     let cli = match flumen_cli::args::parse(std::env::args_os()) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(error) if error.use_stderr() => {
             let _ = error.print();
-            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
+            return Exit::Usage.into();
+        }
+        Err(help) => {
+            print::record_output(help.print());
+            return checking_output(Exit::Ok.into());
         }
     };
     let exit = match &cli.command {
@@ -33,6 +37,10 @@ pub fn run() -> ExitCode {
         Command::Start(args) => return start_node(&args.config).into(),
         _ => commands::run(&cli).into(),
     };
+    checking_output(exit)
+}
+
+fn checking_output(exit: ExitCode) -> ExitCode {
     let Some(error) = print::output_error() else { return exit };
     print::report_error(&format!(
         "failed to write to standard output: {error}; the command has run, but its output is incomplete"

@@ -236,7 +236,7 @@ fn produce_warns_once_about_suspicious_input_and_still_writes_it() {
 #[test]
 fn a_result_that_cannot_be_written_fails_the_command() {
     let (_directory, node) = node();
-    for args in [&["status"][..], &["topic", "list", "--json"], &["config", "--sample"]] {
+    for args in [&["status"][..], &["topic", "list", "--json"], &["config", "--sample"], &["--help"]] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let output = node.command(args).stdout(full).output().unwrap();
         assert_eq!(output.status.code(), Some(74), "{args:?}");
