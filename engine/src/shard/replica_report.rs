@@ -42,7 +42,7 @@ impl<B: IoBackend> Shard<B> {
             }));
             self.backend.yield_now().await;
         }
-        if scope == ReplicaReportScope::Moving {
+        if scope != ReplicaReportScope::Led {
             // Other nodes delete their copies based on this report, so a power loss must not bring a gap
             // back.
             self.log.written().await;

@@ -7,6 +7,7 @@
 
 mod admin_operations;
 mod balance;
+mod complete_copies;
 mod drive_reports;
 mod metadata_requests;
 mod readers;

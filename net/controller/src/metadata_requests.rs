@@ -1,6 +1,7 @@
 //! Handlers for the requests that create, change and delete topics, or otherwise use the metadata Raft group.
 
 use crate::ControllerService;
+use crate::complete_copies::check_disowning;
 use flumen_engine::metadata::Command;
 use flumen_io::IoBackend;
 use flumen_model::{ProducerId, Result};
@@ -53,6 +54,11 @@ impl<B: IoBackend> ControllerService<B> {
 
     /// Handles [`ChangeMetadata`].
     pub async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
+        if matches!(*request.0, Command::Drive(_) | Command::ReplaceNode(_) | Command::RenewReplica { .. }) {
+            let metadata = &self.controller()?.metadata;
+            let view = metadata.read(|metadata| metadata.validate(&request.0).map(|_| metadata.view()))??;
+            check_disowning(&*self.router()?, &view, &request.0).await?;
+        }
         match &*request.0 {
             // Needs a check of all nodes: one that cannot read the new format would stop.
             Command::FinalizeFeatures { features } => self.controller()?.finalize(*features).await,

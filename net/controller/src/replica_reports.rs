@@ -1,6 +1,6 @@
 //! Replica reports: the state of each replica, collected from all shards of the cluster.
 
-use flumen_engine::metadata::{MetadataView, Node, ShardAddress};
+use flumen_engine::metadata::{MetadataView, Node, Partition, Replica, ShardAddress};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
@@ -24,6 +24,13 @@ impl ReplicaReports {
     /// The replicas of a Raft group that reported, with their locations.
     pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(ShardAddress, ReplicaReport)] {
         self.replicas.get(&raft_group).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn of_replica(&self, partition: &Partition, replica: &Replica) -> Option<&ReplicaReport> {
+        self.of(partition.raft_group)
+            .iter()
+            .map(|(_, report)| report)
+            .find(|report| report.replica == replica.id.0)
     }
 
     pub(crate) fn leader(&self, raft_group: RaftGroupId) -> Option<&ReplicaReport> {

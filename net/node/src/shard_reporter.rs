@@ -50,7 +50,7 @@ impl<B: IoBackend> ShardReporter<B> {
             let result = self.report().await;
             is_current = result.is_ok();
             if let Some(error) = result.err().filter(|error| error.message != last_logged) {
-                tracing::warn!(%error, "failed to report this node's shards, which needs the controller and upgraded nodes; retrying");
+                tracing::warn!(%error, "failed to report this node's shards and drives to the controller; retrying");
                 last_logged = error.message;
             }
         }

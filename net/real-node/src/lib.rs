@@ -111,9 +111,13 @@ pub fn replace_drive(
 
 /// [`flumen_node::retry_drive`].
 #[inline(never)]
-pub fn retry_drive(machine: AnyMachine, data: DataPaths, index: usize) -> Result<Vec<ShardId>> {
-    on_one_core(
-        machine,
-        move |backend| async move { flumen_node::retry_drive(&backend, (&data, index)).await },
-    )
+pub fn retry_drive(
+    machine: AnyMachine,
+    data: DataPaths,
+    index: usize,
+    limits: Limits,
+) -> Result<Vec<ShardId>> {
+    on_one_core(machine, move |backend| async move {
+        flumen_node::retry_drive(&backend, (&data, index), &limits).await
+    })
 }

@@ -195,7 +195,7 @@ async fn run_drive_command(
             true => {
                 flumen_node::replace_drive(&backend, (&data, 1), false, &sim_node::limits(), |_, _| {}).await
             }
-            false => flumen_node::retry_drive(&backend, (&data, 1)).await,
+            false => flumen_node::retry_drive(&backend, (&data, 1), &sim_node::limits()).await,
         });
     };
     sim_node.machine.start(|_| vec![main]).ended().await;

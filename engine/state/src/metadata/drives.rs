@@ -76,8 +76,8 @@ impl MetadataView {
         self.tables.drives.iter().filter(|(_, drive)| drive.has_failed).map(|(shard, _)| *shard)
     }
 
-    /// Checks that every partition on the lost shards has a majority of its voters on other drives that work. Only then
-    /// do those have all acknowledged records.
+    /// Checks that every partition on the lost shards has a majority of its voters on other drives that work. The
+    /// controller also checks that those are complete.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`], with the partitions.

@@ -139,7 +139,7 @@ impl Partition {
     }
 
     /// Those of them that vote.
-    pub(super) fn current_voters(&self) -> Places {
+    pub fn current_voters(&self) -> Places {
         let mut places = self.current_places();
         places.truncate(if places.len() == 2 { 1 } else { places.len() });
         places

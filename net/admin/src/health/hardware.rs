@@ -12,7 +12,9 @@ pub fn failed_drives(shards: &[Value]) -> BTreeSet<String> {
         Some(match shard["offline"].as_str()? {
             "failed" => format!("a failed drive at {directory}: see `flumen drive --help`"),
             _ => {
-                format!("a new drive at {directory} that the controller has not accepted: see the node's log")
+                format!(
+                    "a new drive at {directory} that the controller has not accepted: keep the old drive, and see the node's log"
+                )
             }
         })
     };

@@ -9,7 +9,8 @@ use std::path::PathBuf;
 pub enum DriveCommand {
     /// Format an empty drive in place of a lost one. After the next start, the node copies only that drive's replicas.
     #[command(after_help = "\
-Takes the configuration of `flumen start`. The node must be stopped. Irreversible: the old drive is rejected afterwards.
+Takes the configuration of `flumen start`. The node must be stopped. The controller accepts the new drive once the
+other replicas are complete. Until then, `flumen drive retry` returns to the old one.
 
 Examples:
   flumen drive replace /mnt/nvme1/flumen --config /etc/flumen/flumen.toml
@@ -21,7 +22,7 @@ Examples:
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Use a failed drive again with its data, after its cable or filesystem was repaired.
+    /// Use a drive again with its data: after a repair, or in place of a replacement that the controller has not accepted.
     Retry(DriveArgs),
 }
 

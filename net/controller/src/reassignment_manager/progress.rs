@@ -2,22 +2,10 @@
 //! blocks them. No I/O.
 
 use super::PlanState;
+use crate::complete_copies::is_complete_copy;
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
 use flumen_model::NodeId;
-use flumen_model::cluster::ReplicaReport;
-
-fn report<'a>(
-    partition: &Partition,
-    replica: &Replica,
-    reports: &'a ReplicaReports,
-) -> Option<&'a ReplicaReport> {
-    reports
-        .of(partition.raft_group)
-        .iter()
-        .map(|(_, report)| report)
-        .find(|report| report.replica == replica.id.0)
-}
 
 /// The ticket of a reassignment whose old replicas may be deleted: they no longer vote, and the remaining
 /// replicas have all their data on disk. A remaining replica may be offline or full only if it is not a new
@@ -30,10 +18,10 @@ pub(super) fn is_complete(
     let ticket = partition.reassignment.as_ref()?.ticket;
     let fence = reports.fence(partition.raft_group, ticket)?;
     let has_all = |replica: &Replica| {
-        report(partition, replica, reports).is_some_and(|one| one.is_whole && one.applied >= fence)
+        reports.of_replica(partition, replica).is_some_and(|one| is_complete_copy(one, fence))
     };
     let is_excused = |replica: &Replica| {
-        let is_full = report(partition, replica, reports).is_some_and(|one| one.is_full);
+        let is_full = reports.of_replica(partition, replica).is_some_and(|one| one.is_full);
         !partition.is_adding(replica) && (is_full || view.is_any_offline(&[replica.place()]))
     };
     let voters = partition.voters();
@@ -46,7 +34,7 @@ pub(super) fn is_complete(
 pub(super) fn bytes_left(partition: &Partition, reports: &ReplicaReports) -> u64 {
     let all = reports.of(partition.raft_group).iter().map(|(_, report)| report.bytes).max().unwrap_or(0);
     let newcomers = partition.target_replicas().iter().filter(|replica| partition.is_adding(replica));
-    newcomers.map(|replica| all - report(partition, replica, reports).map_or(0, |one| one.bytes)).sum()
+    newcomers.map(|replica| all - reports.of_replica(partition, replica).map_or(0, |one| one.bytes)).sum()
 }
 
 /// The nodes that block progress, each with a remedy for the operator.

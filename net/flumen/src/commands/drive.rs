@@ -41,9 +41,12 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
             limits,
             progress::journal_writes(),
         )?,
-        None => flumen_real_node::retry_drive(machine, data, index)?,
+        None => flumen_real_node::retry_drive(machine, data, index, limits)?,
     };
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
+    if replacement == Some(false) {
+        note("note: keep the old drive, and replace no other, until `flumen cluster check` passes");
+    }
     let (directory, count) = (directory.display().to_string(), units::counted(shards.len() as u64, "shard"));
     let result =
         json!({ "directory": directory, "shards": Vec::from_iter(shards.iter().map(|shard| shard.0)) });

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 pub(super) const FAILED: &str = "failed-drive";
 pub(super) const REPLACED: &str = "replaced-drive";
+/// The operator has returned to an earlier drive. The generation is not used again, because the controller may know it.
+pub(super) const WITHDRAWN: &str = "withdrawn-drive";
 pub(super) const ACCEPTED_LOSS: &str = "accepted-loss";
 
 /// Linux's errors of a broken device or filesystem: EIO, ENXIO, ENODEV, EROFS, ENODATA, ENOLINK, EBADMSG, EUCLEAN and
@@ -44,15 +46,21 @@ impl DriveRecords {
 
     /// The state of the data directory at an index.
     pub fn state(&self, index: usize) -> DriveState {
-        let generation = (1..).take_while(|next| self.has(REPLACED, index, *next)).last().unwrap_or(0);
+        let generation =
+            (1..=self.last_generation(index)).rfind(|one| !self.has(WITHDRAWN, index, *one)).unwrap_or(0);
         DriveState { generation, has_failed: self.has(FAILED, index, generation) }
+    }
+
+    /// The highest generation that a replacement has had.
+    pub(super) fn last_generation(&self, index: usize) -> u32 {
+        (1..).take_while(|next| self.has(REPLACED, index, *next)).last().unwrap_or(0)
     }
 
     pub(crate) fn accepts_loss(&self, index: usize) -> bool {
         self.has(ACCEPTED_LOSS, index, self.state(index).generation)
     }
 
-    fn has(&self, kind: &str, index: usize, generation: u32) -> bool {
+    pub(super) fn has(&self, kind: &str, index: usize, generation: u32) -> bool {
         index > 0 && self.0.contains(&record_name(kind, index, generation))
     }
 }

@@ -69,7 +69,8 @@ pub(super) async fn verify_one<B: IoBackend>(
             if id == superblock.directory_id && position == (index + 1).to_string() && index < count =>
         {
             invalid(format!(
-                "{shown} holds a drive that was replaced, and is outdated; mount its replacement"
+                "{shown} holds a drive that was replaced; mount its replacement. If the controller has not accepted \
+                 that one, `flumen drive retry` returns to this drive"
             ))
         }
         Some((id, position)) if id == superblock.directory_id && index < count => {

@@ -1,8 +1,9 @@
 //! `flumen drive replace` and `flumen drive retry`, on a stopped node. The record in the first directory is written after
 //! the new drive is formatted, so an interrupted replacement leaves the node as it was.
 
-use super::drive_records::{ACCEPTED_LOSS, DriveRecords, FAILED, REPLACED, create, record_name};
+use super::drive_records::{ACCEPTED_LOSS, DriveRecords, FAILED, REPLACED, WITHDRAWN, create, record_name};
 use super::{DataPaths, drives, failed, list, lock, lock_node, shard_spec, sync_ancestors, sync_dir};
+use flumen_engine::metadata::MetadataView;
 use flumen_io::IoBackend;
 use flumen_log::journal;
 use flumen_log::superblock::Superblock;
@@ -23,20 +24,18 @@ pub async fn replace_drive<B: IoBackend>(
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
     let (path, shards) = (&data.all()[index], Vec::from_iter(superblock.shards_in(index)));
-    let (old, names) =
-        (DriveRecords::read(backend, data.all()).await?.state(index), list(backend, path).await?);
+    let records = DriveRecords::read(backend, data.all()).await?;
+    let (old, names) = (records.state(index), list(backend, path).await?);
     let is_done = old.generation > 0
         && !old.has_failed
         && drives::is_marked(&names, &superblock, index, old.generation);
-    let generation = old.generation + u32::from(!is_done);
+    let generation = if is_done { old.generation } else { records.last_generation(index) + 1 };
     if !is_done {
         drives::check_empty(path, &names)?;
     }
     if !accepts_loss {
-        // The controller checks this again, with the latest metadata.
-        let view =
-            flumen_engine::inspect(backend, shard_spec(data, &superblock, ShardId(0), limits)).await?.view;
-        let node = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
+        // The controller checks this again, and asks the other replicas.
+        let (node, view) = stored_metadata(backend, data, &superblock, limits).await?;
         view.check_no_loss(|place| {
             place.0 == node && shards.contains(&place.1) && view.drive(place).generation < generation
         })?;
@@ -58,24 +57,54 @@ pub async fn replace_drive<B: IoBackend>(
     Ok(shards)
 }
 
-/// Lets the next start use a failed data directory again, and returns its shards. Idempotent.
+/// Lets the next start use a data directory again that has failed, or whose replacement the controller has not accepted.
+/// Returns its shards. Idempotent.
 ///
 /// # Errors
-/// The node is running, or the directory is unreadable or not the one that failed.
+/// The node is running, or the directory is unreadable or outdated.
 pub async fn retry_drive<B: IoBackend>(
     backend: &B,
     (data, index): (&DataPaths, usize),
+    limits: &Limits,
 ) -> Result<Vec<ShardId>> {
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
-    let state = DriveRecords::read(backend, data.all()).await?.state(index);
-    drives::verify_one(backend, data.all(), &superblock, index, state.generation).await?;
-    if state.has_failed {
-        let record = data.join(record_name(FAILED, index, state.generation));
-        backend.remove_file(&record).await.map_err(|error| failed("failed to remove", &record, &error))?;
-        sync_dir(backend, data).await?;
+    let (path, shards) = (&data.all()[index], Vec::from_iter(superblock.shards_in(index)));
+    let (records, names) = (DriveRecords::read(backend, data.all()).await?, list(backend, path).await?);
+    let (current, last) = (records.state(index).generation, records.last_generation(index));
+    let mounted =
+        (0..=last).rfind(|one| drives::is_marked(&names, &superblock, index, *one)).unwrap_or(current);
+    drives::verify_one(backend, data.all(), &superblock, index, mounted).await?;
+    if mounted != current {
+        // If the controller knows more than this, the drive's shards stay offline after the start.
+        let (node, view) = stored_metadata(backend, data, &superblock, limits).await?;
+        if shards.iter().any(|shard| view.drive((node, *shard)).generation > mounted) {
+            let message = format!(
+                "{} holds an outdated drive, whose replacement the controller has accepted; mount the replacement",
+                path.display()
+            );
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
     }
-    Ok(superblock.shards_in(index).collect())
+    for later in mounted + 1..=last {
+        create(backend, data, &record_name(WITHDRAWN, index, later)).await?;
+    }
+    for kind in [WITHDRAWN, FAILED].into_iter().filter(|kind| records.has(kind, index, mounted)) {
+        let record = data.join(record_name(kind, index, mounted));
+        backend.remove_file(&record).await.map_err(|error| failed("failed to remove", &record, &error))?;
+    }
+    sync_dir(backend, data).await.map(|()| shards)
+}
+
+/// The node's id, and the metadata as it last knew it.
+async fn stored_metadata<B: IoBackend>(
+    backend: &B,
+    data: &DataPaths,
+    superblock: &Superblock,
+    limits: &Limits,
+) -> Result<(NodeId, MetadataView)> {
+    let view = flumen_engine::inspect(backend, shard_spec(data, superblock, ShardId(0), limits)).await?.view;
+    Ok((superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node), view))
 }
 
 fn check_position(data: &DataPaths, index: usize, superblock: &Superblock) -> Result<()> {

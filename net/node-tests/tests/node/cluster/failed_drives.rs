@@ -1,4 +1,4 @@
-//! Tests of a first node whose second drive fails.
+//! Tests of nodes whose second drive fails or is replaced.
 
 use super::each_unstarted;
 use super::nodes::{Nodes, ms};
@@ -77,12 +77,16 @@ impl Nodes {
     }
 
     async fn drive(&self, command: Command) -> Result<()> {
+        self.drive_on(0, command).await
+    }
+
+    async fn drive_on(&self, node: usize, command: Command) -> Result<()> {
         let (limits, result) = (self.config(0).limits, Arc::new(OnceLock::new()));
         let shared = result.clone();
         let main = move |backend| async move {
             let drive = (&paths("/data /more"), 1);
             let _ = shared.set(match command {
-                Command::Retry => flumen_node::retry_drive(&backend, drive).await,
+                Command::Retry => flumen_node::retry_drive(&backend, drive, &limits).await,
                 _ => {
                     flumen_node::replace_drive(
                         &backend,
@@ -95,7 +99,7 @@ impl Nodes {
                 }
             });
         };
-        self.machine(0).start(|_| vec![main]).ended().await;
+        self.machine(node).start(|_| vec![main]).ended().await;
         result.get().unwrap().clone().map(drop)
     }
 
@@ -138,6 +142,7 @@ fn a_replacement_gets_the_lost_replicas_and_the_old_drive_is_rejected() {
         nodes.machine(0).world().remount("/old", "/more").unwrap();
         nodes.start_on_two_drives();
         assert!(nodes.final_error(0).await.contains("was replaced"));
+        assert!(nodes.drive(Command::Retry).await.unwrap_err().message.contains("has accepted"));
     });
 }
 
@@ -184,4 +189,42 @@ fn a_sole_replica_is_emptied_only_on_request_and_reuses_no_offset() {
             assert_eq!(nodes.count("kept").await, 5);
         });
     }
+}
+
+#[test]
+fn drives_that_are_replaced_in_a_hurry_stay_usable_until_the_copies_are_complete() {
+    each_unstarted(1, |nodes| async move {
+        nodes.within.set(ms(10_000));
+        let start = |node| {
+            nodes.start_with(node, |config| {
+                config.data = paths("/data /more");
+                config.limits.catch_up_bytes_per_second = 50_000;
+            })
+        };
+        (0..3).for_each(start);
+        nodes.wait_ready().await;
+        nodes.create("on-the-first-drives", 1, -1).await;
+        nodes.create("t", 1, -1).await;
+        for _ in 0..100 {
+            nodes.produce("t", 0, &"x".repeat(30_000)).await;
+        }
+        for node in [2, 1, 0] {
+            nodes.kill(node);
+            nodes.machine(node).world().remount("/more", "/old").unwrap();
+            nodes.drive_on(node, Command::Replace).await.unwrap();
+            start(node);
+            nodes.wait_ready().await;
+            nodes.backend.sleep(ms(6_000)).await;
+            assert_eq!(nodes.report(node).await.shards[1].is_offline, node != 2, "node {node}");
+        }
+        nodes.remove_drive("/new");
+        nodes.machine(0).world().remount("/old", "/more").unwrap();
+        nodes.drive(Command::Retry).await.unwrap();
+        start(0);
+        nodes.wait_ready().await;
+        nodes.configure(None, "limits.catch_up_bytes_per_second", "64MiB").await.unwrap();
+        nodes.backend.sleep(ms(20_000)).await;
+        nodes.wait_equal().await;
+        assert_eq!(nodes.count("t").await, 100);
+    });
 }
