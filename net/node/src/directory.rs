@@ -10,7 +10,7 @@ mod replace_drive;
 pub use drive_records::DriveRecords;
 pub use expand::{Expansion, expand};
 pub use paths::DataPaths;
-pub use replace_drive::{replace_drive, retry_drive};
+pub use replace_drive::{fail_drive, replace_drive, retry_drive};
 
 use crate::NodeConfig;
 use crate::backup::label;

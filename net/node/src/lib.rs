@@ -31,7 +31,7 @@ pub use addresses::Names;
 pub use assembly::{Main, mains, run};
 pub use cluster::ClusterConfig;
 pub use directory::{
-    DataDirectory, DataPaths, DriveRecords, Expansion, code_of, expand, finalize, on_one_core,
+    DataDirectory, DataPaths, DriveRecords, Expansion, code_of, expand, fail_drive, finalize, on_one_core,
     open_directory, replace_drive, retry_drive, shard_dir, shard_spec,
 };
 pub use flumen_engine::ShardStatus;

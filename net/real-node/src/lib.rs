@@ -121,3 +121,12 @@ pub fn retry_drive(
         flumen_node::retry_drive(&backend, (&data, index), &limits).await
     })
 }
+
+/// [`flumen_node::fail_drive`].
+#[inline(never)]
+pub fn fail_drive(machine: AnyMachine, data: DataPaths, index: usize) -> Result<Vec<ShardId>> {
+    on_one_core(
+        machine,
+        move |backend| async move { flumen_node::fail_drive(&backend, (&data, index)).await },
+    )
+}

@@ -24,6 +24,8 @@ Examples:
     },
     /// Use a drive again with its data: after a repair, or in place of a replacement that the controller has not accepted.
     Retry(DriveArgs),
+    /// Let the node start without a drive that is gone. It deletes nothing, and `flumen drive retry` undoes it.
+    Fail(DriveArgs),
 }
 
 #[derive(Args, Clone, Debug)]

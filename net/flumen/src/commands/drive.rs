@@ -10,11 +10,10 @@ use serde_json::json;
 use std::path::Path;
 
 pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
-    let (DriveArgs { directory, config: args }, replacement, next) = match command {
-        DriveCommand::Replace { drive, accept_loss } => {
-            (drive, Some(*accept_loss), "creates their replicas again")
-        }
-        DriveCommand::Retry(drive) => (drive, None, "recovers their replicas"),
+    let (DriveArgs { directory, config: args }, state, next) = match command {
+        DriveCommand::Replace { drive, .. } => (drive, "is ready for", "creates their replicas again"),
+        DriveCommand::Retry(drive) => (drive, "is ready for", "recovers their replicas"),
+        DriveCommand::Fail(drive) => (drive, "is marked as failed, with", "runs without their replicas"),
     };
     let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
     let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
@@ -26,30 +25,31 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
         Error::new(Code::InvalidRequest, message)
     })?;
     require_owner(&config.data)?;
-    if replacement.is_some() && config.security.is_some() {
+    if matches!(command, DriveCommand::Replace { .. }) && config.security.is_some() {
         // The formatting would create it readable for all users. It reports a failure itself.
         let _ = start::create_directory(directory, true);
     }
     let (data, limits) = (config.data.clone(), sizing::limits(&config, machine::read_superblock)?);
     let machine = machine::for_tool(false)?;
-    let shards = match replacement {
-        Some(accepts_loss) => flumen_real_node::replace_drive(
+    let shards = match command {
+        DriveCommand::Replace { accept_loss, .. } => flumen_real_node::replace_drive(
             machine,
             data,
             index,
-            accepts_loss,
+            *accept_loss,
             limits,
             progress::journal_writes(),
         )?,
-        None => flumen_real_node::retry_drive(machine, data, index, limits)?,
+        DriveCommand::Fail(_) => flumen_real_node::fail_drive(machine, data, index)?,
+        DriveCommand::Retry(_) => flumen_real_node::retry_drive(machine, data, index, limits)?,
     };
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
-    if replacement == Some(false) {
+    if matches!(command, DriveCommand::Replace { accept_loss: false, .. }) {
         note("note: keep the old drive, and replace no other, until `flumen cluster check` passes");
     }
     let (directory, count) = (directory.display().to_string(), units::counted(shards.len() as u64, "shard"));
     let result =
         json!({ "directory": directory, "shards": Vec::from_iter(shards.iter().map(|shard| shard.0)) });
-    output.print(&result, |_| format!("{directory} is ready for {count}. Start the node; it {next}.\n"));
+    output.print(&result, |_| format!("{directory} {state} {count}. Start the node; it {next}.\n"));
     Ok(())
 }

@@ -65,6 +65,11 @@ impl DriveRecords {
     }
 }
 
+/// In a cluster, all nodes must know the report of a failed drive.
+pub(super) fn can_run_without_drive(superblock: &Superblock) -> bool {
+    superblock.member.is_none() || superblock.has(Feature::DriveFailures)
+}
+
 /// Records a data directory as failed if a fatal error there came from its device, and the node can run without it. Returns
 /// the error to exit with.
 pub(crate) async fn record_failure<B: IoBackend>(
@@ -81,7 +86,7 @@ pub(crate) async fn record_failure<B: IoBackend>(
     }
     let record = async {
         let (superblock, _) = Superblock::read(backend, &paths[0]).await.ok()??;
-        if superblock.member.is_some() && !superblock.has(Feature::DriveFailures) {
+        if !can_run_without_drive(&superblock) {
             return None;
         }
         let generation = DriveRecords::read(backend, paths).await.ok()?.state(index).generation;

@@ -85,7 +85,8 @@ pub(super) async fn verify_one<B: IoBackend>(
         _ => {
             let message = format!(
                 "{shown} does not hold data directory {} of the node in {first}; check that its drive is mounted, and list \
-                     new directories last. If the drive is lost, see `flumen drive replace`",
+                     new directories last. If the drive is lost, run `flumen drive fail` to start without it, or mount \
+                     a new one and run `flumen drive replace`",
                 index + 1
             );
             Error::new(Code::NotReady, message)

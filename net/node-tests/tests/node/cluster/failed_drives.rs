@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Command {
+    Fail,
     Retry,
     Replace,
     AcceptLoss,
@@ -86,6 +87,7 @@ impl Nodes {
         let main = move |backend| async move {
             let drive = (&paths("/data /more"), 1);
             let _ = shared.set(match command {
+                Command::Fail => flumen_node::fail_drive(&backend, drive).await,
                 Command::Retry => flumen_node::retry_drive(&backend, drive, &limits).await,
                 _ => {
                     flumen_node::replace_drive(
@@ -226,5 +228,24 @@ fn drives_that_are_replaced_in_a_hurry_stay_usable_until_the_copies_are_complete
         nodes.backend.sleep(ms(20_000)).await;
         nodes.wait_equal().await;
         assert_eq!(nodes.count("t").await, 100);
+    });
+}
+
+#[test]
+fn a_node_starts_without_a_drive_that_is_gone_at_boot_and_can_take_it_back() {
+    after_failure(3, 1, |nodes| async move {
+        nodes.kill(0);
+        nodes.drive(Command::Retry).await.unwrap();
+        nodes.machine(0).world().remount("/more", "/gone").unwrap();
+        nodes.start_on_two_drives();
+        assert!(nodes.final_error(0).await.contains("flumen drive fail"));
+        nodes.drive(Command::Fail).await.unwrap();
+        nodes.restart_and_settle().await;
+        assert_eq!(nodes.ends_by_shard().await, [Some(vec![5]), None]);
+        nodes.kill(0);
+        nodes.machine(0).world().remount("/gone", "/more").unwrap();
+        nodes.drive(Command::Retry).await.unwrap();
+        nodes.restart_and_settle().await;
+        assert_eq!(nodes.count("lost").await, 5);
     });
 }
