@@ -121,7 +121,8 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
 
 /// The cluster-wide status that shard 0 reports.
 fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
-    let status = view.availability(|node| view.node(node).is_some_and(|node| !node.offline));
+    let min_insync = |topic: &Topic| shard.settings_of(topic).replicas_min();
+    let status = view.availability(|node| view.node(node).is_some_and(|node| !node.offline), min_insync);
     let by_node = |counts: &BTreeMap<NodeId, usize>| {
         Value::from_iter(counts.iter().map(|(node, count)| (node.to_string(), *count)))
     };
@@ -139,7 +140,7 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         "partitions": view.partition_count(),
         "stopped": status.unavailable,
         "stop_with": by_node(&status.unavailable_without),
-        "rack_loss": Value::from_iter(view.rack_losses().into_iter().map(|(rack, loss)| {
+        "rack_loss": Value::from_iter(view.rack_losses(min_insync).into_iter().map(|(rack, loss)| {
             (rack, json!({ "partitions": loss.partitions, "metadata": loss.stops_metadata }))
         })),
         "maintenance": Value::from_iter(view.nodes().iter().filter(|node| policy.is_in_maintenance(node.id)).map(|node| node.id.0)),

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 fn availability(fixture: &Fixture, offline: &[u32]) -> Availability {
-    fixture.machine.view().availability(|node| !offline.contains(&node.0))
+    fixture.machine.view().availability(|node| !offline.contains(&node.0), |_| 1)
 }
 
 /// How many partitions would become unavailable without each live node.
@@ -37,6 +37,12 @@ fn with_two_nodes_all_partitions_depend_on_the_first_only() {
     let mut fixture = Fixture::cluster(2, 1);
     fixture.create("orders", 4);
     assert_eq!(unavailable_without(&availability(&fixture, &[])), [(1, 4), (2, 0)]);
+    let with_min_insync = fixture.machine.view().availability(|_| true, |_| 3);
+    assert_eq!(
+        unavailable_without(&with_min_insync),
+        [(1, 4), (2, 4)],
+        "it is capped, and needs the copy too"
+    );
     let copy_offline = availability(&fixture, &[2]);
     assert_eq!((copy_offline.unavailable, copy_offline.replicas_missing), (0, 4));
     assert_eq!(availability(&fixture, &[1]).unavailable, 4);
