@@ -96,6 +96,8 @@ features! {
     Tiering = 4194304, Cluster, "tiered storage";
     /// The topic settings `queue.order` and `queue.schedule.enable`, which an older leader would ignore.
     JobOrder = 8388608, Cluster, "ordered queues and scheduled jobs";
+    /// New sole replicas avoid the nodes in maintenance. All nodes must compute the same placement.
+    MaintenancePlacement = 16777216, Cluster, "placement around nodes in maintenance";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -8,6 +8,7 @@ mod reassignments;
 mod replace;
 mod tiering;
 
+use super::LeaderPolicy;
 use super::MirrorLink;
 use super::command::{AlterTopic, Command, CreateTopic};
 use super::factor::ReplicationFactor;
@@ -160,6 +161,9 @@ impl Metadata {
         let end = |next: u64, more: u64| next.checked_add(more).ok_or_else(ids_exhausted);
         let raft_group_end = end(self.next_raft_group, partitions.into())?;
         let replica_end = end(self.next_replica, u64::from(partitions) * replicas as u64)?;
+        let view = self.view();
+        let policy = LeaderPolicy::of(&view);
+        let avoids_maintenance = replicas == 1 && Feature::MaintenancePlacement.is_in(view.features());
         let wanted = PlacementRequest {
             partitions,
             replicas,
@@ -167,7 +171,8 @@ impl Metadata {
             old,
             per_shard_max,
             is_rack_aware: self.tables.has_reassignments(),
-            failed: &self.view().failed_shards().collect(),
+            avoided: if avoids_maintenance { policy.in_maintenance() } else { &[] },
+            failed: &view.failed_shards().collect(),
             low_on_space: &self.tables.low_on_space,
         };
         let places = self.loads.place(&self.tables.nodes, &wanted)?;

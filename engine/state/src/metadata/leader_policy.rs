@@ -27,6 +27,11 @@ impl<'a> LeaderPolicy<'a> {
         }
     }
 
+    /// The nodes that should lead nothing.
+    pub(super) fn in_maintenance(&self) -> &[NodeId] {
+        &self.maintenance
+    }
+
     /// Whether a node should lead nothing.
     pub fn is_in_maintenance(&self, node: NodeId) -> bool {
         self.maintenance.contains(&node)

@@ -24,6 +24,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) per_shard_max: u32,
     /// Whether to consider racks. Releases without reassignments ignore them.
     pub(super) is_rack_aware: bool,
+    /// The nodes that get a replica only if no other online node can take it.
+    pub(super) avoided: &'a [NodeId],
     /// The shards that get no replicas.
     pub(super) failed: &'a BTreeSet<(NodeId, ShardId)>,
     /// The shards that a node uses last.
@@ -129,7 +131,8 @@ fn place_one(
         let is_first = places.is_empty();
         // In a two-node cluster each partition has one voter and a non-voting copy. All voters go to the same
         // node; otherwise the failure of either node would make some partitions unavailable.
-        let choice = if is_first && candidates.len() < FAILOVER_REPLICAS { 1 } else { candidates.len() };
+        let is_fixed = is_first && candidates.len() < FAILOVER_REPLICAS && request.avoided.is_empty();
+        let choice = if is_fixed { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
             candidate.has_capacity() && places.iter().all(|(node, _)| *node != candidate.node.id)
         });
@@ -153,8 +156,8 @@ fn place_one(
 /// A node that may receive replicas, with its load including the placements so far.
 struct Candidate<'a> {
     node: &'a Node,
-    /// Whether it is offline, and whether it is draining. Other nodes are preferred in both cases.
-    unwanted: (bool, bool),
+    /// Whether it is offline, avoided or draining. Other nodes are preferred in each case.
+    unwanted: (bool, bool, bool),
     /// Its preferred leader and replica counts, for this topic and in total.
     topic_leads: u32,
     leads: u32,
@@ -177,7 +180,7 @@ impl<'a> Candidate<'a> {
         let is_here = |replica: &Replica| replica.node == id;
         Candidate {
             node,
-            unwanted: (node.offline, node.state == NodeState::Draining),
+            unwanted: (node.offline, request.avoided.contains(&id), node.state == NodeState::Draining),
             topic_leads: topic.iter().filter(|partition| is_here(&partition.replicas[0])).count() as u32,
             leads: loads.leads.get(&id).copied().unwrap_or(0),
             topic_held: topic.iter().filter(|partition| partition.on(id).is_some()).count() as u32,

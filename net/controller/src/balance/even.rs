@@ -103,6 +103,7 @@ impl Balancer<'_, '_> {
         match self.level {
             Level::Cores(_) if !layout.view.is_low_on_space(to) && has_space(to) => places[at] = to,
             Level::Leaders if places.len() >= FAILOVER_REPLICAS => places.swap(0, index(to.0)?),
+            Level::Replicas if places.len() == 1 && layout.policy.is_in_maintenance(to.0) => return None,
             Level::Replicas
                 if !part.is_on(to.0) && layout.rack_rank(part, to.0) <= layout.rack_rank(part, from.0) =>
             {

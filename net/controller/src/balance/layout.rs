@@ -62,7 +62,7 @@ impl<K: Ord> Counts<K> {
 pub(super) struct Layout<'a> {
     pub(super) view: &'a MetadataView,
     pub(super) input: &'a PlanInput,
-    policy: LeaderPolicy<'a>,
+    pub(super) policy: LeaderPolicy<'a>,
     pub(super) parts: Vec<PlannedPartition<'a>>,
     pub(super) by_node: Counts<NodeId>,
     pub(super) by_core: Counts<ShardAddress>,

@@ -57,6 +57,7 @@ impl Layout<'_> {
                     (
                         self.objection(place),
                         self.view.is_any_offline(&[place]),
+                        wanted == 1 && self.policy.is_in_maintenance(node.id),
                         self.in_same_rack(&places, wanted, node),
                     )
                 };
@@ -136,6 +137,7 @@ impl Layout<'_> {
             let (all, own) = (self.by_node.of(node.id), self.by_topic.of((part.topic, node.id)));
             (
                 !self.input.is_eligible(node),
+                part.partition.is_single && self.policy.is_in_maintenance(node.id),
                 self.in_same_rack(places, at, node),
                 self.rack_rank(part, node.id),
                 part.partition.on(node.id).is_none(),

@@ -138,3 +138,13 @@ fn nodes_in_maintenance_lead_when_no_other_can() {
         assert!(!nodes.leading("t").await.contains(&2));
     });
 }
+
+#[test]
+fn a_node_in_maintenance_gets_no_new_sole_replica() {
+    each(1, |nodes| async move {
+        nodes.configure(Some(0), "maintenance", "true").await.unwrap();
+        nodes.create("sole", 6, 1).await;
+        nodes.run_operation(flumen_model::cluster::AdminOperation::Balance).await;
+        assert_eq!(nodes.leading("sole").await.iter().filter(|node| **node == 0).count(), 0);
+    });
+}
