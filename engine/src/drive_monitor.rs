@@ -1,14 +1,16 @@
 //! The detection of a drive that is slower than its peers. Once per tick, a shard times one entry that it leads: until its
 //! own write is durable, and until the followers alone are a majority. Both store the same entry, so a load that slows all
-//! drives shows no difference.
+//! drives shows no difference. It also times one entry that it follows, because a drive may never lead.
 
 mod detector;
+mod follower_probe;
 
 use detector::{Detector, Sample};
 use flumen_io::{IoBackend, Mono};
 use flumen_log::ShardLog;
 use flumen_model::RaftGroupId;
 use flumen_replication::{Driver, Index, Term};
+use follower_probe::FollowerProbe;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -31,6 +33,7 @@ struct Probe {
 pub(crate) struct DriveMonitor {
     is_armed: Cell<bool>,
     probe: Cell<Option<(RaftGroupId, Probe)>>,
+    follower: FollowerProbe,
     window_end: Cell<Mono>,
     detector: RefCell<Detector>,
     /// Whether this shard has reported the drive as slow, and whether any of the drive's shards has.
@@ -53,9 +56,15 @@ impl DriveMonitor {
         self.is_slow.get()
     }
 
-    /// Call this whenever a leader may have appended an entry, or learned that one is durable somewhere.
+    /// Call this whenever a replica may have appended an entry, or learned that one is durable somewhere.
     #[inline]
     pub(crate) fn observe(&self, raft_group: RaftGroupId, driver: &Driver, now: impl Fn() -> Mono) {
+        if !driver.is_leader() {
+            if let Some(sample) = self.follower.observe(raft_group, driver, now) {
+                self.detector.borrow_mut().add_followed(sample);
+            }
+            return;
+        }
         let last = driver.last_index();
         match self.probe.get() {
             Some((probed, probe)) if probed == raft_group => {
@@ -91,6 +100,7 @@ impl DriveMonitor {
     pub(crate) fn tick<B: IoBackend>(&self, now: Mono, log: &ShardLog<B>) -> bool {
         let mut detector = self.detector.borrow_mut();
         self.is_armed.set(true);
+        self.follower.tick(now).into_iter().for_each(|sample| detector.add_followed(sample));
         if let Some((_, Probe { began, own, peers, .. })) = self.probe.get() {
             let took = now.since(began);
             if let (None, Some(peers)) = (own, peers) {

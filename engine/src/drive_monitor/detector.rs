@@ -24,7 +24,7 @@ pub(super) struct Sample {
     pub(super) peers: Duration,
 }
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Window {
     samples: u32,
     lagging: u32,
@@ -33,11 +33,26 @@ struct Window {
     lag_max: Sample,
 }
 
+impl Window {
+    fn add(&mut self, Sample { own, peers }: Sample, lag_min: Duration) {
+        let lag = |one: Duration, other| if one >= 2 * other { one - other } else { Duration::ZERO };
+        let Window { samples, lagging, sum, lag_max } = self;
+        *samples += 1;
+        *lagging += u32::from(lag(own, peers) >= lag_min);
+        *sum = Sample { own: sum.own + own, peers: sum.peers + peers };
+        *lag_max =
+            Sample { own: lag_max.own.max(lag(own, peers)), peers: lag_max.peers.max(lag(peers, own)) };
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Detector {
     /// `limits.slow_drive_ms_min`.
     pub(super) lag_min: Duration,
-    window: Window,
+    led: Window,
+    followed: Window,
+    /// The last window in the history had only a follower's samples.
+    is_following: bool,
     /// One bit for each recent window.
     history: u8,
     evidence: Option<Sample>,
@@ -52,14 +67,12 @@ impl Detector {
         self.evidence.filter(|_| !self.lag_min.is_zero())
     }
 
-    pub(super) fn add(&mut self, Sample { own, peers }: Sample) {
-        let lag = |one: Duration, other| if one >= 2 * other { one - other } else { Duration::ZERO };
-        let Window { samples, lagging, sum, lag_max } = &mut self.window;
-        *samples += 1;
-        *lagging += u32::from(lag(own, peers) >= self.lag_min);
-        *sum = Sample { own: sum.own + own, peers: sum.peers + peers };
-        *lag_max =
-            Sample { own: lag_max.own.max(lag(own, peers)), peers: lag_max.peers.max(lag(peers, own)) };
+    pub(super) fn add(&mut self, sample: Sample) {
+        self.led.add(sample, self.lag_min);
+    }
+
+    pub(super) fn add_followed(&mut self, sample: Sample) {
+        self.followed.add(sample, self.lag_min);
     }
 
     /// Takes a write that is still in flight here.
@@ -70,7 +83,15 @@ impl Detector {
     }
 
     pub(super) fn end_window(&mut self, writes: WriteTimes) {
-        let Window { samples, lagging, sum, lag_max } = std::mem::take(&mut self.window);
+        let (led, followed) = (std::mem::take(&mut self.led), std::mem::take(&mut self.followed));
+        // A follower's samples are coarser, and do not show whether the others pause too. They must not hide a leader's.
+        let Window { samples, lagging, sum, lag_max } = match led.samples {
+            0 if self.is_following || 2 * followed.lagging > followed.samples => {
+                Window { lag_max: Sample::default(), ..followed }
+            }
+            _ => led,
+        };
+        self.is_following = led.samples == 0 && (self.is_following || samples > 0);
         let pause = PAUSE.max(self.lag_min);
         if let Some(Sample { peers, .. }) = self.evidence {
             // The drive leads nothing by now, so the followers' last time is the reference.

@@ -3,7 +3,8 @@
 
 use super::Partition;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::{Offset, Result};
+use flumen_model::{NodeId, Offset, Result};
+use flumen_replication::{Driver, ReplicaId};
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -37,7 +38,19 @@ impl FollowerReads {
     }
 }
 
+fn is_impaired(driver: &Driver, id: ReplicaId) -> bool {
+    driver.is_slow(id)
+}
+
 impl<B: IoBackend> Partition<B> {
+    /// Whether this leader may send consumers to the follower on a node.
+    pub fn may_redirect_to(&self, node: NodeId) -> bool {
+        let (driver, replicas) = (self.driver.borrow(), self.replicas.borrow());
+        driver
+            .as_ref()
+            .is_none_or(|driver| !replicas.iter().any(|one| one.node == node && is_impaired(driver, one.id)))
+    }
+
     /// Starts a read with [`ReadFrom::AnyReplica`].
     ///
     /// # Errors
@@ -60,7 +73,9 @@ impl<B: IoBackend> Partition<B> {
             return self.readable_end();
         }
         let follows =
-            self.driver.borrow().as_ref().is_some_and(|one| one.leader().is_some() && !one.is_installing());
+            self.driver.borrow().as_ref().is_some_and(|one| {
+                one.leader().is_some() && !one.is_installing() && !is_impaired(one, one.id())
+            });
         let has_all =
             self.log.is_complete() && self.log.state().start.index.0 > 0 && !self.is_behind_horizon.get();
         if follows && has_all && !self.is_queue() {

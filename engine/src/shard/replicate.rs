@@ -246,9 +246,7 @@ impl<B: IoBackend> Shard<B> {
             }
             self.take_readys(replica, driver);
             driver.take_committed(&mut entries);
-            if driver.is_leader() {
-                self.drive.observe(log.raft_group(), driver, || self.backend.now());
-            }
+            self.drive.observe(log.raft_group(), driver, || self.backend.now());
         }
         let (mut log_start, mut commands) = (None, SmallVec::<[_; 2]>::new());
         for entry in &entries {

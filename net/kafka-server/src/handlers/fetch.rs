@@ -206,13 +206,15 @@ async fn fetch_from_shards<B: IoBackend>(
     };
     let brokers = OnceCell::new();
     for ((_, index, FetchPart { raft_group, offset, source, .. }), part) in routes.iter().zip(found) {
+        // A shard that agrees to a redirect withholds the records.
+        let is_withheld = part.as_ref().is_ok_and(|part| part.is_truncated && part.records.is_empty());
         let mut response = partition_response(context, part);
         if response.error != codes::NONE {
             context.traffic.sent(context.shard(), *raft_group, Traffic::ERROR);
             let brokers = brokers.get_or_init(|| context.brokers());
             response.leader = brokers.new_leader(*raft_group, response.error);
         } else if let FetchSource::Redirect(node) = source {
-            let is_redirected = response.records.is_empty() && *offset <= response.high_watermark;
+            let is_redirected = is_withheld && *offset <= response.high_watermark;
             response.read_replica = is_redirected.then_some(node.0 as i32);
         }
         fetched[*index] = response;

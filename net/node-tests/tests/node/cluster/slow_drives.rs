@@ -148,3 +148,17 @@ fn a_node_in_maintenance_gets_no_new_sole_replica() {
         assert_eq!(nodes.leading("sole").await.iter().filter(|node| **node == 0).count(), 0);
     });
 }
+
+#[test]
+fn a_slow_drive_that_only_follows_is_named_until_it_recovers() {
+    each(1, |nodes| async move {
+        nodes.configure(Some(2), "maintenance", "true").await.unwrap();
+        nodes.create_spread().await;
+        for (lag, is_slow) in [(5, false), (100, true), (0, false)] {
+            nodes.machine(2).world().set_disk_lag(ms(lag));
+            nodes.produce_for(ms(12_000)).await;
+            nodes.backend.sleep(ms(15_000)).await;
+            assert_eq!(nodes.is_drive_slow(2).await, is_slow, "{lag} ms");
+        }
+    });
+}
