@@ -11,6 +11,7 @@ Version: %{flumen_version}
 Release: 1
 Summary: A Kafka-compatible message broker
 License: Apache-2.0
+Requires: ca-certificates
 Requires(post): systemd
 
 %description

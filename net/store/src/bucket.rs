@@ -8,7 +8,7 @@ use flumen_config::{Config, StoreCredentials};
 use flumen_engine::tiered::DOCUMENT_BYTES_MAX;
 use flumen_engine::tiering::LIST_NAMES_MAX;
 use futures_lite::{StreamExt, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, RetryConfig};
@@ -25,6 +25,14 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 /// No server can listen here. It replaces the library's default unless instance credentials are configured.
 const NO_METADATA_SERVICE: &str = "http://127.0.0.1:0";
+/// The library's errors that name no remedy.
+const ADVICE: [(&str, &str); 2] = [
+    ("No CA certificates", "; install the package ca-certificates, or set SSL_CERT_FILE"),
+    (
+        "CaUsedAsEndEntity",
+        "; the store presents a CA's certificate as its own, so give it one with basicConstraints=CA:FALSE",
+    ),
+];
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
@@ -37,9 +45,11 @@ fn cause(error: impl std::error::Error) -> String {
         .map_or_else(|| error.to_string(), ToString::to_string);
     // The rest of an error document can repeat the request's session token.
     let field = |name| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let advice = ADVICE.iter().find(|(symptom, _)| text.contains(symptom)).map_or("", |(_, advice)| advice);
     field("Code")
         .map_or_else(|| text.clone(), |code| format!("{code}: {}", field("Message").unwrap_or_default()))
         .replace(char::is_control, " ")
+        + advice
 }
 
 struct OpenBucket {
@@ -76,11 +86,23 @@ impl Buckets {
             (None, Location::Directory(root)) => {
                 let store = LocalFileSystem::new_with_prefix(&root)
                     .map_err(|error| format!("{}; create or mount the directory", cause(error)))?;
-                Bucket { store: Arc::new(store.with_fsync(true)), prefix: Path::default(), root: Some(root) }
+                Bucket {
+                    store: Arc::new(store.with_fsync(true)),
+                    without_bulk_delete: None,
+                    prefix: Path::default(),
+                    root: Some(root),
+                }
             }
             (None, Location::S3 { bucket, prefix, options }) => {
-                let builder = with_credentials(s3(&bucket, &options)?, source.clone())?;
-                Bucket { store: Arc::new(builder.build().map_err(cause)?), prefix, root: None }
+                let builder = with_credentials(s3(&bucket, &options, source.as_ref())?, source.clone())?;
+                let without_bulk_delete =
+                    Some(builder.clone().with_disable_bulk_delete(true).build().map_err(cause)?);
+                Bucket {
+                    store: Arc::new(builder.build().map_err(cause)?),
+                    without_bulk_delete,
+                    prefix,
+                    root: None,
+                }
             }
         };
         open.insert(url.to_owned(), OpenBucket { bucket: bucket.clone(), source, checked: Instant::now() });
@@ -101,7 +123,7 @@ impl Buckets {
     }
 }
 
-fn s3(bucket: &str, options: &BTreeMap<String, String>) -> Result<AmazonS3Builder> {
+fn s3(bucket: &str, options: &BTreeMap<String, String>, source: Option<&Source>) -> Result<AmazonS3Builder> {
     #[expect(deprecated, reason = "all TLS here uses ring")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let option = |name, variables: &[&str]| {
@@ -115,11 +137,18 @@ fn s3(bucket: &str, options: &BTreeMap<String, String>) -> Result<AmazonS3Builde
         return Err("the region is invalid; write it as in eu-west-1".to_owned());
     }
     let is_plain = endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http:"));
+    // The same client fetches other kinds of credentials, possibly over TLS.
+    let needs_no_tls = is_plain && matches!(source, Some(Source::Key(_)));
     // The engine has the timeouts, and repeats what still fails.
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_checksum_algorithm(Checksum::SHA256)
-        .with_client_options(ClientOptions::new().with_allow_http(is_plain).with_timeout_disabled())
+        .with_client_options(
+            ClientOptions::new()
+                .with_allow_http(is_plain)
+                .with_no_system_certificates(needs_no_tls)
+                .with_timeout_disabled(),
+        )
         .with_retry(RetryConfig { max_retries: 2, ..RetryConfig::default() });
     let sse = option("sse", &[]).or_else(|| options.get("sse_kms_key").map(|_| "aws:kms".to_owned()));
     let settings = [
@@ -160,6 +189,8 @@ fn with_credentials(builder: AmazonS3Builder, source: Option<Source>) -> Result<
 #[derive(Clone)]
 pub(crate) struct Bucket {
     store: Arc<dyn ObjectStore>,
+    /// For an S3 server that lacks DeleteObjects.
+    without_bulk_delete: Option<AmazonS3>,
     prefix: Path,
     /// Set for a directory.
     root: Option<PathBuf>,
@@ -228,11 +259,24 @@ impl Bucket {
         if let Some(root) = self.root {
             return blocking(move || keys.iter().try_for_each(|key| directory::delete(&root, key))).await;
         }
-        let paths = Vec::from_iter(keys.iter().map(|key| Ok(self.path(key))));
-        self.store
-            .delete_stream(stream::iter(paths).boxed())
-            .try_for_each(|result| result.map(drop))
-            .await
-            .map_err(cause)
+        let delete_in = |store: &dyn ObjectStore, keys: &[String]| {
+            let paths = Vec::from_iter(keys.iter().map(|key| Ok(self.path(key))));
+            let mut results = store.delete_stream(stream::iter(paths).boxed());
+            async move {
+                let is_gone = |error: &_| matches!(error, object_store::Error::NotFound { .. });
+                results
+                    .try_for_each(|result| result.err().filter(|error| !is_gone(error)).map_or(Ok(()), Err))
+                    .await
+                    .map_err(cause)
+            }
+        };
+        // Servers refuse DeleteObjects in many ways. A single deletion shows whether that was the cause.
+        match (delete_in(&*self.store, &keys).await, &self.without_bulk_delete) {
+            (Err(_), Some(store)) if !keys.is_empty() => {
+                delete_in(store, &keys[..1]).await?;
+                delete_in(store, &keys[1..]).await
+            }
+            (result, _) => result,
+        }
     }
 }
