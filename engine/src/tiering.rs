@@ -10,6 +10,7 @@ mod expiry;
 mod keys;
 mod memory;
 mod object_builder;
+mod pace;
 mod publication;
 mod reader;
 mod replica;
@@ -19,7 +20,7 @@ mod store;
 pub(crate) use expiry::Expiry;
 pub use reader::RemoteReader;
 pub use restore::{RestoredTopic, Restores};
-pub use store::{LIST_NAMES_MAX, NodeStore, ObjectStore, StoreClient, StoreFuture};
+pub use store::{LIST_NAMES_MAX, NodeStore, ObjectStore, Progress, StoreClient, StoreFuture};
 
 use crate::Partition;
 use crate::shard::ShardHandle;
@@ -47,6 +48,7 @@ struct Context<B: IoBackend> {
     shard: Rc<ShardHandle<B>>,
     node: RefCell<Arc<NodeStore>>,
     cache: Cache<B>,
+    paces: pace::Paces,
     workers: Semaphore,
     /// Makes uploads get their memory in arrival order.
     upload_queue: Semaphore,
@@ -119,6 +121,7 @@ impl<B: IoBackend> TieredStorage<B> {
             shard: shard.clone(),
             node: RefCell::default(),
             cache: Cache::default(),
+            paces: pace::Paces::default(),
             workers: Semaphore::new(WORKERS_MAX),
             upload_queue: Semaphore::new(1),
             disk_budget: ReadBudget::paced(BACKFILL_CHUNK_BYTES),
@@ -168,7 +171,8 @@ impl<B: IoBackend> TieredStorage<B> {
     /// Returns the number of the shard's partitions.
     async fn pass(&self) -> u32 {
         let (shard, partitions) = (&self.context.shard, self.context.shard.partitions());
-        self.context.cache.expire(shard.backend.now());
+        self.context.cache.expire(shard.backend.now(), &self.context.node.borrow().read_memory);
+        self.context.paces.expire(shard.backend.now());
         self.replicas.borrow_mut().retain(|_, replica| !replica.partition.closed.get());
         let mut pacer = ScanPacer::new(&shard.backend);
         for partition in

@@ -2,7 +2,7 @@
 //! wakes the partition's readers. So a slow store delays no other partition of a fetch.
 
 use super::keys::PartitionKeys;
-use super::memory::Reservation;
+use super::memory::{MemoryPool, Reservation};
 use super::store::REQUEST_TIMEOUT;
 use super::{Context, StoreClient};
 use crate::Partition;
@@ -20,10 +20,12 @@ use std::time::Duration;
 const DOWNLOADS_MAX: usize = 256;
 /// Readers get a failure for this long, before the download is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// A block that is unused for this long gives way to another.
+/// A block that is unused for this long gives way to one that a reader waits for.
 const BLOCK_IDLE_MIN: Duration = Duration::from_secs(2);
 /// Any entry may go after this time. It exceeds the interval of the retention pass, which looks a document up twice.
 const IDLE_MAX: Duration = Duration::from_secs(12);
+/// A block stays this long unless its memory is needed. A Kafka consumer may pause as long between two polls.
+const BLOCK_IDLE_MAX: Duration = Duration::from_secs(300);
 /// The idle documents that stay.
 const DOCUMENT_BYTES_KEPT: usize = 2 << 20;
 const ENTRY_BYTES: usize = 256;
@@ -66,16 +68,19 @@ struct Entry {
 }
 
 impl Entry {
-    fn is_spare(&self, now: Mono) -> bool {
+    fn is_spare(&self, now: Mono, for_read_ahead: bool) -> bool {
+        let idle_min = if for_read_ahead { IDLE_MAX } else { BLOCK_IDLE_MIN };
         self.memory.is_some()
             && self.value.is_some()
-            && (self.is_consumed || now.since(self.used) >= BLOCK_IDLE_MIN)
+            && (self.is_consumed || now.since(self.used) >= idle_min)
     }
 }
 
 pub(super) struct Cache<B: IoBackend> {
     entries: RefCell<BTreeMap<Key, Entry>>,
     downloads: Cell<usize>,
+    /// [`MemoryPool::refusals`] at the last expiry.
+    refusals: Cell<usize>,
     /// The partitions whose readers wait for memory.
     starved: RefCell<BTreeMap<RaftGroupId, Weak<Partition<B>>>>,
     failures: RefCell<BTreeMap<RaftGroupId, (Mono, Error)>>,
@@ -84,20 +89,27 @@ pub(super) struct Cache<B: IoBackend> {
 
 impl<B: IoBackend> Default for Cache<B> {
     fn default() -> Self {
-        let (entries, downloads, starved, failures, changed) = Default::default();
-        Cache { entries, downloads, starved, failures, changed }
+        let (entries, downloads, refusals, starved, failures, changed) = Default::default();
+        Cache { entries, downloads, refusals, starved, failures, changed }
     }
 }
 
 impl<B: IoBackend> Cache<B> {
     /// Drops what is no longer used.
-    pub(super) fn expire(&self, now: Mono) {
+    pub(super) fn expire(&self, now: Mono, pool: &MemoryPool) {
+        let is_memory_short = self.refusals.replace(pool.refusals()) < pool.refusals();
+        // Another shard cannot evict the blocks of this one.
+        let block_idle_max = if is_memory_short { IDLE_MAX } else { BLOCK_IDLE_MAX };
         let mut entries = self.entries.borrow_mut();
         entries.retain(|_, entry| !entry.is_consumed);
         let mut idle = Vec::from_iter(
             entries
                 .iter()
-                .filter(|(_, entry)| entry.value.is_some() && now.since(entry.used) > IDLE_MAX)
+                .filter(|(_, entry)| {
+                    entry.value.is_some()
+                        && now.since(entry.used)
+                            > if entry.memory.is_some() { block_idle_max } else { IDLE_MAX }
+                })
                 .map(|(key, entry)| (entry.used, *key, entry.bytes)),
         );
         idle.sort_unstable();
@@ -210,8 +222,8 @@ impl<B: IoBackend> Context<B> {
                         let mut entries = self.cache.entries.borrow_mut();
                         while let Some((_, oldest)) = entries
                             .iter()
-                            .filter(|(_, entry)| entry.is_spare(now))
-                            .map(|(key, entry)| (entry.used, *key))
+                            .filter(|(_, entry)| entry.is_spare(now, is_read_ahead))
+                            .map(|(key, entry)| ((!entry.is_consumed, entry.used), *key))
                             .min()
                         {
                             entries.remove(&oldest);

@@ -3,20 +3,33 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The bytes in use.
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: AtomicUsize,
+    refusals: AtomicUsize,
+}
+
+/// The memory for one purpose.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MemoryPool(Arc<AtomicUsize>);
+pub(super) struct MemoryPool(Arc<Usage>);
 
 /// Bytes that return to their pool when this is dropped.
 pub(super) struct Reservation(MemoryPool, usize);
 
 impl MemoryPool {
+    /// How often a reservation has not fitted.
+    pub(super) fn refusals(&self) -> usize {
+        self.0.refusals.load(Relaxed)
+    }
+
     /// Takes `bytes` if they fit within `limit`, or if the pool is unused.
     pub(super) fn reserve(&self, bytes: usize, limit: usize) -> Option<Reservation> {
         self.0
+            .bytes
             .fetch_update(Relaxed, Relaxed, |used| {
                 (used == 0 || used + bytes <= limit).then_some(used + bytes)
             })
+            .inspect_err(|_| _ = self.0.refusals.fetch_add(1, Relaxed))
             .ok()?;
         Some(Reservation(self.clone(), bytes))
     }
@@ -24,6 +37,6 @@ impl MemoryPool {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(self.1, Relaxed);
+        self.0.0.bytes.fetch_sub(self.1, Relaxed);
     }
 }

@@ -48,8 +48,12 @@ impl<B: IoBackend> RemoteReader<B> {
         blocks.chunk_by(move |one, next| one.position / bytes == next.position / bytes)
     }
 
-    /// The block with an offset, its bytes, and the cache entry that ends with it, if one does.
-    fn block_at(&self, partition: &Rc<Partition<B>>, from: Offset) -> Lookup<(Block, Bytes, Option<Key>)> {
+    /// The offsets of the block with an offset, its bytes, and the cache entry that ends with it, if one does.
+    fn block_at(
+        &self,
+        partition: &Rc<Partition<B>>,
+        from: Offset,
+    ) -> Lookup<(Range<Offset>, Bytes, Option<Key>)> {
         let (catalog, object) = (Catalog::of(&self.0, partition), self.object_at(partition, from)?);
         let (index, key) =
             (catalog.index(object)?, |blocks| (partition.raft_group(), object.name, Some(place_of(blocks))));
@@ -60,7 +64,8 @@ impl<B: IoBackend> RemoteReader<B> {
         let (blocks, at) = if self.0.cache.has(key(span)) { (span, at) } else { (&span[at..=at], 0) };
         let (block, end) = (blocks[at], place_of(&blocks[..=at]).1);
         let bytes = catalog.blocks(object, blocks, false)?.slice(end - block.bytes as usize..end);
-        Ok((block, bytes, (at + 1 == blocks.len()).then(|| key(blocks))))
+        let base = index.blocks.iter().map(|block| block.end).take_while(|end| *end <= from).last();
+        Ok((base.unwrap_or(object.base)..block.end, bytes, (at + 1 == blocks.len()).then(|| key(blocks))))
     }
 
     /// Whole batches from the one that contains `from`: at most `bytes_max`, but at least one.
@@ -83,7 +88,9 @@ impl<B: IoBackend> RemoteReader<B> {
             }
         }
         if bytes_max >= SEQUENTIAL_BYTES_MIN {
-            let _ = self.read_ahead(partition, block.end);
+            let (cost, now) = (bytes.len().max(REQUEST_BYTES_MIN), self.0.shard.backend.now());
+            let window = self.0.paces.window(partition.raft_group(), block.clone(), cost, now);
+            let _ = self.read_ahead(partition, block.end, window);
             if let Some(entry) = entry.filter(|_| taken.end == bytes.len()) {
                 self.0.cache.release(entry);
             }
@@ -91,10 +98,11 @@ impl<B: IoBackend> RemoteReader<B> {
         Ok(bytes.slice(taken))
     }
 
-    fn read_ahead(&self, partition: &Rc<Partition<B>>, mut from: Offset) -> Lookup<()> {
+    fn read_ahead(&self, partition: &Rc<Partition<B>>, mut from: Offset, window: usize) -> Lookup<()> {
         let catalog = Catalog::of(&self.0, partition);
-        let mut left =
+        let limit =
             if self.0.shard.log.has_producers() { READ_AHEAD_BYTES_BESIDE_ACKS } else { READ_AHEAD_BYTES };
+        let mut left = window.min(limit);
         while from < partition.remote().local_start() {
             let object = self.object_at(partition, from)?;
             let index = catalog.index(object);

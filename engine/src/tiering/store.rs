@@ -11,6 +11,7 @@ use std::fmt::{Debug, Display};
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -26,12 +27,23 @@ const CHECKSUM_SLICE_BYTES: usize = 128 << 10;
 /// The result of a request, or the cause of its failure. Dropping it cancels the request if that is still possible.
 pub type StoreFuture<T> = Pin<Box<dyn Future<Output = std::result::Result<T, String>>>>;
 
+/// The sign that a download still receives bytes, which restarts its timeout.
+#[derive(Clone, Debug, Default)]
+pub struct Progress(Arc<AtomicBool>);
+
+impl Progress {
+    /// Reports that bytes have arrived.
+    pub fn advance(&self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
 /// A node's access to the stores at any URL. No method blocks.
 pub trait ObjectStore: Debug + Send + Sync {
     /// Writes an object atomically and durably.
     fn put(&self, url: &str, key: &str, parts: Vec<Bytes>) -> StoreFuture<()>;
     /// Reads a range of an object, or all of it. A result above `DOCUMENT_BYTES_MAX` is an error.
-    fn get(&self, url: &str, key: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes>;
+    fn get(&self, url: &str, key: &str, range: Option<Range<u64>>, progress: Progress) -> StoreFuture<Bytes>;
     /// The first [`LIST_NAMES_MAX`] names of objects in a folder that sort after `after`, in order.
     fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>>;
     /// The names of the folders in a folder.
@@ -79,7 +91,7 @@ impl<B: IoBackend> StoreClient<B> {
         action: &str,
         key: &str,
         bytes: u64,
-        send: impl FnOnce(&dyn ObjectStore) -> StoreFuture<T>,
+        send: impl FnOnce(&dyn ObjectStore, Progress) -> StoreFuture<T>,
     ) -> Result<T> {
         let store = self
             .node
@@ -87,16 +99,26 @@ impl<B: IoBackend> StoreClient<B> {
             .as_deref()
             .ok_or_else(|| self.error(action, key, "this process has no access to object stores"))?;
         let limit = REQUEST_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
-        let result = timeout(&self.backend, limit, send(store)).await;
+        let progress = Progress::default();
+        let mut response = send(store, progress.clone());
+        let result = loop {
+            let result = timeout(&self.backend, limit, &mut response).await;
+            if result.is_ok() || !progress.0.swap(false, Relaxed) {
+                break result;
+            }
+        };
         result
             .unwrap_or_else(|_| Err(format!("the store did not respond in {} s", limit.as_secs())))
             .map_err(|cause| self.error(action, key, cause))
     }
 
     pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        self.call("read", key, range.as_ref().map_or(0, |range| range.end - range.start), |store| {
-            store.get(&self.url, key, range)
-        })
+        self.call(
+            "read",
+            key,
+            range.as_ref().map_or(0, |range| range.end - range.start),
+            |store, progress| store.get(&self.url, key, range, progress),
+        )
         .await
     }
 
@@ -104,7 +126,7 @@ impl<B: IoBackend> StoreClient<B> {
     pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
         let (bytes, last) =
             (parts.iter().map(|part| part.len() as u64).sum(), parts.last().cloned().unwrap_or_default());
-        self.call("write", key, bytes, |store| store.put(&self.url, key, parts)).await?;
+        self.call("write", key, bytes, |store, _| store.put(&self.url, key, parts)).await?;
         match self.get(key, Some(bytes - last.len() as u64..bytes)).await? == last {
             true => Ok(()),
             false => Err(self.error("verify", key, "the store returns other bytes than it has accepted")),
@@ -112,11 +134,11 @@ impl<B: IoBackend> StoreClient<B> {
     }
 
     pub(super) async fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
-        self.call("list", folder, BULK_BYTES, |store| store.list(&self.url, folder, after)).await
+        self.call("list", folder, BULK_BYTES, |store, _| store.list(&self.url, folder, after)).await
     }
 
     pub(super) async fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        self.call("list", folder, BULK_BYTES, |store| store.folders(&self.url, folder)).await
+        self.call("list", folder, BULK_BYTES, |store, _| store.folders(&self.url, folder)).await
     }
 
     pub(super) async fn delete(&self, folder: &str, names: &[String]) -> Result<()> {
@@ -124,7 +146,7 @@ impl<B: IoBackend> StoreClient<B> {
         if keys.is_empty() {
             return Ok(());
         }
-        self.call("delete in", folder, BULK_BYTES, |store| store.delete(&self.url, keys)).await
+        self.call("delete in", folder, BULK_BYTES, |store, _| store.delete(&self.url, keys)).await
     }
 
     /// A document and its bytes.

@@ -6,7 +6,7 @@ use crate::{Result, directory};
 use bytes::{Bytes, BytesMut};
 use flumen_config::{Config, StoreCredentials};
 use flumen_engine::tiered::DOCUMENT_BYTES_MAX;
-use flumen_engine::tiering::LIST_NAMES_MAX;
+use flumen_engine::tiering::{LIST_NAMES_MAX, Progress};
 use futures_lite::{StreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
 use object_store::local::LocalFileSystem;
@@ -211,7 +211,12 @@ impl Bucket {
         self.store.put(&self.path(&key), parts.into_iter().collect()).await.map(drop).map_err(cause)
     }
 
-    pub(crate) async fn get(self, key: String, range: Option<Range<u64>>) -> Result<Bytes> {
+    pub(crate) async fn get(
+        self,
+        key: String,
+        range: Option<Range<u64>>,
+        progress: Progress,
+    ) -> Result<Bytes> {
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
         let found = self.store.get_opts(&self.path(&key), options).await.map_err(cause)?;
         let (size, too_large) = (found.range.end.saturating_sub(found.range.start), || {
@@ -229,6 +234,7 @@ impl Bucket {
                 return too_large();
             }
             bytes.extend_from_slice(&piece);
+            progress.advance();
         }
         Ok(bytes.freeze())
     }

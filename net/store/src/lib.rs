@@ -12,7 +12,7 @@ pub use location::normalize_url;
 use bucket::{Bucket, Buckets};
 use bytes::Bytes;
 use flumen_config::Config;
-use flumen_engine::tiering::{ObjectStore, StoreFuture};
+use flumen_engine::tiering::{ObjectStore, Progress, StoreFuture};
 use futures_lite::future::{Boxed, FutureExt};
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
@@ -91,9 +91,9 @@ impl ObjectStore for Stores {
         self.send(url, move |bucket| bucket.put(key, parts))
     }
 
-    fn get(&self, url: &str, key: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
+    fn get(&self, url: &str, key: &str, range: Option<Range<u64>>, progress: Progress) -> StoreFuture<Bytes> {
         let key = key.to_owned();
-        self.send(url, move |bucket| bucket.get(key, range))
+        self.send(url, move |bucket| bucket.get(key, range, progress))
     }
 
     fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>> {

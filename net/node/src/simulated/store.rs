@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use flumen_engine::oneshot::oneshot;
-use flumen_engine::tiering::{LIST_NAMES_MAX, ObjectStore, StoreFuture};
+use flumen_engine::tiering::{LIST_NAMES_MAX, ObjectStore, Progress, StoreFuture};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use std::cell::{Cell, RefCell};
@@ -112,7 +112,7 @@ impl ObjectStore for StoreAccess {
         })
     }
 
-    fn get(&self, _: &str, key: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
+    fn get(&self, _: &str, key: &str, range: Option<Range<u64>>, _: Progress) -> StoreFuture<Bytes> {
         let key = key.to_owned();
         request(move |objects, fault, random| {
             let wrong = (fault == Some(StoreFault::WrongBytes)).then_some(random % 4);
