@@ -14,7 +14,7 @@ mod topics;
 
 pub(crate) use features::check_known;
 
-use crate::metadata::{Command, Metadata, MetadataView, Outcome};
+use crate::metadata::{Command, Metadata, MetadataView, Outcome, TieringChange};
 use crate::retention::RetentionCoordinator;
 use crate::shard::{Shard, shutting_down};
 use crate::state_machine::{ReplicatedStateMachine, StateMachine, reject_unsupported};
@@ -285,6 +285,9 @@ impl<B: IoBackend> Controller<B> {
             // Adopted and restored records may have markers.
             self.enable_feature(Feature::Tiering).await?;
             self.enable_feature(Feature::Transactions).await?;
+        }
+        if matches!(command, Command::Tiering(TieringChange::Claim(_))) {
+            self.enable_feature(Feature::StoreClaims).await?;
         }
         let outcome = self.commit(command).await?;
         self.wait_until_applied().await?;

@@ -1,9 +1,11 @@
 //! A tiered partition's replicated state, and the formats of its objects. The state has a fixed size: it names one
 //! manifest in the store, which lists the objects. `FORMAT-objects.md` has the layouts.
 
+mod claim;
 mod documents;
 mod name;
 
+pub use claim::{ClaimState, Lineage, RESTORED_TAG, Rank, StoreClaim};
 pub use documents::{Block, DOCUMENT_BYTES_MAX, Document, Extent, Manifest, ObjectIndex, Page};
 pub use name::{ObjectName, Stamp};
 

@@ -26,6 +26,7 @@ pub(super) fn seeds() -> Vec<Seed> {
         manifest: Some(ManifestSummary { oldest: Some(extents[0]), ..Default::default() }),
         ..Default::default()
     };
+    let claim = StoreClaim::default().taking_over(7);
     vec![
         seed(
             "object",
@@ -38,6 +39,8 @@ pub(super) fn seeds() -> Vec<Seed> {
             "index",
             ObjectIndex { blocks: vec![Block { bytes: 70, ..Block::default() }], aborted }.encode(name),
         ),
+        seed("object", "claim", claim.lineage.encode(name)),
+        seed("metadata_command", "claim-store", Command::Tiering(TieringChange::Claim(claim)).encode()),
         seed("share_command", "publish", TierCommand::Publish(state).encode()),
         seed(
             "partition_snapshot",

@@ -207,13 +207,13 @@ pub(super) fn group_state(data: &[u8]) {
 }
 
 pub(super) fn object(data: &[u8]) {
-    use flumen_engine::tiered::{Document, Manifest, ObjectIndex, ObjectName, Page};
+    use flumen_engine::tiered::{Document, Lineage, Manifest, ObjectIndex, ObjectName, Page};
     fn check<D: Document + PartialEq>(data: &[u8], name: ObjectName) {
         if let Ok(document) = D::decode(data, name) {
             assert!(D::decode(&document.encode(name), name) == Ok(document), "it survives a round trip");
         }
     }
-    [check::<Manifest>, check::<Page>, check::<ObjectIndex>]
+    [check::<Manifest>, check::<Page>, check::<ObjectIndex>, check::<Lineage>]
         .iter()
         .for_each(|check| check(data, ObjectName::default()));
 }

@@ -98,6 +98,9 @@ features! {
     JobOrder = 8388608, Cluster, "ordered queues and scheduled jobs";
     /// New sole replicas avoid the nodes in maintenance. All nodes must compute the same placement.
     MaintenancePlacement = 16777216, Cluster, "placement around nodes in maintenance";
+    /// The claim on the object store, by which a cluster tells itself from its copies.
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    StoreClaims = 33554432, Cluster, "the claim on the object store";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -360,7 +360,7 @@ impl Command {
             (34, 1) => Command::Settings(SettingsChange::read(&mut reader)?),
             (35, 1) => Command::Shards(ShardsChange::read(&mut reader)?),
             (36, 1) => Command::Drive(DriveChange::read(&mut reader)?),
-            (42..=44, 1) => Command::Tiering(TieringChange::read(&mut reader, kind)?),
+            (42..=45, 1) => Command::Tiering(TieringChange::read(&mut reader, kind)?),
             (37..=41, 1) => Command::Mirror(Box::new(MirrorChange::read(&mut reader, kind)?)),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)

@@ -102,7 +102,9 @@ impl Metadata {
                 });
             }
             if Feature::Tiering.is_in(tables.features) {
-                put_option(&mut out, tables.tiering.as_ref(), |out, tiering| tiering.put(out));
+                put_option(&mut out, tables.tiering.as_ref(), |out, tiering| {
+                    tiering.put(out, tables.features)
+                });
             }
             out.put_u8((tables.security.feature() != 0).into());
         }
@@ -168,7 +170,7 @@ impl Metadata {
                 restoring.mirrors(mirrors, links).map_err(|why| reader.malformed(why))?;
             }
             if Feature::Tiering.is_in(head.features.get()) {
-                restoring.tiering(reader.option(Tiering::read)?);
+                restoring.tiering(reader.option(|reader| Tiering::read(reader, head.features.get()))?);
             }
         }
         if format == WITH_SECURITY || (format == VERSION && reader.flag()?) {

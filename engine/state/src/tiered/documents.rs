@@ -1,6 +1,6 @@
 //! Manifests, their pages, and the index at the end of a data object. Each has a version, its own name and a checksum.
 
-use super::ObjectName;
+use super::{Lineage, ObjectName};
 use crate::metadata::flat::{ReadContext, Reader, put_head, put_list};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::topic::TopicSettings;
@@ -208,6 +208,20 @@ impl Document for Page {
 
     fn from_body(body: &[u8]) -> Result<Page> {
         read_extents(Reader::new(body, READING)).map(Page)
+    }
+}
+
+impl Document for Lineage {
+    const KIND: u16 = 4;
+
+    fn put_body(&self, out: &mut BytesMut) {
+        self.put(out);
+    }
+
+    fn from_body(body: &[u8]) -> Result<Lineage> {
+        let mut reader = Reader::new(body, READING);
+        let lineage = Lineage::read(&mut reader)?;
+        reader.end().map(|()| lineage)
     }
 }
 

@@ -30,11 +30,21 @@ impl Stamp {
 pub struct ObjectName {
     /// The attempt that has written it.
     pub stamp: Stamp,
-    /// Random bits.
+    /// A tag, and then 32 random bits.
     pub random: u64,
 }
 
 impl ObjectName {
+    /// The start of the cluster that has written it; see [`super::StoreClaim`]. It is random without a claim.
+    pub fn tag(&self) -> u32 {
+        (self.random >> 32) as u32
+    }
+
+    /// The same with another tag.
+    pub fn with_tag(self, tag: u32) -> ObjectName {
+        ObjectName { random: u64::from(tag) << 32 | u64::from(self.random as u32), ..self }
+    }
+
     /// Parses exactly what `Display` writes.
     pub fn parse(text: &str) -> Option<ObjectName> {
         let mut parts = text.split('-');

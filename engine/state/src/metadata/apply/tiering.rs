@@ -2,6 +2,7 @@
 
 use super::invalid;
 use crate::metadata::{Metadata, Outcome, TieringChange, Topic};
+use crate::tiered::{ClaimState, StoreClaim};
 use flumen_model::node::features::Feature;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result, TopicId};
@@ -18,7 +19,18 @@ impl Metadata {
                         tiering.url
                     )));
                 }
+                if !tiering.is_at(url) && tiering.claim.tag().is_some() {
+                    tiering.claim.state = ClaimState::Starting;
+                    tiering.claim.changes = tiering.claim.changes.wrapping_add(1);
+                }
                 (tiering.url, tiering.marker) = (url.clone(), *marker);
+            }
+            TieringChange::Claim(claim) => {
+                if self.tables.tiering.is_none() || claim.changes != tiering.claim.changes {
+                    return Ok(Outcome::Unchanged);
+                }
+                tiering.claim = StoreClaim { changes: claim.changes.wrapping_add(1), ..claim.clone() };
+                self.tables_mut().features |= Feature::StoreClaims.bit();
             }
             TieringChange::Purged(topic) => {
                 if self.tables.topics.get(topic).is_some() || tiering.topics.remove(topic).is_none() {
