@@ -35,6 +35,8 @@ pub enum LeaderChangeCause {
     DiskFull,
     /// The leader's disk is slow or hung.
     SlowDisk,
+    /// The leader cannot reach the object store.
+    NoStore,
     /// The leader's records are missing or corrupt.
     MissingRecords,
 }
@@ -58,6 +60,7 @@ impl LeaderChangeCause {
             LeaderChangeCause::Shutdown => "node shutdown",
             LeaderChangeCause::DiskFull => "disk full",
             LeaderChangeCause::SlowDisk => "slow disk",
+            LeaderChangeCause::NoStore => "object store unreachable",
             LeaderChangeCause::MissingRecords => "missing or corrupt records",
         }
     }

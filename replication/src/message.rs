@@ -27,6 +27,8 @@ pub(crate) const RECEIPT_CONTEXT: &[u8] = b"receipt";
 pub(crate) const HINT_SLOW: u64 = 1;
 /// A hint: consumers read from the sender, so it needs each new commit index at once.
 pub(crate) const HINT_READERS: u64 = 2;
+/// The sender's node fails to reach the object store that the Raft group needs.
+pub(crate) const HINT_NO_STORE: u64 = 4;
 
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the

@@ -2,7 +2,7 @@
 
 use super::Driver;
 use crate::ids::{Index, ReplicaId};
-use crate::message::{HINT_READERS, HINT_SLOW, Message};
+use crate::message::{HINT_NO_STORE, HINT_READERS, HINT_SLOW, Message};
 
 /// A follower has readers until this many ticks after the last read.
 const READER_TICKS: u32 = 6_000;
@@ -10,6 +10,7 @@ const READER_TICKS: u32 = 6_000;
 #[derive(Debug, Default)]
 pub(super) struct Hints {
     is_slow: bool,
+    lacks_store: bool,
     reader_ticks_left: u32,
     /// The commit index that the followers with readers were last sent.
     announced: Index,
@@ -19,7 +20,9 @@ pub(super) struct Hints {
 
 impl Hints {
     pub(super) fn own(&self) -> u64 {
-        (u64::from(self.is_slow) * HINT_SLOW) | (u64::from(self.reader_ticks_left > 0) * HINT_READERS)
+        (u64::from(self.is_slow) * HINT_SLOW)
+            | (u64::from(self.lacks_store) * HINT_NO_STORE)
+            | (u64::from(self.reader_ticks_left > 0) * HINT_READERS)
     }
 
     pub(super) fn tick(&mut self) {
@@ -60,9 +63,27 @@ impl Driver {
 
     /// Whether this replica, or a follower by its last response, has a slow drive.
     pub fn is_slow(&self, id: ReplicaId) -> bool {
+        self.has_hint(id, HINT_SLOW)
+    }
+
+    /// Sets whether this replica fails to reach the object store. Such a leader stays awake, to learn whether its
+    /// followers do.
+    pub fn set_lacks_store(&mut self, lacks_store: bool) {
+        self.hints.lacks_store = lacks_store;
+        if lacks_store && self.is_leader() {
+            self.wake();
+        }
+    }
+
+    /// Whether this replica, or a follower by its last response, fails to reach the object store.
+    pub fn lacks_store(&self, id: ReplicaId) -> bool {
+        self.has_hint(id, HINT_NO_STORE)
+    }
+
+    fn has_hint(&self, id: ReplicaId, hint: u64) -> bool {
         match id == self.id() {
-            true => self.hints.is_slow,
-            false => self.hints.received.iter().any(|(from, hints)| *from == id && hints & HINT_SLOW != 0),
+            true => self.hints.own() & hint != 0,
+            false => self.hints.received.iter().any(|(from, hints)| *from == id && hints & hint != 0),
         }
     }
 }

@@ -48,7 +48,7 @@ impl Driver {
     }
 
     /// A member that declines transfers is missing something, or must keep reporting until it is healthy
-    /// again. So must a slow one.
+    /// again. So must a slow one, and one without its object store.
     fn is_quiet(&self) -> bool {
         let end = self.last_index();
         let has_all = |id| {
@@ -63,7 +63,7 @@ impl Driver {
             && self.raw.raft.lead_transferee.is_none()
             && !self.raw.raft.has_pending_conf()
             && !self.conf().is_joint()
-            && self.conf().members().all(has_all)
+            && self.conf().members().all(|id| has_all(id) && !self.lacks_store(id))
     }
 
     fn current_state(&self) -> Quiescence {
