@@ -38,6 +38,16 @@ pub struct ManifestSummary {
 }
 
 impl ManifestSummary {
+    /// What it says of a lost manifest: the first object, and a hole for the others.
+    pub fn outline(&self) -> Manifest {
+        let others = self
+            .oldest
+            .filter(|oldest| oldest.end < self.end)
+            .map(|oldest| Extent::hole(oldest.end..self.end, self.max_timestamp));
+        Manifest { log_start: self.log_start, ..Manifest::default() }
+            .with_extents(self.oldest.into_iter().chain(others))
+    }
+
     /// The bytes of the batches in its objects.
     pub fn bytes(&self) -> u64 {
         self.oldest.map_or(0, |oldest| self.end_position.saturating_sub(oldest.position))

@@ -1,6 +1,6 @@
 //! Manifests, their pages, and the index at the end of a data object. Each has a version, its own name and a checksum.
 
-use super::{Lineage, ObjectName};
+use super::{Lineage, ObjectName, Stamp};
 use crate::metadata::flat::{ReadContext, Reader, put_head, put_list};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::topic::TopicSettings;
@@ -77,6 +77,25 @@ pub struct Extent {
 }
 
 impl Extent {
+    /// The stand-in for lost objects whose names are unknown. No object has its name, so readers wait instead of skipping it.
+    pub fn hole(offsets: Range<Offset>, max_timestamp: UnixMillis) -> Extent {
+        let name = ObjectName { stamp: Stamp::default(), random: offsets.start.0 };
+        Extent {
+            name,
+            base: offsets.start,
+            end: offsets.end,
+            position: 0,
+            end_position: 1,
+            max_timestamp,
+            index_bytes: 1,
+        }
+    }
+
+    /// Whether it is an [`Extent::hole`].
+    pub fn is_hole(&self) -> bool {
+        self.name.stamp == Stamp::default()
+    }
+
     /// Whether it refers to a page.
     pub fn is_page(&self) -> bool {
         self.index_bytes == 0
@@ -141,6 +160,25 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Appends the extent that follows the last one, and sets its position.
+    pub fn push(&mut self, extent: Extent) {
+        let (base, position) =
+            self.extents.last().map_or((extent.base, 0), |last| (last.end, last.end_position));
+        assert_eq!(base, extent.base, "the extents of a manifest are consecutive");
+        self.extents.push(Extent {
+            position,
+            end_position: position.saturating_add(extent.bytes()),
+            ..extent
+        });
+    }
+
+    /// The same manifest with other extents.
+    pub fn with_extents(&self, extents: impl IntoIterator<Item = Extent>) -> Manifest {
+        let mut manifest = Manifest { settings: self.settings.clone(), extents: Vec::new(), ..*self };
+        extents.into_iter().for_each(|extent| manifest.push(extent));
+        manifest
+    }
+
     /// The offset after its last record.
     pub fn end(&self) -> Offset {
         self.extents.last().map_or(self.log_start, |last| last.end)
@@ -158,10 +196,13 @@ impl Manifest {
         crc32c::crc32c_append(self.partitions, &settings)
     }
 
-    /// Moves its data objects to a new page, if it has at least `objects` of them.
+    /// Moves its first `objects` data objects to a new page, if it has as many.
     pub fn take_page(&mut self, objects: usize, name: ObjectName) -> Option<(Extent, Page)> {
         let pages = self.extents.partition_point(Extent::is_page);
-        let page = Page((self.extents.len() - pages >= objects).then(|| self.extents.split_off(pages))?);
+        let page = Page(
+            (self.extents.len() - pages >= objects)
+                .then(|| self.extents.drain(pages..pages + objects).collect())?,
+        );
         let join = |all: Extent, next: Extent| Extent {
             base: all.base,
             position: all.position,
@@ -169,7 +210,7 @@ impl Manifest {
             ..next
         };
         let extent = Extent { name, index_bytes: 0, ..page.0.iter().copied().reduce(join)? };
-        self.extents.push(extent);
+        self.extents.insert(pages, extent);
         Some((extent, page))
     }
 }
