@@ -1,5 +1,5 @@
-//! The job that moves leaderships to the replicas that should have them: at once off a slow drive or a node in
-//! maintenance, and gradually back to the preferred leaders.
+//! The job that moves leaderships to the replicas that should have them: at once off a slow drive, a node in
+//! maintenance or one without the object store, and gradually back to the preferred leaders.
 
 mod ranking;
 
@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The interval between checks. Leadership returns when two consecutive checks find that it can.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between scans while this shard should lead nothing.
 const URGENT_INTERVAL: Duration = Duration::from_millis(500);
 /// The retry interval and the number of attempts of an election that a client waits for.
@@ -77,14 +77,20 @@ impl<B: IoBackend> LeaderElection<B> {
     /// Starts the transfers that are urgent, and the returns that `may_return` allows.
     fn transfer(&self, raft_groups: &[RaftGroupId], mut may_return: impl FnMut(RaftGroupId) -> bool) {
         let view = self.shard.view();
-        let ranking = Ranking::of(&view);
+        let (ranking, tiering) = (Ranking::of(&view), self.shard.tiering());
         let mut visit = |replica: &dyn RaftReplica<B>| {
             let mut driver = replica.driver().borrow_mut();
             let Some(driver) = driver.as_mut() else { return };
             driver.set_slow(self.shard.is_drive_slow());
+            let lacks_store = tiering.lacks_store_for(replica.log().raft_group());
+            driver.set_lacks_store(lacks_store);
+            if lacks_store {
+                self.shard.mark_dirty(replica);
+            }
             if !driver.is_leader() {
                 driver.set_rank(ranking.turn(replica, driver, ReplicaId::NONE) as u32);
             } else if let Some((next, cause)) = ranking.successor(replica, driver)
+                && (cause != LeaderChangeCause::NoStore || tiering.is_cut_off())
                 && (cause != LeaderChangeCause::PreferredLeader || may_return(replica.log().raft_group()))
             {
                 driver.transfer_leader_for(next, cause);

@@ -2,25 +2,41 @@
 //! Only then do the replicas delete local records. Each pass derives its work from the state, so no event can be missed.
 
 pub mod api;
+mod archive;
+mod audit;
+mod auditor;
 mod backlog;
 mod cache;
 mod catalog;
+mod claim_keeper;
 mod collector;
 mod expiry;
+mod health;
+mod history;
+mod inventory;
 mod keys;
+mod local_retention;
 mod memory;
 mod object_builder;
 mod pace;
 mod publication;
+mod purge;
+mod reachability;
 mod reader;
 mod replica;
 mod restore;
+mod retries;
 mod store;
+mod tasks;
+mod traffic;
 
 pub(crate) use expiry::Expiry;
+pub use health::StoreHealth;
+pub use history::claim_problem;
 pub use reader::RemoteReader;
 pub use restore::{RestoredTopic, Restores};
 pub use store::{LIST_NAMES_MAX, NodeStore, ObjectStore, Progress, StoreClient, StoreFuture};
+pub use traffic::RequestCounts;
 
 use crate::Partition;
 use crate::shard::ShardHandle;
@@ -30,7 +46,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{ScanPacer, Semaphore};
 use flumen_log::segment::{ReadBudget, Segments};
 use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
-use flumen_model::{Code, Error, RaftGroupId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Mono, RaftGroupId, Result, ShardId, TopicId};
 use replica::TieredReplica;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -42,6 +58,9 @@ const PASS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const PASS_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
 /// The partitions of a shard that change the store at the same time.
 const WORKERS_MAX: usize = 16;
+const BACKGROUND_AUDITS_MAX: usize = 4;
+/// On average, a leader compares all objects with its manifest after this many upload intervals: daily by default.
+const SWEEP_INTERVALS: u64 = 24;
 
 /// What the parts of this job share.
 struct Context<B: IoBackend> {
@@ -50,6 +69,8 @@ struct Context<B: IoBackend> {
     cache: Cache<B>,
     paces: pace::Paces,
     workers: Semaphore,
+    background_audits: Semaphore,
+    failing_purges: RefCell<BTreeMap<TopicId, String>>,
     /// Makes uploads get their memory in arrival order.
     upload_queue: Semaphore,
     /// It does not back off beside producers, because uploads must keep up with them.
@@ -92,6 +113,15 @@ impl<B: IoBackend> Context<B> {
         Ok((client, keys))
     }
 
+    fn check_interval(&self) -> Duration {
+        Duration::from_millis(self.shard.limits.tiering_check_ms)
+    }
+
+    fn next_sweep(&self) -> Mono {
+        let ms = self.shard.backend.entropy() % (2 * SWEEP_INTERVALS * self.shard.limits.tiering_upload_ms);
+        self.shard.backend.now().plus(Duration::from_millis(ms))
+    }
+
     /// Waits for the memory of one object. A node has enough for two.
     async fn upload_memory(&self, bytes: usize) -> memory::Reservation {
         let (_first, pool) = (self.upload_queue.acquire().await, self.node.borrow().upload_memory.clone());
@@ -112,6 +142,7 @@ pub struct TieredStorage<B: IoBackend> {
     /// Copies topics of lost clusters.
     pub restores: Restores<B>,
     replicas: RefCell<BTreeMap<RaftGroupId, Rc<TieredReplica<B>>>>,
+    tasks: Rc<tasks::Tasks<B>>,
     is_started: Cell<bool>,
 }
 
@@ -123,6 +154,8 @@ impl<B: IoBackend> TieredStorage<B> {
             cache: Cache::default(),
             paces: pace::Paces::default(),
             workers: Semaphore::new(WORKERS_MAX),
+            background_audits: Semaphore::new(BACKGROUND_AUDITS_MAX),
+            failing_purges: RefCell::default(),
             upload_queue: Semaphore::new(1),
             disk_budget: ReadBudget::paced(BACKFILL_CHUNK_BYTES),
             sequence: Cell::new(0),
@@ -130,6 +163,7 @@ impl<B: IoBackend> TieredStorage<B> {
         TieredStorage {
             reader: RemoteReader(context.clone()),
             restores: Restores::new(&context),
+            tasks: tasks::Tasks::new(&context),
             context,
             replicas: RefCell::default(),
             is_started: Cell::new(false),
@@ -164,7 +198,9 @@ impl<B: IoBackend> TieredStorage<B> {
             }
         });
         if shard.id == ShardId(0) {
-            shard.spawn(collector::purge_deleted_topics(self.context.clone()));
+            shard.spawn(claim_keeper::ClaimKeeper::run(self.context.clone()));
+            shard.spawn(reachability::watch(self.context.clone()));
+            shard.spawn(purge::run(self.context.clone()));
         }
     }
 
@@ -173,6 +209,7 @@ impl<B: IoBackend> TieredStorage<B> {
         let (shard, partitions) = (&self.context.shard, self.context.shard.partitions());
         self.context.cache.expire(shard.backend.now(), &self.context.node.borrow().read_memory);
         self.context.paces.expire(shard.backend.now());
+        self.tasks.expire(shard.backend.now());
         self.replicas.borrow_mut().retain(|_, replica| !replica.partition.closed.get());
         let mut pacer = ScanPacer::new(&shard.backend);
         for partition in
@@ -214,6 +251,35 @@ impl<B: IoBackend> TieredStorage<B> {
     pub fn report(&self, partition: &Rc<Partition<B>>) -> TierReport {
         self.replica(partition)
             .map_or_else(|| TieredReplica::new(&self.context, partition).report(), |replica| replica.report())
+    }
+
+    /// Starts or continues an operator's task for a partition that this shard leads. `None` until it has ended.
+    pub fn poll_task(
+        &self,
+        partition: &Partition<B>,
+        number: u64,
+        task: &api::Task,
+    ) -> Option<api::TaskResult> {
+        self.tasks.poll(self.replica(partition)?, number, task)
+    }
+
+    /// The topics of all clusters in any store.
+    pub async fn list(&self, url: &str) -> Result<Vec<api::StoredTopic>> {
+        archive::list(&self.client(url, 0)).await
+    }
+
+    /// Whether another node may be better for a Raft group, because that needs the store and a recent check has failed.
+    pub(crate) fn lacks_store_for(&self, raft_group: RaftGroupId) -> bool {
+        let is_tiered = || {
+            self.replicas.borrow().get(&raft_group).is_some_and(|one| one.partition.settings().is_tiered())
+        };
+        self.context.node.borrow().reachability.is_in_doubt()
+            && (raft_group == RaftGroupId::METADATA || is_tiered())
+    }
+
+    /// Whether this node's checks of the store have failed for long enough to give up leaderships.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.context.node.borrow().reachability.is_cut_off()
     }
 
     /// The totals of the tiered partitions that this shard leads.

@@ -14,6 +14,7 @@ const LAG_ENTRIES_MAX: u64 = 4096;
 pub(crate) struct Penalty {
     is_in_maintenance: bool,
     is_slow: bool,
+    lacks_store: bool,
     is_draining: bool,
     rack: usize,
 }
@@ -40,6 +41,7 @@ impl<'a> Ranking<'a> {
             is_in_maintenance: self.policy.is_in_maintenance(node),
             // Followers do not know each other's drives, and must agree on the campaign order.
             is_slow: driver.is_leader() && driver.is_slow(id),
+            lacks_store: driver.is_leader() && driver.lacks_store(id),
             is_draining: self.view.node(node).is_none_or(|node| node.state != NodeState::Active),
             rack: self.policy.rack_rank(self.policy.racks(replica.log().raft_group()), node),
         }
@@ -81,6 +83,7 @@ impl<'a> Ranking<'a> {
                 LeaderChangeCause::Maintenance
             }
             Penalty { is_slow: true, .. } if !theirs.is_slow => LeaderChangeCause::SlowDisk,
+            Penalty { lacks_store: true, .. } if !theirs.lacks_store => LeaderChangeCause::NoStore,
             Penalty { is_draining: true, .. } if placed.is_none() => LeaderChangeCause::Drain,
             _ => LeaderChangeCause::PreferredLeader,
         };

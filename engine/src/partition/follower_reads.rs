@@ -39,7 +39,7 @@ impl FollowerReads {
 }
 
 fn is_impaired(driver: &Driver, id: ReplicaId) -> bool {
-    driver.is_slow(id)
+    driver.is_slow(id) || driver.lacks_store(id)
 }
 
 impl<B: IoBackend> Partition<B> {

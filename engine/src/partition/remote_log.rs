@@ -6,11 +6,12 @@ use super::offset_gap::{after_gap, first_offset_in};
 use super::{MirrorLog, Partition};
 use crate::mirrored::MirrorCommand;
 use crate::open_transactions::TransactionCommand;
-use crate::tiered::{ManifestSummary, TierCommand, TieredState};
+use crate::tiered::{Extent, ManifestSummary, TierCommand, TieredState};
 use flumen_io::IoBackend;
 use flumen_model::node::transactions::{Decision, TransactionNumber, marker};
 use flumen_model::{Code, Offset, Result, UnixMillis, batch};
 use flumen_replication::{Index, Term};
+use std::ops::Range;
 
 /// See [`Partition::remote`].
 pub struct RemoteLog<'a, B: IoBackend>(pub(super) &'a Partition<B>);
@@ -28,6 +29,23 @@ impl<B: IoBackend> RemoteLog<'_, B> {
     /// Whether the store has records from this offset on that a repair has discarded locally.
     pub(crate) fn replaces_loss(&self, from: Offset) -> bool {
         self.0.log.segments().is_some_and(|segments| segments.has_loss_in(from, self.end()))
+    }
+
+    /// The offsets at the end of an object that this replica has too.
+    pub(crate) fn local_part(&self, object: &Extent) -> Range<Offset> {
+        let from = self.local_start().clamp(object.base, object.end);
+        let has_loss = self.0.log.segments().is_some_and(|segments| segments.has_loss_in(from, object.end));
+        if has_loss { object.end..object.end } else { from..object.end }
+    }
+
+    /// The first offset of the acknowledged records that are not uploaded. Those before a loss do not count, because a
+    /// forced recovery can commit records that no leader has acknowledged.
+    pub(crate) fn own_start(&self) -> Offset {
+        self.end().max(if self.awaits_adoption() {
+            first_offset_in(self.0.leader_epoch())
+        } else {
+            Offset(0)
+        })
     }
 
     /// Whether some records are only in the store.

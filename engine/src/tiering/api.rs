@@ -14,6 +14,80 @@ pub enum Operation {
     Topic(String),
     /// Starts or continues a restore. The result is a [`RestoreProgress`].
     Restore(RestoreRequest),
+    /// Like `Set`, although the store lacks records that the old one had.
+    SetAcceptingLoss(String),
+    /// Starts or continues a task. The result has a [`PartitionResult`] for each partition.
+    Run {
+        /// The same in each request for one run.
+        number: u64,
+        /// The task.
+        task: Task,
+        /// The topics, or none for all tiered ones.
+        topics: Vec<String>,
+    },
+    /// The result has a [`StoredTopic`] for each topic at a URL, or in the cluster's store.
+    List(Option<String>),
+    /// Makes the cluster only read the store. The result is a [`Status`].
+    Detach,
+    /// Makes it upload and delete again. The result is a [`Status`].
+    Attach {
+        /// What another copy of the cluster has uploaded is given up.
+        accept_loss: bool,
+    },
+}
+
+/// What an operator asks of the leaders of some partitions.
+#[derive(Clone, Debug, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Task {
+    /// Checks each object's index, and repairs what it can. With `true`, it reads all records too.
+    Verify(bool),
+    /// Uploads all records.
+    Flush,
+    /// Looks for the objects in the store at a URL.
+    Compare(String),
+}
+
+/// The result of a task for one partition.
+#[derive(
+    Clone, Debug, Default, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+pub struct TaskResult {
+    /// The objects that were in order.
+    pub intact: u64,
+    /// Those that were missing or corrupt.
+    pub bad: u64,
+    /// The first ranges of offsets that are in neither tier, each without its end.
+    pub lost: Vec<(u64, u64)>,
+    /// Why the task has failed.
+    pub problem: Option<String>,
+}
+
+/// The state of a task for one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PartitionResult {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: u32,
+    /// The task has ended. Until then, a problem means that no leader responds.
+    pub done: bool,
+    /// Its result.
+    #[serde(flatten)]
+    pub result: TaskResult,
+}
+
+/// A topic's folder in a store.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StoredTopic {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: String,
+    /// The id of its cluster.
+    pub cluster: String,
+    /// The partitions that have objects.
+    pub partitions: u32,
 }
 
 /// The sizes and the health of some partitions.
@@ -97,6 +171,11 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// The tiered topics that the user may see.
     pub topics: Vec<TopicStatus>,
+    /// The cluster only reads the store.
+    #[serde(default)]
+    pub detached: bool,
+    /// Why the whole cluster does not upload or delete.
+    pub notice: Option<String>,
 }
 
 /// The arguments of a restore.
@@ -113,10 +192,12 @@ pub struct RestoreRequest {
     pub id: Option<String>,
     /// Changes of the stored settings.
     pub settings: Vec<(String, String)>,
+    /// Objects that cannot be read are skipped.
+    pub accept_loss: bool,
 }
 
 /// The offsets of a restored partition.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RestoredPartition {
     /// Its number.
     pub partition: u32,
@@ -124,6 +205,12 @@ pub struct RestoredPartition {
     pub log_start: u64,
     /// The offset after the last restored record.
     pub end: u64,
+    /// The ranges of offsets that were skipped, each without its end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<(u64, u64)>,
+    /// It had no manifest, so the old topic may have uploaded more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_manifest: bool,
 }
 
 /// The state of a restore.

@@ -83,7 +83,7 @@ pub(super) struct Cache<B: IoBackend> {
     refusals: Cell<usize>,
     /// The partitions whose readers wait for memory.
     starved: RefCell<BTreeMap<RaftGroupId, Weak<Partition<B>>>>,
-    failures: RefCell<BTreeMap<RaftGroupId, (Mono, Error)>>,
+    failures: RefCell<BTreeMap<RaftGroupId, (Mono, ObjectName, Error)>>,
     changed: Notify,
 }
 
@@ -121,7 +121,7 @@ impl<B: IoBackend> Cache<B> {
             }
         }
         drop(entries);
-        self.failures.borrow_mut().retain(|_, (at, _)| now.since(*at) < FAILURE_SHOWN);
+        self.failures.borrow_mut().retain(|_, (at, ..)| now.since(*at) < FAILURE_SHOWN);
         self.wake_starved();
     }
 
@@ -138,14 +138,24 @@ impl<B: IoBackend> Cache<B> {
             .insert(key, Entry { value: Some(Ok(document)), used, bytes, memory: None, is_consumed: false });
     }
 
+    /// A value that is there already.
+    pub(super) fn get<T: 'static>(&self, key: Key) -> Option<Rc<T>> {
+        self.entries.borrow().get(&key)?.value.clone()?.ok()?.downcast().ok()
+    }
+
     /// Whether a download is running or has succeeded.
     pub(super) fn has(&self, key: Key) -> bool {
         self.entries.borrow().get(&key).is_some_and(|entry| !matches!(entry.value, Some(Err(_))))
     }
 
-    /// A partition's recent failure.
-    pub(super) fn failure(&self, partition: RaftGroupId) -> Option<Error> {
-        self.failures.borrow().get(&partition).map(|(_, error)| error.clone())
+    /// A partition's recent failure, and its object.
+    pub(super) fn failure(&self, partition: RaftGroupId) -> Option<(ObjectName, Error)> {
+        self.failures.borrow().get(&partition).map(|(_, name, error)| (*name, error.clone()))
+    }
+
+    /// Forgets that failure, because its cause is repaired.
+    pub(super) fn forget_failure(&self, partition: RaftGroupId) {
+        self.failures.borrow_mut().remove(&partition);
     }
 
     fn wake_starved(&self) {
@@ -256,7 +266,7 @@ impl<B: IoBackend> Context<B> {
                         "failed to read from the object store",
                         error = error
                     );
-                    cache.failures.borrow_mut().insert(key.0, (now, error.clone()));
+                    cache.failures.borrow_mut().insert(key.0, (now, key.1, error.clone()));
                     entry.memory = None;
                 }
             }

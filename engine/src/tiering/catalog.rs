@@ -28,6 +28,10 @@ impl<'a, B: IoBackend> Catalog<'a, B> {
         })
     }
 
+    pub(super) fn cached_manifest(&self) -> Option<Rc<Manifest>> {
+        self.context.cache.get((self.partition.raft_group(), self.summary?.name, None))
+    }
+
     fn page(&self, page: Extent) -> Lookup<Rc<Page>> {
         self.context.look_up(self.partition, page.name, Part::Document, async move |client, keys| {
             client.document(&keys.extent(&page), page.name, None).await.map(sized)

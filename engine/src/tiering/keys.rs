@@ -4,9 +4,17 @@ use crate::tiered::{Extent, ObjectName};
 use flumen_model::{Offset, TopicId};
 use uuid::Uuid;
 
+pub(super) fn claims(cluster: Uuid) -> String {
+    format!("{cluster}/claims")
+}
+
+pub(super) fn topics(cluster: Uuid) -> String {
+    format!("{cluster}/topics")
+}
+
 /// The folder with a cluster's topics of one name.
 pub(super) fn topics_named(cluster: Uuid, name: &str) -> String {
-    format!("{cluster}/topics/{name}")
+    format!("{}/{name}", topics(cluster))
 }
 
 pub(super) fn topic(cluster: Uuid, name: &str, id: TopicId) -> String {
@@ -33,8 +41,18 @@ impl PartitionKeys {
 
     /// The key of a data object or a page.
     pub(super) fn extent(&self, extent: &Extent) -> String {
-        format!("{}/{:020}-{}", self.data, extent.base.0, extent.name)
+        format!("{}/{}", self.data, extent_name(extent))
     }
+}
+
+/// The name in the data folder.
+pub(super) fn extent_name(extent: &Extent) -> String {
+    format!("{:020}-{}", extent.base.0, extent.name)
+}
+
+/// Parses a name in the manifests' folder, like [`parse_extent`].
+pub(super) fn parse_manifest(name: &str) -> Option<ObjectName> {
+    ObjectName::parse(name.split('#').next()?)
 }
 
 /// Parses a name in the data folder. A directory store appends `#` and a number while it writes a file.

@@ -2,10 +2,11 @@
 
 use crate::tiered::{Block, Document, Extent, ObjectIndex, ObjectName};
 use bytes::{Bytes, BytesMut};
-use flumen_model::Offset;
-use flumen_model::batch::Batches;
-use flumen_model::node::transactions::AbortedTransaction;
+use flumen_model::batch::{self, Batches};
+use flumen_model::node::transactions::{AbortedTransaction, Decision, ProducerEpoch, marker};
+use flumen_model::{Offset, ProducerId, UnixMillis};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// A client's usual limit for one partition in a fetch.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
@@ -28,6 +29,34 @@ impl ObjectBuilder {
             parts: Vec::new(),
             aborted: BTreeMap::new(),
         }
+    }
+
+    /// An object for offsets whose records are lost. It has the abort markers that were among them, by the index of the
+    /// object before: a backup and a mirror know aborts only from markers.
+    pub(super) fn for_lost(
+        offsets: Range<Offset>,
+        aborted: &[AbortedTransaction],
+        epoch: u32,
+        time: UnixMillis,
+    ) -> ObjectBuilder {
+        let mut builder = ObjectBuilder::new(offsets.start, BLOCK_BYTES_MAX);
+        let open = aborted.iter().filter(|one| one.marker_offset >= offsets.start);
+        builder.add_aborted(open.clone().copied().collect());
+        let last = Offset(offsets.end.0 - 1);
+        let placeholder =
+            (last, marker(ProducerEpoch { id: ProducerId(-1), epoch: -1 }, Decision::Commit, last, time));
+        let mut batches = BTreeMap::from([placeholder]);
+        batches.extend(open.map(|one| {
+            (
+                one.marker_offset,
+                marker(ProducerEpoch { id: one.producer, epoch: 0 }, Decision::Abort, one.first_offset, time),
+            )
+        }));
+        for (offset, bytes) in batches.range_mut(offsets) {
+            batch::assign(bytes, *offset, epoch);
+            builder.add(bytes);
+        }
+        builder
     }
 
     pub(super) fn end(&self) -> Offset {
@@ -64,8 +93,8 @@ impl ObjectBuilder {
     }
 
     /// The object's extent and its bytes; `None` without a batch.
-    pub(super) fn finish(self, name: ObjectName, position: u64) -> Option<(Extent, Vec<Bytes>)> {
-        let (end, end_position) = (self.end(), position + self.bytes() as u64);
+    pub(super) fn finish(self, name: ObjectName) -> Option<(Extent, Vec<Bytes>)> {
+        let (end, end_position) = (self.end(), self.bytes() as u64);
         let max_timestamp = self.blocks.iter().map(|block| block.max_timestamp).max()?;
         let index =
             ObjectIndex { blocks: self.blocks, aborted: self.aborted.into_values().collect() }.encode(name);
@@ -73,11 +102,31 @@ impl ObjectBuilder {
             name,
             base: self.base,
             end,
-            position,
+            position: 0,
             end_position,
             max_timestamp,
             index_bytes: index.len() as u32,
         };
         Some((extent, self.parts.into_iter().map(BytesMut::freeze).chain([index]).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_for_lost_offsets_has_their_abort_markers_and_reaches_their_end() {
+        let aborted = [8, 12, 30].map(|at| AbortedTransaction {
+            producer: ProducerId(at as i64),
+            first_offset: Offset(at / 4),
+            marker_offset: Offset(at),
+        });
+        let builder = ObjectBuilder::for_lost(Offset(10)..Offset(20), &aborted, 3, UnixMillis(5));
+        let (object, parts) = builder.finish(ObjectName::default()).unwrap();
+        let markers =
+            Vec::from_iter(Batches::new(&parts[0]).filter_map(|batch| AbortedTransaction::of(batch.bytes())));
+        assert_eq!((object.end, &markers[..]), (Offset(20), &aborted[1..2]));
+        assert_eq!(ObjectIndex::decode(&parts[1], object.name).unwrap().aborted, aborted[1..]);
     }
 }

@@ -3,8 +3,12 @@
 //! The manifest is written before its name is committed, and always extends the committed one. So the newest manifest in
 //! the store has every committed object, and is all that a restore or a leader after a data loss needs.
 
+mod adoption;
+
+use super::audit::Findings;
 use super::catalog::Catalog;
-use super::keys::PartitionKeys;
+use super::history::delete_own;
+use super::keys::{self, PartitionKeys};
 use super::object_builder::ObjectBuilder;
 use super::{Context, StoreClient};
 use crate::Partition;
@@ -17,8 +21,22 @@ use flumen_io::local::timeout;
 use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
 use flumen_model::{Code, Offset, Result};
 use flumen_replication::Term;
+use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// One repair uploads at most this many objects again, so that a failure wastes little.
+const REPAIRS_MAX: usize = 8;
+
+/// The data objects of failed attempts, which the next one reuses or deletes.
+#[derive(Default)]
+pub(super) struct Leftover {
+    /// It is verified, and waits for its manifest.
+    uploaded: Cell<Option<Extent>>,
+    /// Its write has failed, but may have taken effect. No manifest lists it.
+    uncertain: Cell<Option<Extent>>,
+}
 
 /// A manifest that describes a topic, and has no objects.
 pub(super) fn describe<B: IoBackend>(
@@ -45,6 +63,8 @@ pub(super) struct Publication<'a, B: IoBackend> {
     keys: PartitionKeys,
     term: Term,
     stamp: Stamp,
+    tag: Option<u32>,
+    left: Rc<Leftover>,
 }
 
 impl<'a, B: IoBackend> Publication<'a, B> {
@@ -52,6 +72,7 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         context: &'a Rc<Context<B>>,
         partition: &'a Rc<Partition<B>>,
         term: Term,
+        left: Rc<Leftover>,
     ) -> Result<Self> {
         partition.remote().check_leads(term)?;
         let (client, keys) = context.client_for(partition)?;
@@ -63,55 +84,72 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             keys,
             term,
             stamp: Stamp { term: term.0, sequence: context.sequence.get() },
+            tag: context.claim().tag(),
+            left,
         })
     }
 
     fn new_name(&self) -> ObjectName {
-        ObjectName { stamp: self.stamp, random: self.context.shard.backend.entropy() }
+        let name = ObjectName { stamp: self.stamp, random: self.context.shard.backend.entropy() };
+        self.tag.map_or(name, |tag| name.with_tag(tag))
     }
 
-    /// Adopts a newer manifest than the committed one, which an earlier leader or a restore has left.
-    pub(super) async fn adopt(self) -> Result<()> {
-        self.client.check_marker().await?;
-        let (remote, newest) = (self.partition.remote(), self.client.newest_manifest(&self.keys).await?);
-        self.client.check_marker().await?;
-        // After a loss, the local log may also lack records of the committed manifest.
-        let committed = remote.manifest().filter(|_| remote.awaits_adoption()).map(|manifest| manifest.name);
-        let Some(name) = newest.filter(|name| name.stamp > remote.state().stamp).or(committed) else {
-            return if remote.awaits_adoption() { self.extend(None).await } else { Ok(()) };
-        };
-        if name.stamp >= self.stamp {
-            let cause = "a later leader has written it; if this node runs on an old copy of its data, use `flumen topic restore`";
-            return Err(self.client.error("adopt", &self.keys.manifest(name), cause));
-        }
-        let manifest = self.client.manifest(&self.keys, name).await?;
-        let (end, time) = (manifest.end(), manifest.max_timestamp());
-        let has_loss =
-            end > remote.local_start() && (remote.awaits_adoption() || end > self.partition.log_end());
-        if !has_loss {
-            return self.publish(manifest, Offset(0)).await;
-        }
-        self.context.shard.mark_dirty(&**self.partition);
-        remote.extend_to(
-            self.term,
-            end,
-            if time.0 < 0 { self.context.shard.time.timestamp() } else { time },
-        )?;
-        // This creates the state, which tracks the log start offset from then on.
-        self.commit(TierCommand::MoveLocalStart { log_start: Offset(0), local_start: Offset(0) }).await?;
-        self.publish(manifest, end).await
-    }
-
-    /// Drops the expired objects, and adds one of about `bytes`.
+    /// Drops the expired objects, and adds one of about `bytes`, or else the one that the last attempt has left.
     pub(super) async fn extend(self, bytes: Option<usize>) -> Result<()> {
         self.client.check_marker().await?;
-        let catalog = Catalog::of(self.context, self.partition);
+        let (catalog, remote, uploaded) =
+            (Catalog::of(self.context, self.partition), self.partition.remote(), &self.left.uploaded);
         let mut manifest = Manifest::clone(&*self.context.wait(|| catalog.manifest()).await?);
-        if let Some(bytes) = bytes {
-            let position = manifest.extents.last().map_or(0, |last| last.end_position);
-            manifest.extents.extend(self.upload(bytes, position).await?);
+        // Once a later manifest is committed, the object is garbage.
+        uploaded.update(|old| {
+            old.filter(|old| old.base == remote.end() && old.name.stamp > remote.state().stamp)
+        });
+        if let Some(bytes) = bytes.filter(|_| uploaded.get().is_none()) {
+            uploaded.set(self.upload(remote.end()..self.partition.last_stable_offset(), bytes).await?);
         }
+        remote.check_leads(self.term)?;
+        manifest.extents.retain(|extent| extent.end > self.partition.log_start());
+        uploaded.get().inspect(|object| manifest.push(*object));
         self.publish(manifest, Offset(0)).await
+    }
+
+    /// Uploads the local records of bad objects again, and publishes the manifest that an audit has put together.
+    pub(super) async fn repair(self, findings: &Findings) -> Result<()> {
+        assert_eq!(
+            self.partition.remote().manifest().map(|old| old.name),
+            Some(findings.audited),
+            "the audit is current"
+        );
+        self.client.check_marker().await?;
+        let (mut objects, mut repairs) = (Vec::new(), 0);
+        for object in &findings.manifest.extents {
+            let local = self.partition.remote().local_part(object);
+            if repairs < REPAIRS_MAX && findings.bad_in(local.clone()).next().is_some() {
+                repairs += 1;
+                objects.extend(self.upload_again(object, local.start).await?);
+            } else {
+                objects.push(*object);
+            }
+        }
+        self.publish(findings.manifest.with_extents(objects), Offset(0)).await
+    }
+
+    /// The extents that replace a bad object, with the local records from an offset on.
+    async fn upload_again(&self, object: &Extent, mut from: Offset) -> Result<Vec<Extent>> {
+        // The part before keeps the old name, under which an operator can put it back.
+        let mut extents = Vec::from_iter((from > object.base).then_some(Extent { end: from, ..*object }));
+        let end = object.end.min(self.partition.last_stable_offset());
+        while let Some(new) = self.upload(from..end, self.context.shard.limits.tiering_object_bytes).await? {
+            extents.push(new);
+            from = new.end;
+        }
+        extents.extend((from < object.end).then(|| Extent::hole(from..object.end, object.max_timestamp)));
+        Ok(extents)
+    }
+
+    /// Lets the replicas delete their records below an offset. It writes nothing to the store.
+    pub(super) async fn move_local_start(self, local_start: Offset) -> Result<()> {
+        self.commit(TierCommand::MoveLocalStart { log_start: self.partition.log_start(), local_start }).await
     }
 
     /// Forgets all objects, and with them the records that are not local.
@@ -119,12 +157,21 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         self.commit(TierCommand::Publish(self.state(None, Offset(0)))).await
     }
 
-    async fn upload(&self, bytes: usize, position: u64) -> Result<Option<Extent>> {
+    async fn upload(&self, Range { start, end }: Range<Offset>, bytes: usize) -> Result<Option<Extent>> {
+        if let Some(old) = self.left.uncertain.take() {
+            // Uploads continue while deletions fail. The sweep finds what stays.
+            let _ = delete_own(
+                self.context,
+                &self.client,
+                &self.keys.data,
+                vec![(old.name, keys::extent_name(&old))],
+            )
+            .await;
+        }
         let (partition, Context { shard, disk_budget, .. }) = (self.partition, &**self.context);
         let _memory = self.context.upload_memory(bytes).await;
         let segments = partition.log.segments().expect("a partition has segments");
-        let mut builder = ObjectBuilder::new(partition.remote().end(), shard.limits.tiering_object_bytes);
-        let end = partition.last_stable_offset();
+        let mut builder = ObjectBuilder::new(start, shard.limits.tiering_object_bytes);
         while builder.end() < end && builder.bytes() < bytes {
             let (from, bytes_max) = (builder.end(), BACKFILL_CHUNK_BYTES.min(bytes - builder.bytes()));
             let read = async {
@@ -147,8 +194,11 @@ impl<'a, B: IoBackend> Publication<'a, B> {
                 shard.backend.yield_now().await;
             }
         }
-        let Some((object, parts)) = builder.finish(self.new_name(), position) else { return Ok(None) };
-        self.client.put(&self.keys.extent(&object), parts).await?;
+        let Some((object, parts)) = builder.finish(self.new_name()) else { return Ok(None) };
+        self.client
+            .put(&self.keys.extent(&object), parts)
+            .await
+            .inspect_err(|_| self.left.uncertain.set(Some(object)))?;
         Ok(Some(object))
     }
 
@@ -164,12 +214,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             return Err(partition.error(Code::ReadFailed, "the newest manifest in the store lacks committed records; does a copy of this cluster use the same store?"));
         }
         let catalog = Catalog::of(context, partition);
-        let oldest = match catalog.summary.and_then(|old| old.oldest).filter(|oldest| oldest.end > log_start)
-        {
-            None => context.wait(|| catalog.find_in(&manifest, log_start, |_| true)).await?,
-            known => known,
-        };
-        if let Some((extent, page)) =
+        let oldest = context.wait(|| catalog.find_in(&manifest, log_start, |_| true)).await?;
+        while let Some((extent, page)) =
             manifest.take_page(context.shard.limits.tiering_page_objects, self.new_name())
         {
             self.client.put(&self.keys.extent(&extent), vec![page.encode(extent.name)]).await?;

@@ -1,77 +1,90 @@
 //! The decisions for one tiered replica: when its leader uploads, deletes local records, and deletes objects.
 
 use super::api::{TierReport, TierTotals};
+use super::audit::Depth;
+use super::auditor::Auditor;
 use super::backlog::Backlog;
-use super::publication::{Publication, describe};
+use super::history::claim_problem;
+use super::local_retention::LocalRetention;
+use super::publication::{Leftover, Publication, describe};
+use super::retries::{Retries, Work};
 use super::{Context, collector};
 use crate::Partition;
-use crate::retention::AppendTimes;
 use crate::shard::event_summary::summarize;
-use crate::tiered::{Stamp, TierCommand};
+use crate::tiered::{ClaimState, Stamp};
 use flumen_io::IoBackend;
 use flumen_log::segment::{DeletedPrefix, Segments};
 use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
-use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
+use flumen_model::{Code, Mono, Offset, Result};
 use flumen_replication::Term;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// On average, all objects are searched for orphans after this many upload intervals: daily by default.
-const SWEEP_INTERVALS: u64 = 24;
+/// The pause between two listings of a sweep.
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
+/// A claim that takes longer is a problem.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+/// A store that has refused a manifest for this long may be full.
+const FULL_AFTER: Duration = Duration::from_secs(5);
 
-/// A leader's next change of the store.
-#[derive(Clone, Copy)]
-enum Work {
-    Refuse,
-    Disable,
-    Adopt,
-    DeleteReplaced,
-    Publish(Option<usize>),
-    Sweep,
+/// What a leader's work depends on. After a change, the leader starts again.
+#[derive(Clone, Default, PartialEq)]
+struct Conditions {
+    term: Term,
+    tag: Option<u32>,
+    state: ClaimState,
+    url: String,
 }
 
-/// What a leader has done in its term.
+/// What a leader has done under some conditions.
 #[derive(Default)]
 struct Leadership {
-    term: Term,
+    conditions: Conditions,
+    since: Mono,
     has_adopted: bool,
-    is_disabling: bool,
-    proposed_local_start: Offset,
     /// The stamp and the first offset of the state whose replaced objects are deleted.
     collected: (Stamp, Offset),
     /// The end of offsets that had no batch to upload.
     empty_to: Offset,
     sweep_at: Mono,
     sweep_cursor: String,
-    problem: Option<Error>,
+    left: Rc<Leftover>,
+    retries: Retries,
 }
 
 pub(super) struct TieredReplica<B: IoBackend> {
     context: Rc<Context<B>>,
     pub(super) partition: Rc<Partition<B>>,
+    pub(super) auditor: Rc<Auditor<B>>,
+    local: LocalRetention<B>,
     backlog: RefCell<Backlog>,
-    appends: RefCell<AppendTimes>,
     /// The end of the uploaded records, and its place in the segments.
     uploaded: Cell<(Offset, DeletedPrefix)>,
     /// The bytes after that.
     pending_bytes: Cell<u64>,
+    /// An operator waits for the upload of the records before this offset.
+    flush_to: Cell<Offset>,
     leadership: RefCell<Leadership>,
     has_task: Cell<bool>,
 }
 
 impl<B: IoBackend> TieredReplica<B> {
     pub(super) fn new(context: &Rc<Context<B>>, partition: &Rc<Partition<B>>) -> Self {
-        let (backlog, appends, uploaded, pending_bytes, leadership, has_task) = Default::default();
+        let (backlog, uploaded, pending_bytes, flush_to, has_task) = Default::default();
         TieredReplica {
             context: context.clone(),
             partition: partition.clone(),
+            auditor: Auditor::new(context, partition),
+            local: LocalRetention::new(context, partition),
             backlog,
-            appends,
             uploaded,
             pending_bytes,
-            leadership,
+            flush_to,
+            leadership: RefCell::new(Leadership {
+                since: context.shard.backend.now(),
+                ..Leadership::default()
+            }),
             has_task,
         }
     }
@@ -89,9 +102,43 @@ impl<B: IoBackend> TieredReplica<B> {
         if self.uploaded.get().0 == self.partition.remote().end() { self.pending_bytes.get() } else { 0 }
     }
 
+    /// Why some kinds of work fail, or cannot start.
+    pub(super) fn problem(&self, kinds: impl Fn(Work) -> bool) -> Option<String> {
+        let (leadership, state) = (self.leadership.borrow(), self.context.claim().state);
+        let is_overdue = state.is_copy() || self.now().since(leadership.since) > CLAIM_TIMEOUT;
+        leadership
+            .retries
+            .problem(kinds)
+            .map(|error| error.message)
+            .or(claim_problem(state).filter(|_| is_overdue))
+    }
+
+    /// Whether acknowledged records are known to be unreadable because of the store.
+    pub(super) fn is_unreadable(&self) -> bool {
+        let (remote, reachability) = (self.partition.remote(), &self.context.node.borrow().reachability);
+        !self.auditor.findings().lost(&self.partition).is_empty()
+            || (remote.has_records() && reachability.is_cut_off())
+            || (remote.awaits_adoption() && self.problem(|_| true).is_some())
+    }
+
+    /// Makes the upload of the records before an offset due. Returns whether it is done.
+    pub(super) fn flush(&self, to: Offset) -> bool {
+        self.flush_to.update(|old| old.max(to));
+        self.partition.remote().manifest().is_some()
+            && self.partition.remote().end().max(self.leadership.borrow().empty_to) >= to
+    }
+
     pub(super) fn report(&self) -> TierReport {
-        let (remote, upload) = (self.partition.remote(), self.leadership.borrow().problem.clone());
-        let read = self.context.cache.failure(self.partition.raft_group());
+        let is_detached = self.context.claim().state == ClaimState::Detached;
+        let (remote, upload) = (self.partition.remote(), self.problem(|_| true).filter(|_| !is_detached));
+        let loss = self.auditor.loss().map(|error| error.message);
+        let cut_off = || self.is_unreadable().then(|| "its leader cannot use the object store".to_owned());
+        let read = self
+            .context
+            .cache
+            .failure(self.partition.raft_group())
+            .map(|(_, error)| error.message)
+            .or_else(cut_off);
         let totals = TierTotals {
             local_bytes: self.partition.bytes(),
             remote_bytes: remote.manifest().map_or(0, |manifest| manifest.bytes()),
@@ -104,26 +151,38 @@ impl<B: IoBackend> TieredReplica<B> {
             local_start: remote.local_start().0,
             remote_end: remote.end().0,
             totals,
-            problem: upload.or(read).map(|error| error.message),
+            problem: loss.or(upload).or(read),
         }
     }
 
     /// The replica's part of a pass. It never waits for the store.
     pub(super) async fn visit(self: &Rc<Self>) {
-        let (partition, term) = (&self.partition, self.partition.leader_epoch());
+        let partition = &self.partition;
         // Followers sample too, so that a failover resets no age.
         self.backlog.borrow_mut().record(self.now(), partition.remote().end(), partition.high_watermark());
-        let window = Duration::from_millis(partition.settings().local_retention_ms().unwrap_or(0));
-        self.appends.borrow_mut().record(self.now(), partition.high_watermark(), window);
+        self.local.sample();
         if !partition.is_serving() {
             return;
         }
         self.measure().await;
-        if self.leadership.borrow().term != term && !self.has_task.get() {
-            *self.leadership.borrow_mut() =
-                Leadership { term, sweep_at: self.next_sweep(), ..Leadership::default() };
+        let conditions = self.conditions();
+        if self.leadership.borrow().conditions != conditions && !self.has_task.get() {
+            // An earlier leader may have left an orphan.
+            let shard = &self.context.shard;
+            let sweep_at = self
+                .now()
+                .plus(Duration::from_millis(shard.backend.entropy() % shard.limits.tiering_upload_ms));
+            self.leadership.replace(Leadership {
+                conditions,
+                since: self.now(),
+                sweep_at,
+                ..Leadership::default()
+            });
+            self.auditor.request();
         }
-        self.delete_local_records();
+        if partition.remote().manifest().is_some() && !partition.remote().awaits_adoption() {
+            self.auditor.visit();
+        }
         if !self.has_task.get() && self.next_work().is_some() {
             self.has_task.set(true);
             self.context.shard.spawn(self.clone().work());
@@ -139,185 +198,205 @@ impl<B: IoBackend> TieredReplica<B> {
         self.uploaded.set((end, prefix.unwrap_or_default()));
     }
 
-    fn next_sweep(&self) -> Mono {
-        let shard = &self.context.shard;
-        self.now().plus(Duration::from_millis(
-            shard.backend.entropy() % (2 * SWEEP_INTERVALS * shard.limits.tiering_upload_ms),
-        ))
-    }
-
-    /// The offset below which the local retention keeps nothing.
-    fn wanted_local_start(&self) -> Offset {
-        let (segments, settings, shard) = (self.segments(), self.partition.settings(), &self.context.shard);
-        let is_low = shard.is_disk_low()
-            || shard.with_view(|view| {
-                self.partition.other_replicas().into_iter().any(|place| view.is_low_on_space(place))
-            });
-        let by_size = if is_low { Some(0) } else { settings.local_retention_bytes() }
-            .and_then(|bytes| segments.expired_by_size(bytes));
-        let by_age = settings.local_retention_ms().map(|ms| {
-            let cutoff = UnixMillis(shard.time.corrected_time().0.saturating_sub_unsigned(ms));
-            // Records with old timestamps must not make each pass start a new object and segment.
-            let sealed_end = segments.expired_by_size(0).unwrap_or_default();
-            let appended = self.appends.borrow().older_than(self.now(), Duration::from_millis(ms));
-            segments.expired_by_age(cutoff, sealed_end).unwrap_or_default().max(appended)
-        });
-        // Active segments alone can fill a drive.
-        let is_full = shard.log.is_full().then(|| self.partition.high_watermark());
-        by_size.max(by_age).max(is_full).unwrap_or_default()
-    }
-
-    fn frees_space(&self, from: Offset, to: Offset) -> bool {
-        to > from && self.segments().bytes_below(to) > self.segments().bytes_below(from)
-    }
-
-    fn delete_local_records(&self) {
-        let (remote, mut leadership) = (self.partition.remote(), self.leadership.borrow_mut());
-        if !self.partition.settings().uploads() || leadership.is_disabling || remote.awaits_adoption() {
-            return;
-        }
-        let from = remote.local_start().max(leadership.proposed_local_start);
-        let has_loss = remote.replaces_loss(from);
-        let to = if has_loss { remote.end() } else { self.wanted_local_start().min(remote.end()) }
-            .min(self.partition.high_watermark());
-        let command = TierCommand::MoveLocalStart { log_start: self.partition.log_start(), local_start: to };
-        if (has_loss || self.frees_space(from, to)) && remote.propose(leadership.term, &command).is_ok() {
-            leadership.proposed_local_start = to;
-            self.context.shard.mark_dirty(&*self.partition);
-            self.context.shard.flush();
-        }
+    fn conditions(&self) -> Conditions {
+        let url = self
+            .context
+            .shard
+            .with_view(|view| view.tiering().map(|tiering| tiering.url.clone()))
+            .unwrap_or_default();
+        let claim = self.context.claim();
+        Conditions { term: self.partition.leader_epoch(), tag: claim.tag(), state: claim.state, url }
     }
 
     fn next_work(&self) -> Option<Work> {
-        let (partition, view, leadership) =
-            (&self.partition, self.context.shard.view(), self.leadership.borrow());
-        partition.remote().check_leads(leadership.term).ok().filter(|()| !self.context.shard.is_closing())?;
-        let (topic, state) = (view.topic_by_id(partition.topic())?, partition.remote().state());
-        let is_used = topic.settings.is_tiered() || state.manifest.is_some();
-        let is_current = || {
-            state.manifest.is_some_and(|old| {
-                (old.log_start, old.topic_digest)
-                    == (partition.log_start(), describe(&self.context, partition, topic).topic_digest())
-            })
-        };
-        Some(
-            if is_used && topic.settings.deletes_remote_records() && view.version() > state.metadata_version {
-                Work::Disable
-            } else if is_used && (!leadership.has_adopted || partition.remote().awaits_adoption()) {
-                Work::Adopt
-            } else if is_used && partition.compaction_order().is_some() {
-                Work::Refuse
-            // Uploads come first while deletions fail.
-            } else if leadership.collected.0 != state.stamp && leadership.problem.is_none() {
-                Work::DeleteReplaced
-            } else if let Some(bytes) =
-                self.due_upload(leadership.empty_to).filter(|_| topic.settings.uploads())
-            {
-                Work::Publish(Some(bytes))
-            } else if is_used && !is_current() {
-                Work::Publish(None)
-            } else if leadership.collected.0 != state.stamp || leadership.problem.is_some() {
-                Work::DeleteReplaced
-            } else {
-                return (self.now() >= leadership.sweep_at).then_some(Work::Sweep);
-            },
-        )
+        let due = self.due_work()?;
+        self.leadership.borrow_mut().retries.choose(&due, self.now())
     }
 
-    /// The size of the object to upload now.
-    fn due_upload(&self, empty_to: Offset) -> Option<usize> {
-        let (limits, end, stable) =
-            (&self.context.shard.limits, self.partition.remote().end(), self.partition.last_stable_offset());
-        let (pending, age) = (self.pending_bytes() as usize, self.backlog.borrow().age(self.now(), end));
-        let is_due = || {
-            pending >= limits.tiering_object_bytes
-                || age >= Duration::from_millis(limits.tiering_upload_ms)
-                || self.frees_space(end, self.wanted_local_start())
-        };
-        (stable > end.max(empty_to) && is_due())
-            .then(|| (pending + BACKFILL_CHUNK_BYTES).min(limits.tiering_object_bytes))
+    /// `None` once the conditions have changed.
+    fn due_work(&self) -> Option<Vec<Work>> {
+        let (partition, view, leadership) =
+            (&self.partition, self.context.shard.view(), self.leadership.borrow());
+        let (remote, Conditions { term, state: claim_state, .. }) =
+            (partition.remote(), &leadership.conditions);
+        remote
+            .check_leads(*term)
+            .ok()
+            .filter(|()| leadership.conditions == self.conditions() && !self.context.shard.is_closing())?;
+        let (topic, state) = (view.topic_by_id(partition.topic())?, remote.state());
+        let is_used = topic.settings.is_tiered() || state.manifest.is_some();
+        if is_used && topic.settings.deletes_remote_records() && view.version() > state.metadata_version {
+            return Some(vec![Work::Disable]);
+        } else if !claim_state.writes() {
+            return Some(Vec::from_iter(
+                (*claim_state == ClaimState::Outranked && remote.awaits_adoption()).then_some(Work::Adopt),
+            ));
+        } else if is_used && (!leadership.has_adopted || remote.awaits_adoption()) {
+            return Some(vec![Work::Adopt]);
+        } else if is_used && partition.compaction_order().is_some() {
+            return Some(vec![Work::Refuse]);
+        }
+        let is_current = state.manifest.is_some_and(|old| {
+            (old.log_start, old.topic_digest)
+                == (partition.log_start(), describe(&self.context, partition, topic).topic_digest())
+                && !view.store_claim().is_some_and(|claim| claim.lineage.is_superseded(old.name))
+        });
+        let all = [
+            (Work::Repair, self.auditor.needs_repair() && !self.auditor.is_busy()),
+            (Work::DeleteReplaced, leadership.collected.0 != state.stamp),
+            (Work::DeleteLocal, topic.settings.uploads() && self.local.due(&self.auditor).is_some()),
+            (Work::Upload, topic.settings.uploads() && self.is_upload_due(leadership.empty_to)),
+            (Work::Describe, is_used && !is_current),
+            (Work::Sweep, self.now() >= leadership.sweep_at),
+        ];
+        Some(all.into_iter().filter_map(|(work, is_due)| is_due.then_some(work)).collect())
+    }
+
+    fn is_upload_due(&self, empty_to: Offset) -> bool {
+        let (limits, end) = (&self.context.shard.limits, self.partition.remote().end());
+        self.partition.last_stable_offset() > end.max(empty_to)
+            && (self.pending_bytes() as usize >= limits.tiering_object_bytes
+                || self.backlog.borrow().age(self.now(), end)
+                    >= Duration::from_millis(limits.tiering_upload_ms)
+                || end < self.flush_to.get()
+                || self.local.needs_upload())
     }
 
     async fn work(self: Rc<Self>) {
-        let shard = &self.context.shard;
         loop {
-            let permit = self.context.workers.acquire().await;
+            let _permit = self.context.workers.acquire().await;
             self.measure().await;
             let Some(work) = self.next_work() else { break };
-            let problem = Box::pin(self.carry_out(work)).await.err();
-            drop(permit);
-            self.leadership.borrow_mut().problem = problem.clone();
-            match problem {
-                None => self.delete_local_records(),
-                Some(error) if self.next_work().is_some() => {
-                    summarize!(
-                        shard.events,
-                        Warn,
-                        self.partition.name(),
-                        "failed to update the object store; retrying",
-                        error = error
-                    );
-                    shard.backend.sleep(RETRY_INTERVAL).await;
-                }
-                Some(_) => break,
+            let error = Box::pin(self.carry_out(work)).await.err();
+            if self.due_work().is_none() {
+                break;
+            }
+            if let Some(error) = &error {
+                let events = &self.context.shard.events;
+                summarize!(
+                    events,
+                    Warn,
+                    self.partition.name(),
+                    "failed to update the object store; retrying",
+                    error = error
+                );
+            }
+            let (mut leadership, has_succeeded) = (self.leadership.borrow_mut(), error.is_none());
+            // Failed attempts leave garbage at any offset.
+            if leadership.retries.record(work, error, self.now()) && has_succeeded && work != Work::Sweep {
+                leadership.sweep_at = self.now();
             }
         }
         self.has_task.set(false);
     }
 
+    fn begin(&self) -> Result<Publication<'_, B>> {
+        let leadership = self.leadership.borrow();
+        Publication::begin(
+            &self.context,
+            &self.partition,
+            leadership.conditions.term,
+            leadership.left.clone(),
+        )
+    }
+
     async fn carry_out(&self, work: Work) -> Result<()> {
         let (context, partition, leadership) = (&self.context, &self.partition, &self.leadership);
-        let term = leadership.borrow().term;
         match work {
             Work::Refuse => {
-                return Err(partition.error(
-                    Code::InvalidSetting,
-                    "it was compacted earlier, so it cannot be tiered; copy its records to a new topic",
-                ));
+                let message =
+                    "it was compacted earlier, so it cannot be tiered; copy its records to a new topic";
+                return Err(partition.error(Code::InvalidSetting, message));
             }
-            Work::Disable => {
-                leadership.borrow_mut().is_disabling = true;
-                let result = async { Publication::begin(context, partition, term)?.disable().await }.await;
-                leadership.borrow_mut().is_disabling = false;
-                result?;
-            }
+            Work::Disable => self.begin()?.disable().await?,
             Work::Adopt => {
-                Publication::begin(context, partition, term)?.adopt().await?;
+                let before = partition.remote().state().stamp;
+                Box::pin(self.begin()?.adopt()).await?;
                 leadership.borrow_mut().has_adopted = true;
+                if partition.remote().state().stamp != before {
+                    self.auditor.request();
+                }
             }
-            Work::Publish(bytes) => {
+            Work::Repair => Box::pin(self.repair()).await?,
+            Work::DeleteLocal => {
+                let to = self.local.confirm(&self.auditor).await?;
+                self.begin()?.move_local_start(to).await?;
+            }
+            Work::Upload => {
                 let (end, stable) = (partition.remote().end(), partition.last_stable_offset());
-                Publication::begin(context, partition, term)?.extend(bytes).await?;
-                if bytes.is_some() && partition.remote().end() == end {
+                let bytes = (self.pending_bytes() as usize + BACKFILL_CHUNK_BYTES)
+                    .min(context.shard.limits.tiering_object_bytes);
+                Box::pin(self.begin()?.extend(Some(bytes))).await?;
+                if partition.remote().end() == end {
                     leadership.borrow_mut().empty_to = stable;
                 }
             }
-            Work::DeleteReplaced => {
-                let state = partition.remote().state();
-                let first = state
-                    .manifest
-                    .and_then(|manifest| manifest.oldest)
-                    .map_or(Offset(u64::MAX), |oldest| oldest.base);
-                collector::delete_old_manifests(context, partition).await?;
-                let is_swept = leadership.borrow().collected.1 == first;
-                let rest =
-                    if is_swept { None } else { collector::sweep(context, partition, "", first).await? };
-                let mut leadership = leadership.borrow_mut();
-                leadership.collected = (state.stamp, first);
-                // A long deletion continues between uploads.
-                if let Some(cursor) = rest {
-                    (leadership.sweep_at, leadership.sweep_cursor) = (self.now(), cursor);
+            Work::Describe => {
+                let result = Box::pin(self.begin()?.extend(None)).await;
+                if result.is_err() && leadership.borrow().retries.failing_for(work, self.now()) >= FULL_AFTER
+                {
+                    collector::delete_expired(context, partition).await?;
                 }
+                result?;
             }
+            Work::DeleteReplaced | Work::Sweep => Box::pin(self.collect(work)).await?,
+        }
+        Ok(())
+    }
+
+    async fn repair(&self) -> Result<()> {
+        let (_turn, mut findings) = (self.auditor.exclude().await, self.auditor.findings());
+        if self.partition.remote().manifest().is_none_or(|current| current.name != findings.audited) {
+            findings = self.auditor.refresh(Depth::Name).await?;
+        }
+        if self.auditor.needs_repair() {
+            self.begin()?.repair(&findings).await?;
+            self.leadership.borrow_mut().sweep_at = self.now();
+            let after = self.auditor.refresh(Depth::Name).await?;
+            if after.intact <= findings.intact && self.auditor.needs_repair() {
+                return Err(self.partition.error(
+                    Code::ReadFailed,
+                    "its objects are still missing or corrupt after a repair; check the store",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn collect(&self, work: Work) -> Result<()> {
+        let (context, partition, leadership) = (&self.context, &self.partition, &self.leadership);
+        let state = partition.remote().state();
+        if collector::delete_old_manifests(context, partition).await? {
+            leadership.borrow_mut().has_adopted = false;
+            return Err(
+                partition.error(Code::ReadFailed, "the object store has a later manifest than this leader")
+            );
+        }
+        let first = state
+            .manifest
+            .and_then(|manifest| manifest.oldest)
+            .map_or(Offset(u64::MAX), |oldest| oldest.base);
+        let (cursor, is_swept) =
+            (leadership.borrow().sweep_cursor.clone(), leadership.borrow().collected.1 == first);
+        let rest = match work {
+            Work::Sweep => collector::sweep(context, partition, &cursor, Offset(u64::MAX)).await,
+            _ if is_swept => Ok(None),
+            _ => collector::sweep(context, partition, "", first).await,
+        };
+        // The cause may be a lost manifest.
+        let rest = rest.inspect_err(|_| {
+            state.manifest.iter().for_each(|manifest| self.auditor.suspect(manifest.name))
+        })?;
+        let mut leadership = leadership.borrow_mut();
+        match work {
             Work::Sweep => {
-                collector::delete_old_manifests(context, partition).await?;
-                let cursor = leadership.borrow().sweep_cursor.clone();
-                let next = collector::sweep(context, partition, &cursor, Offset(u64::MAX)).await?;
-                let mut leadership = leadership.borrow_mut();
-                leadership.sweep_at =
-                    if next.is_some() { self.now().plus(RETRY_INTERVAL) } else { self.next_sweep() };
-                leadership.sweep_cursor = next.unwrap_or_default();
+                (leadership.sweep_at, leadership.sweep_cursor) = (context.next_sweep(), String::new())
             }
+            _ => leadership.collected = (state.stamp, first),
+        }
+        // A long deletion continues between uploads.
+        if let Some(cursor) = rest {
+            (leadership.sweep_at, leadership.sweep_cursor) = (self.now().plus(SWEEP_PAUSE), cursor);
         }
         Ok(())
     }

@@ -1,23 +1,26 @@
 //! The restore of a topic from a store alone. Its objects are verified and copied under this cluster's ids. The topic is
 //! then created as if it had lost all its data, so that each leader adopts the copied manifest.
 
+mod copier;
+
 use super::api::{RestoreProgress, RestoreRequest, RestoredPartition};
-use super::catalog::after;
+use super::archive::{ArchivedPartition, ArchivedTopic, uuids};
+use super::history::claim_problem;
 use super::keys::{self, PartitionKeys};
 use super::{Context, StoreClient};
 use crate::partition::epoch_base_after;
-use crate::tiered::{Document, Extent, Manifest, ObjectIndex, ObjectName, Page};
+use crate::tiered::{ClaimState, Document, Extent, ObjectName, RESTORED_TAG};
+use bytes::Bytes;
+use copier::Copier;
 use flumen_io::IoBackend;
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::node::topic::{REMOTE_STORAGE_ENABLE, TopicSettings};
-use flumen_model::{Code, Error, Offset, Result, TopicId};
+use flumen_model::{Code, Error, Result, TopicId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use uuid::Uuid;
 
-const PARALLEL_DOWNLOADS: usize = 16;
 const ATTEMPTS_MAX: u64 = 4;
 
 /// The topic to create for copied objects.
@@ -53,6 +56,9 @@ impl<B: IoBackend> Restores<B> {
             *name != request.new_name || old.request == *request || old.result.borrow().is_none()
         });
         let target = context.client().map_err(|error| refusal(error.message))?;
+        if context.claim().state == ClaimState::Detached {
+            return Err(refusal(claim_problem(ClaimState::Detached).unwrap_or_default()));
+        }
         let restore = running
             .entry(request.new_name.clone())
             .or_insert_with(|| {
@@ -88,10 +94,6 @@ impl<B: IoBackend> Restores<B> {
     }
 }
 
-fn uuids(names: Vec<String>) -> impl Iterator<Item = Uuid> {
-    names.into_iter().filter_map(|name| Uuid::parse_str(&name).ok())
-}
-
 fn refusal(message: impl Into<String>) -> Error {
     Error::new(Code::InvalidRequest, message)
 }
@@ -108,27 +110,42 @@ struct Restore<B: IoBackend> {
 impl<B: IoBackend> Restore<B> {
     async fn run(self: &Rc<Self>) -> Result<RestoredTopic> {
         self.target.check_marker().await?;
-        let (source_id, source) = self.find_topic().await?;
-        let (manifests, described) = self.read_manifests(&source).await?;
+        let source = self.find_topic().await?;
+        let (mut partitions, described) = self.read_partitions(&source).await?;
         let settings = self.settings(described)?;
         self.progress.borrow_mut().retention_ms = settings.retention_ms();
-        let term = manifests.values().map(|(name, _)| name.stamp.term).max().unwrap_or(0);
-        let end = manifests.values().map(|(_, manifest)| manifest.end()).max().unwrap_or_default();
+        let stamp = |one: &ArchivedPartition| {
+            one.manifest.extents.iter().map(|object| object.name.stamp).chain(one.written).max()
+        };
+        let term = partitions.iter().filter_map(stamp).max().unwrap_or_default().term;
+        let end = partitions.iter().map(|one| one.manifest.end()).max().unwrap_or_default();
         let epoch_base = epoch_base_after(term, end)
             .ok_or_else(|| refusal("the topic's offsets or leader epochs are too high to continue it"))?;
-        let note = self.note(source_id);
+        let note = self.note(source.id);
         let id = self.target_id(&note).await?;
         let target = keys::topic(self.target.cluster, &self.request.new_name, id);
-        for (number, (_, manifest)) in &manifests {
-            let keys = [&source, &target].map(|topic| PartitionKeys::new(topic, *number));
-            for extent in &manifest.extents {
-                self.copy_extent(&keys, *extent, manifest.log_start).await?;
-            }
-        }
+        Copier::new(self, &source.folder, &target).copy(&mut partitions).await?;
         // The manifests come last, so that no later restore takes an unfinished copy for a topic.
-        for (number, (name, manifest)) in &manifests {
-            let key = PartitionKeys::new(&target, *number).manifest(*name);
-            self.retry(async || self.target.put(&key, vec![manifest.encode(*name)]).await).await?;
+        let count = partitions.len() as u32;
+        for (number, mut partition) in (0..).zip(partitions) {
+            let (keys, Some(mut stamp)) = (PartitionKeys::new(&target, number), stamp(&partition)) else {
+                continue;
+            };
+            // An earlier run may have skipped other objects.
+            let earlier =
+                self.retry(async || self.target.list_all(&keys.manifests, ObjectName::parse).await).await?;
+            stamp = earlier.last().map_or(stamp, |last| last.stamp.max(stamp));
+            stamp.sequence = stamp.sequence.saturating_add(1);
+            (partition.manifest.partitions, partition.manifest.settings) = (count, settings.clone());
+            let new_name =
+                || ObjectName { stamp, random: self.context.shard.backend.entropy() }.with_tag(RESTORED_TAG);
+            while let Some((extent, page)) =
+                partition.manifest.take_page(self.context.shard.limits.tiering_page_objects, new_name())
+            {
+                self.put(&keys.extent(&extent), vec![page.encode(extent.name)]).await?;
+            }
+            let name = new_name();
+            self.put(&keys.manifest(name), vec![partition.manifest.encode(name)]).await?;
         }
         self.target.check_marker().await?;
         Ok(RestoredTopic { id, marker: self.target.marker, settings, epoch_base, note })
@@ -144,43 +161,60 @@ impl<B: IoBackend> Restore<B> {
         request().await
     }
 
-    /// The id and the folder of the only topic that matches.
-    async fn find_topic(&self) -> Result<(TopicId, String)> {
+    async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
+        self.retry(async || self.target.put(key, parts.clone()).await).await
+    }
+
+    /// The only topic that matches.
+    async fn find_topic(&self) -> Result<ArchivedTopic> {
         let (RestoreRequest { name, from, id: wanted, .. }, mut found, mut copies) =
-            (&self.request, BTreeMap::new(), Vec::new());
+            (&self.request, Vec::new(), Vec::new());
         for cluster in uuids(self.source.folders("").await?) {
-            let ids = uuids(self.source.folders(&keys::topics_named(cluster, name)).await?).map(TopicId);
-            for id in ids.filter(|id| wanted.as_ref().is_none_or(|wanted| *wanted == id.to_string())) {
-                let folder = keys::topic(cluster, name, id);
-                copies.extend(uuids(self.target.list(&self.note(id), "").await?));
-                for number in self.partitions(&folder).await? {
-                    if let Some((_, manifest)) = self.newest_manifest(&folder, number).await? {
-                        found.insert(
-                            id,
-                            (
-                                folder,
-                                format!(
-                                    "{id} (cluster {cluster}, partition {number} ends at {})",
-                                    manifest.end()
-                                ),
-                            ),
-                        );
-                        break;
-                    }
-                }
+            let all = ArchivedTopic::find(&self.source, cluster, name).await?;
+            for topic in all
+                .into_iter()
+                .filter(|topic| wanted.as_ref().is_none_or(|wanted| *wanted == topic.id.to_string()))
+            {
+                copies.extend(uuids(self.target.list(&self.note(topic.id), "").await?));
+                found.push((self.first_end(&topic).await?, topic));
             }
         }
-        found.retain(|id, _| !copies.contains(&id.0));
+        found.retain(|(_, topic)| !copies.contains(&topic.id.0));
+        // A folder without any manifest is usually the rest of a deletion or of a restore.
+        if found.iter().any(|(end, _)| end.is_some()) {
+            found.retain(|(end, _)| end.is_some());
+        }
         if found.len() > 1 {
-            let all = Vec::from_iter(found.into_values().map(|(_, description)| description)).join(", ");
+            let describe = |(end, topic): (Option<String>, ArchivedTopic)| {
+                format!(
+                    "{} (cluster {}, {})",
+                    topic.id,
+                    topic.cluster,
+                    end.as_deref().unwrap_or("no manifest")
+                )
+            };
+            let all = Vec::from_iter(found.into_iter().map(describe)).join(", ");
             return Err(refusal(format!("{from} has several topics {name}; choose one with --id: {all}")));
         }
         let missing = || {
             refusal(format!(
-                "{from} has no topic {name}; pass the URL that the old cluster had in `flumen tiering set`"
+                "{from} has no topic {name}; pass the URL that the old cluster had in `flumen tiering set`, and see \
+                 `flumen tiering list --from URL`"
             ))
         };
-        found.pop_first().map(|(id, (folder, _))| (id, folder)).ok_or_else(missing)
+        found.pop().map(|(_, topic)| topic).ok_or_else(missing)
+    }
+
+    /// Where the first partition with a manifest ends, which tells topics of one name apart.
+    async fn first_end(&self, topic: &ArchivedTopic) -> Result<Option<String>> {
+        for number in &topic.partitions {
+            if let (Some((_, manifest)), _) =
+                self.retry(async || topic.manifest(&self.source, *number).await).await?
+            {
+                return Ok(Some(format!("partition {number} ends at {}", manifest.end())));
+            }
+        }
+        Ok(None)
     }
 
     /// The folder with the id of an unfinished copy.
@@ -188,48 +222,49 @@ impl<B: IoBackend> Restore<B> {
         format!("{}/restores/{}/{source}", self.target.cluster, self.request.new_name)
     }
 
-    async fn partitions(&self, topic: &str) -> Result<Vec<u32>> {
-        Ok(self.source.folders(topic).await?.iter().filter_map(|name| name.parse().ok()).collect())
-    }
-
-    async fn newest_manifest(&self, topic: &str, partition: u32) -> Result<Option<(ObjectName, Manifest)>> {
-        let keys = PartitionKeys::new(topic, partition);
-        self.retry(async || {
-            let Some(name) = self.source.newest_manifest(&keys).await? else { return Ok(None) };
-            Ok(Some((name, self.source.manifest(&keys, name).await?)))
-        })
-        .await
-    }
-
-    /// Each partition's newest manifest, and the settings that keep the most records.
-    async fn read_manifests(
+    /// Each partition's objects, and the settings that keep the most records.
+    async fn read_partitions(
         &self,
-        topic: &str,
-    ) -> Result<(BTreeMap<u32, (ObjectName, Manifest)>, TopicSettings)> {
-        let mut all = BTreeMap::new();
-        for number in self.partitions(topic).await? {
-            all.extend(self.newest_manifest(topic, number).await?.map(|found| (number, found)));
+        topic: &ArchivedTopic,
+    ) -> Result<(Vec<ArchivedPartition>, TopicSettings)> {
+        let (mut all, mut count) =
+            (Vec::new(), topic.partitions.iter().max().map_or(0, |last| last.saturating_add(1)));
+        while let Some(number) = Some(all.len() as u32).filter(|number| *number < count) {
+            if count > TOPIC_PARTITIONS_MAX {
+                return Err(refusal(format!("{} has an invalid partition count", topic.folder)));
+            }
+            let partition = self.retry(async || topic.partition(&self.source, number).await).await?;
+            count = count.max(partition.manifest.partitions);
+            all.push(partition);
         }
-        let manifests = || all.values().map(|(_, manifest)| manifest);
-        let count = manifests().map(|manifest| manifest.partitions).max().unwrap_or(0);
-        if count > TOPIC_PARTITIONS_MAX || all.keys().any(|number| *number >= count) {
-            return Err(refusal(format!("the manifests in {topic} have an invalid partition count")));
+        let manifests = || all.iter().filter(|one| one.written.is_some()).map(|one| &one.manifest);
+        let is_unknown = |one: &ArchivedPartition| {
+            one.written.is_none() && (one.manifest.extents.is_empty() || manifests().next().is_none())
+        };
+        if let Some(number) = all.iter().position(is_unknown).filter(|_| !self.request.accept_loss) {
+            return Err(refusal(format!(
+                "partition {number} has no manifest in {}, so records may be missing; copy the store again, or pass \
+                 --accept-loss to restore what it has",
+                topic.folder
+            )));
         }
         let mut progress = self.progress.borrow_mut();
-        progress.bytes = manifests()
-            .flat_map(|manifest| &manifest.extents)
-            .map(Extent::bytes)
-            .fold(0, u64::saturating_add);
-        progress.partitions.extend((0..count).map(|partition| {
-            let (log_start, end) =
-                all.get(&partition).map_or((0, 0), |(_, manifest)| (manifest.log_start.0, manifest.end().0));
-            RestoredPartition { partition, log_start, end }
+        progress.bytes =
+            all.iter().flat_map(|one| &one.manifest.extents).map(Extent::bytes).fold(0, u64::saturating_add);
+        progress.partitions.extend((0..).zip(&all).map(|(partition, one)| RestoredPartition {
+            partition,
+            log_start: one.manifest.log_start.0,
+            end: one.manifest.end().0,
+            lost: Vec::new(),
+            without_manifest: one.written.is_none(),
         }));
+        let unlimited =
+            TopicSettings::default().altered([("retention.ms", "-1"), ("retention.bytes", "-1")])?;
         let kept = |settings: &&TopicSettings| {
             [settings.retention_ms(), settings.retention_bytes()].map(|limit| limit.unwrap_or(u64::MAX))
         };
         let settings =
-            manifests().map(|manifest| &manifest.settings).max_by_key(kept).cloned().unwrap_or_default();
+            manifests().map(|manifest| &manifest.settings).max_by_key(kept).cloned().unwrap_or(unlimited);
         Ok((all, settings))
     }
 
@@ -257,50 +292,5 @@ impl<B: IoBackend> Restore<B> {
             }),
         );
         self.target.put(&format!("{note}/{id}"), vec![id.to_string().into()]).await.map(|()| id)
-    }
-
-    async fn copy_extent(
-        self: &Rc<Self>,
-        keys: &[PartitionKeys; 2],
-        extent: Extent,
-        log_start: Offset,
-    ) -> Result<()> {
-        let (mut objects, before) = (vec![extent], self.progress.borrow().bytes_copied);
-        if extent.is_page() {
-            objects = self
-                .retry(async || {
-                    let (Page(objects), bytes) =
-                        self.source.document(&keys[0].extent(&extent), extent.name, None).await?;
-                    self.target.put(&keys[1].extent(&extent), vec![bytes]).await.map(|()| objects)
-                })
-                .await?;
-        }
-        for object in after(&objects, log_start) {
-            self.retry(async || self.copy_object(keys, object).await).await?;
-            self.progress.borrow_mut().bytes_copied =
-                before.saturating_add(object.end_position.saturating_sub(extent.position));
-        }
-        Ok(())
-    }
-
-    async fn copy_object(self: &Rc<Self>, keys: &[PartitionKeys; 2], object: Extent) -> Result<()> {
-        let [from, to] = keys.each_ref().map(|keys| keys.extent(&object));
-        if self.target.document::<ObjectIndex>(&to, object.name, Some(object.index_range())).await.is_ok() {
-            return Ok(());
-        }
-        let (index, index_bytes) =
-            self.source.document::<ObjectIndex>(&from, object.name, Some(object.index_range())).await?;
-        let (_memory, mut parts) = (self.context.upload_memory(object.bytes() as usize).await, Vec::new());
-        for blocks in index.blocks.chunks(PARALLEL_DOWNLOADS) {
-            let downloads = Vec::from_iter(blocks.iter().map(|&block| {
-                let (this, from) = (self.clone(), from.clone());
-                self.context.shard.backend.spawn(async move { this.source.blocks(&from, &[block]).await })
-            }));
-            for download in downloads {
-                parts.push(download.await?);
-            }
-        }
-        parts.push(index_bytes);
-        self.target.put(&to, parts).await
     }
 }

@@ -1,8 +1,9 @@
 //! The interface to object stores, and a client that adds timeouts and verifies what it gets.
 
-use super::keys::PartitionKeys;
 use super::memory::MemoryPool;
-use crate::tiered::{Block, Document, Manifest, ObjectName};
+use super::reachability::Reachability;
+use super::traffic::{Request, Traffic};
+use crate::tiered::{Block, Document, ObjectName};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -11,7 +12,7 @@ use std::fmt::{Debug, Display};
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -22,6 +23,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const BYTES_PER_SECOND_MIN: u64 = 512 << 10;
 /// A listing or a deletion counts as a transfer of this size.
 const BULK_BYTES: u64 = 16 << 20;
+/// An object is corrupt after this many reads with wrong bytes.
+const CORRUPT_READS: usize = 3;
 const CHECKSUM_SLICE_BYTES: usize = 128 << 10;
 
 /// The result of a request, or the cause of its failure. Dropping it cancels the request if that is still possible.
@@ -44,6 +47,8 @@ pub trait ObjectStore: Debug + Send + Sync {
     fn put(&self, url: &str, key: &str, parts: Vec<Bytes>) -> StoreFuture<()>;
     /// Reads a range of an object, or all of it. A result above `DOCUMENT_BYTES_MAX` is an error.
     fn get(&self, url: &str, key: &str, range: Option<Range<u64>>, progress: Progress) -> StoreFuture<Bytes>;
+    /// The size of an object; `None` if it does not exist.
+    fn size(&self, url: &str, key: &str) -> StoreFuture<Option<u64>>;
     /// The first [`LIST_NAMES_MAX`] names of objects in a folder that sort after `after`, in order.
     fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>>;
     /// The names of the folders in a folder.
@@ -58,6 +63,10 @@ pub struct NodeStore {
     store: Option<Box<dyn ObjectStore>>,
     pub(super) upload_memory: MemoryPool,
     pub(super) read_memory: MemoryPool,
+    pub(super) traffic: Traffic,
+    pub(super) reachability: Reachability,
+    /// The changes of the first claim that this process has seen a running controller confirm; 0 before that.
+    pub(super) confirmed_claim: AtomicU64,
 }
 
 impl NodeStore {
@@ -88,11 +97,12 @@ impl<B: IoBackend> StoreClient<B> {
 
     async fn call<T>(
         &self,
-        action: &str,
+        request: Request,
         key: &str,
         bytes: u64,
         send: impl FnOnce(&dyn ObjectStore, Progress) -> StoreFuture<T>,
     ) -> Result<T> {
+        let action = request.name();
         let store = self
             .node
             .store
@@ -107,6 +117,7 @@ impl<B: IoBackend> StoreClient<B> {
                 break result;
             }
         };
+        self.node.traffic.count(request, !matches!(result, Ok(Ok(_))));
         result
             .unwrap_or_else(|_| Err(format!("the store did not respond in {} s", limit.as_secs())))
             .map_err(|cause| self.error(action, key, cause))
@@ -114,19 +125,25 @@ impl<B: IoBackend> StoreClient<B> {
 
     pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         self.call(
-            "read",
+            Request::Read,
             key,
             range.as_ref().map_or(0, |range| range.end - range.start),
             |store, progress| store.get(&self.url, key, range, progress),
         )
         .await
+        .inspect(|bytes| self.node.traffic.count_bytes(Request::Read, bytes.len() as u64))
+    }
+
+    pub(super) async fn size(&self, key: &str) -> Result<Option<u64>> {
+        self.call(Request::Read, key, 0, |store, _| store.size(&self.url, key)).await
     }
 
     /// Writes an object, and reads its last part back.
     pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
         let (bytes, last) =
             (parts.iter().map(|part| part.len() as u64).sum(), parts.last().cloned().unwrap_or_default());
-        self.call("write", key, bytes, |store, _| store.put(&self.url, key, parts)).await?;
+        self.call(Request::Write, key, bytes, |store, _| store.put(&self.url, key, parts)).await?;
+        self.node.traffic.count_bytes(Request::Write, bytes);
         match self.get(key, Some(bytes - last.len() as u64..bytes)).await? == last {
             true => Ok(()),
             false => Err(self.error("verify", key, "the store returns other bytes than it has accepted")),
@@ -134,11 +151,11 @@ impl<B: IoBackend> StoreClient<B> {
     }
 
     pub(super) async fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
-        self.call("list", folder, BULK_BYTES, |store, _| store.list(&self.url, folder, after)).await
+        self.call(Request::List, folder, BULK_BYTES, |store, _| store.list(&self.url, folder, after)).await
     }
 
     pub(super) async fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        self.call("list", folder, BULK_BYTES, |store, _| store.folders(&self.url, folder)).await
+        self.call(Request::List, folder, BULK_BYTES, |store, _| store.folders(&self.url, folder)).await
     }
 
     pub(super) async fn delete(&self, folder: &str, names: &[String]) -> Result<()> {
@@ -146,7 +163,7 @@ impl<B: IoBackend> StoreClient<B> {
         if keys.is_empty() {
             return Ok(());
         }
-        self.call("delete in", folder, BULK_BYTES, |store, _| store.delete(&self.url, keys)).await
+        self.call(Request::Delete, folder, BULK_BYTES, |store, _| store.delete(&self.url, keys)).await
     }
 
     /// A document and its bytes.
@@ -164,6 +181,16 @@ impl<B: IoBackend> StoreClient<B> {
     pub(super) async fn blocks(&self, key: &str, blocks: &[Block]) -> Result<Bytes> {
         let bytes =
             self.get(key, Some(blocks[0].range().start..blocks[blocks.len() - 1].range().end)).await?;
+        self.check_blocks(key, blocks, bytes).await
+    }
+
+    /// The same, by the rules of [`Self::get_intact`].
+    pub(super) async fn intact_blocks(&self, key: &str, blocks: &[Block]) -> Result<Option<Bytes>> {
+        let range = blocks[0].range().start..blocks[blocks.len() - 1].range().end;
+        self.get_intact(key, Some(range), async |bytes| self.check_blocks(key, blocks, bytes).await).await
+    }
+
+    async fn check_blocks(&self, key: &str, blocks: &[Block], bytes: Bytes) -> Result<Bytes> {
         let mut rest = &bytes[..];
         for block in blocks {
             let (stored, mut crc) = (rest.split_off(..block.bytes as usize), 0);
@@ -182,21 +209,54 @@ impl<B: IoBackend> StoreClient<B> {
         Ok(bytes.slice(..bytes.len() - rest.len()))
     }
 
-    /// The name of a partition's newest manifest.
-    pub(super) async fn newest_manifest(&self, keys: &PartitionKeys) -> Result<Option<ObjectName>> {
-        let (mut newest, mut after) = (None, String::new());
+    /// All names in a folder that parse, in order.
+    pub(super) async fn list_all<T>(&self, folder: &str, parse: fn(&str) -> Option<T>) -> Result<Vec<T>> {
+        let (mut all, mut after) = (Vec::new(), String::new());
         loop {
-            let mut names = self.list(&keys.manifests, &after).await?;
-            newest = names.iter().filter_map(|name| ObjectName::parse(name)).max().max(newest);
+            let mut names = self.list(folder, &after).await?;
+            all.extend(names.iter().filter_map(|name| parse(name)));
             if names.len() < LIST_NAMES_MAX {
-                return Ok(newest);
+                return Ok(all);
             }
             after = names.pop().unwrap_or_default();
         }
     }
 
-    pub(super) async fn manifest(&self, keys: &PartitionKeys, name: ObjectName) -> Result<Manifest> {
-        Ok(self.document(&keys.manifest(name), name, None).await?.0)
+    /// Reads bytes that pass a check. `None` means that the object is missing or corrupt, and an error that this is unknown.
+    async fn get_intact<T>(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        check: impl AsyncFn(Bytes) -> Result<T>,
+    ) -> Result<Option<T>> {
+        for _ in 0..CORRUPT_READS {
+            let bytes = match self.get(key, range.clone()).await {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    let size_min = Some(range.map_or(1, |range| range.end));
+                    return if self.size(key).await.is_ok_and(|size| size < size_min) {
+                        Ok(None)
+                    } else {
+                        Err(error)
+                    };
+                }
+            };
+            match check(bytes).await {
+                Err(error) if error.code != Code::Unsupported => {}
+                result => return result.map(Some).map_err(|error| self.error("read", key, error.message)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// A document, by the rules of [`Self::get_intact`].
+    pub(super) async fn intact<D: Document>(
+        &self,
+        key: &str,
+        name: ObjectName,
+        range: Option<Range<u64>>,
+    ) -> Result<Option<D>> {
+        self.get_intact(key, range, async |bytes| D::decode(&bytes, name)).await
     }
 
     fn marker_key(&self) -> String {
@@ -206,6 +266,17 @@ impl<B: IoBackend> StoreClient<B> {
     /// Writes the marker, by which the nodes recognize the store.
     pub async fn write_marker(&self) -> Result<()> {
         self.put(&self.marker_key(), vec![self.marker_key().into()]).await
+    }
+
+    /// Whether the store responds, and has no marker.
+    pub async fn lacks_marker(&self) -> bool {
+        self.size(&self.marker_key()).await == Ok(None)
+    }
+
+    /// Deletes the marker of a store that the cluster has not come to use.
+    pub async fn delete_marker(&self) -> Result<()> {
+        let key = self.marker_key();
+        self.call(Request::Delete, &key, 0, |store, _| store.delete(&self.url, vec![key.clone()])).await
     }
 
     /// Reads the marker. An unmounted directory would otherwise look like an empty store.
@@ -222,13 +293,15 @@ impl<B: IoBackend> StoreClient<B> {
     pub async fn check_rights(&self) -> Result<()> {
         let (folder, name) = (format!("{}/probes", self.cluster), format!("{:016x}", self.backend.entropy()));
         self.put(&format!("{folder}/{name}"), vec![name.clone().into()]).await?;
-        if !self.list(&folder, "").await?.contains(&name) {
+        let listed = self.list(&folder, "").await;
+        self.delete(&folder, std::slice::from_ref(&name)).await?;
+        if !listed?.contains(&name) {
             return Err(self.error(
                 "list",
                 &folder,
                 "a new object is missing; the store must be strongly consistent",
             ));
         }
-        self.delete(&folder, &[name]).await
+        Ok(())
     }
 }

@@ -14,6 +14,7 @@ use flumen_engine::group_coordinator::LimitUsage;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::Counts;
 use flumen_engine::stalls::StallCounts;
+use flumen_engine::tiering::StoreHealth;
 use flumen_engine::tiering::api::TierTotals;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
@@ -42,6 +43,8 @@ pub struct CoreReport {
     pub transactions: Option<TransactionMetrics>,
     /// The use of the coordinator's limits, on the core of shard 0 only.
     pub coordinator_limits: Vec<LimitUsage>,
+    /// The state of the object store on each shard, if one is set.
+    pub store: Vec<StoreHealth>,
     /// The metadata, on the core of shard 0 only.
     pub metadata: Option<MetadataView>,
     /// The mirrors, on the controller's core only.
@@ -138,6 +141,7 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
         report.shards.push(of_shard(&shard).await);
         let named = |(id, totals)| Some((shard.view().topic_by_id(id)?.name.to_string(), totals));
         report.tiers.extend(shard.jobs().tiering.totals().into_iter().filter_map(named));
+        report.store.extend(shard.jobs().tiering.health());
         if shard.controller().is_some() {
             report.metadata = Some(shard.view());
             report.mirrors = Vec::clone(&handle.mirrors.statuses());

@@ -205,6 +205,7 @@ kinds! {
     57 CheckStore;
     58 DescribeTiers;
     59 CountJobs;
+    60 RunTierTask;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

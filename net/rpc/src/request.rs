@@ -13,7 +13,7 @@ use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
-use crate::tiering::{CheckStore, DescribeTiers};
+use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::health::HealthReport;
@@ -22,7 +22,7 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::HeldJobs;
-use flumen_engine::tiering::api::TierReport;
+use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
@@ -389,6 +389,7 @@ requests! {
     OpenTransactions(OpenTransactions) -> Vec<Result<Vec<OpenTransaction>>>;
     DescribeCopies(DescribeCopies) -> Vec<Result<CopyReport>>;
     DescribeTiers(DescribeTiers) -> Vec<Result<TierReport>>;
+    RunTierTask(RunTierTask) -> Vec<Result<Option<TaskResult>>>;
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     // Handled by shard 0 of any node.
     CheckSource(CheckSource) -> ();

@@ -1,5 +1,6 @@
 //! The requests of tiered storage.
 
+use flumen_engine::tiering::api::Task;
 use flumen_model::RaftGroupId;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -17,3 +18,14 @@ pub struct CheckStore {
 /// Requests the state of tiered partitions from their leader.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DescribeTiers(pub Vec<RaftGroupId>);
+
+/// Starts or continues an operator's task on the leader of tiered partitions.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct RunTierTask {
+    /// The same in each request for one run.
+    pub number: u64,
+    /// The task.
+    pub task: Task,
+    /// The partitions.
+    pub raft_groups: Vec<RaftGroupId>,
+}

@@ -78,6 +78,7 @@ dispatch! {
         WriteMarkers => write_markers,
         CheckStore => check_store,
         DescribeTiers => describe_tiers,
+        RunTierTask => run_tier_task,
     }
     transactions {
         InitTransactions => init,

@@ -239,6 +239,13 @@ impl Bucket {
         Ok(bytes.freeze())
     }
 
+    pub(crate) async fn size(self, key: String) -> Result<Option<u64>> {
+        match self.store.head(&self.path(&key)).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            found => found.map(|found| Some(found.size)).map_err(cause),
+        }
+    }
+
     pub(crate) async fn list(self, folder: String, after: String) -> Result<Vec<String>> {
         if let Some(root) = self.root {
             return blocking(move || directory::list(&root.join(folder), &after)).await;

@@ -96,6 +96,11 @@ impl ObjectStore for Stores {
         self.send(url, move |bucket| bucket.get(key, range, progress))
     }
 
+    fn size(&self, url: &str, key: &str) -> StoreFuture<Option<u64>> {
+        let key = key.to_owned();
+        self.send(url, move |bucket| bucket.size(key))
+    }
+
     fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>> {
         let (folder, after) = (folder.to_owned(), after.to_owned());
         self.send(url, move |bucket| bucket.list(folder, after))

@@ -213,6 +213,11 @@ pub(super) fn start_standby(
     start(machine, &config).process
 }
 
+/// Starts a node without a supervisor.
+pub(super) fn start_once(machine: &ClusterMachine, config: &NodeConfig) -> MemProcess {
+    start(machine, config).process
+}
+
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     // The security state of a process does not outlive it.
     let security = config.security.as_ref().map(|_| security(LoginConfig::default()));
@@ -220,7 +225,9 @@ fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     let cores = usize::from(config.shards);
     let (seen, handle) = (
         Arc::new(NodeObserver::default()),
-        Arc::new(Handle::new(cores).with_object_store(Box::new(flumen_node::simulated::StoreAccess))),
+        Arc::new(
+            Handle::new(cores).with_object_store(Box::new(flumen_node::simulated::StoreAccess(machine.ip()))),
+        ),
     );
     let process =
         machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));

@@ -173,6 +173,7 @@ impl Tiering {
             new_name: OUTPUT.to_owned(),
             from: URL.to_owned(),
             id: None,
+            accept_loss: false,
             settings,
         };
         self.retry(async || match self.call(Operation::Restore(request.clone())).await {

@@ -187,6 +187,8 @@ pub struct Limits {
     pub tiering_cache_bytes: usize,
     /// The objects in one page of a manifest.
     pub tiering_page_objects: usize,
+    /// The milliseconds between a node's checks of the object store, and between the controller's looks for a copy.
+    pub tiering_check_ms: u64,
     /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
     /// between replicas are multiples of it.
     pub compaction_check_ms: u64,
@@ -267,6 +269,7 @@ impl Limits {
             tiering_upload_ms: 3_600_000,
             tiering_cache_bytes: 96 << 20,
             tiering_page_objects: 1024,
+            tiering_check_ms: 10_000,
             compaction_check_ms: 1_000,
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
@@ -327,6 +330,7 @@ impl Limits {
             tiering_upload_ms: 400,
             tiering_cache_bytes: 256 << 10,
             tiering_page_objects: 4,
+            tiering_check_ms: 200,
             compaction_map_bytes: 4096,
             compaction_check_ms: 100,
             reassignment_bytes_max: 4 << 20,

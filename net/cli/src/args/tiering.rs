@@ -17,9 +17,39 @@ Examples:
     Set {
         /// s3://BUCKET/PREFIX or file:///DIRECTORY.
         url: String,
+        /// Proceed although the store lacks records that were uploaded. Their consumers wait until you trim them.
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Show the store, whether each node reaches it, and the sizes and upload lag of the tiered topics.
     Status,
+    /// Check the store against the manifests, and upload again what is missing there and still local.
+    Verify {
+        /// The topics [default: all tiered ones].
+        topics: Vec<String>,
+        /// Also download all records, and check their checksums.
+        #[arg(long)]
+        checksums: bool,
+    },
+    /// Upload all records now, and wait for that.
+    Flush {
+        /// The topics [default: all tiered ones].
+        topics: Vec<String>,
+    },
+    /// List the topics in a store, also those of other clusters.
+    List {
+        /// The store [default: that of the cluster].
+        #[arg(long, value_name = "URL")]
+        from: Option<String>,
+    },
+    /// Declare this cluster a copy of another: it reads the store, and neither uploads nor deletes.
+    Detach,
+    /// Let this cluster upload and delete again.
+    Attach {
+        /// Take the store over from another copy of the cluster, and give up the records that only that copy has uploaded.
+        #[arg(long)]
+        accept_loss: bool,
+    },
 }
 
 /// `flumen topic restore …`
@@ -39,4 +69,7 @@ pub struct RestoreTopic {
     /// Change one of the topic's settings. It may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<KeyValue>,
+    /// Skip the objects that cannot be read, and print their offsets.
+    #[arg(long)]
+    pub accept_loss: bool,
 }

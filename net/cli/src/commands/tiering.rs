@@ -1,5 +1,7 @@
 //! `flumen tiering` and `flumen topic restore`.
 
+mod tasks;
+
 use crate::args::tiering::{RestoreTopic, TieringCommand};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, units};
@@ -8,20 +10,22 @@ use flumen_admin::tiering::call;
 use flumen_admin::{credentials, escape};
 use flumen_client::{Servers, Settings};
 use flumen_engine::tiering::api::{
-    Operation, RestoreProgress, RestoreRequest, Status, TierReport, TierTotals,
+    Operation, RestoreProgress, RestoreRequest, Status, StoredTopic, TierReport, TierTotals,
 };
 use flumen_model::{Code, Error, Result};
 use std::time::Duration;
 
 /// The node waits for the store, and for all other nodes.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The node also lists a whole store.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(600);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-fn connect(servers: &Servers) -> Result<NodeClient> {
+fn connect(servers: &Servers, request_timeout: Duration) -> Result<NodeClient> {
     NodeClient::connect_as(
         servers,
-        Settings { request_timeout: TIMEOUT, ..node_client::settings() },
+        Settings { request_timeout, ..node_client::settings() },
         credentials::security(),
         RETRY_TIMEOUT,
     )
@@ -33,15 +37,54 @@ fn checked(url: &str) -> Result<String> {
 
 pub(super) fn run(command: &TieringCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let operation = match command {
-        TieringCommand::Set { url } => Operation::Set(checked(url)?),
+        TieringCommand::Set { url, accept_loss: false } => Operation::Set(checked(url)?),
+        TieringCommand::Set { url, accept_loss: true } => Operation::SetAcceptingLoss(checked(url)?),
+        TieringCommand::Detach => Operation::Detach,
+        TieringCommand::Attach { accept_loss } => Operation::Attach { accept_loss: *accept_loss },
+        TieringCommand::Verify { topics, checksums } => {
+            return tasks::verify(servers, topics, *checksums, output);
+        }
+        TieringCommand::Flush { topics } => return tasks::flush(servers, topics, output),
+        TieringCommand::List { from } => {
+            return list(servers, from.as_deref().map(checked).transpose()?, output);
+        }
         TieringCommand::Status => Operation::Status,
     };
+    let timeout = if matches!(operation, Operation::Set(_)) { LISTING_TIMEOUT } else { TIMEOUT };
     let (mut client, waiting) =
-        (connect(servers)?, print::progress::waiting("checking the store from every node"));
+        (connect(servers, timeout)?, print::progress::waiting("checking the store from every node"));
     let status = call::<Status>(&mut client, &operation);
     waiting.finish_and_clear();
     output.print(&status?, status_text);
     Ok(())
+}
+
+fn list(servers: &Servers, url: Option<String>, output: OutputFormat) -> Result<()> {
+    let (mut client, waiting) =
+        (connect(servers, LISTING_TIMEOUT)?, print::progress::waiting("listing the store"));
+    let topics = call::<Vec<StoredTopic>>(&mut client, &Operation::List(url));
+    waiting.finish_and_clear();
+    let (topics, mut table) =
+        (topics?, Table::new(&["TOPIC", "PARTITIONS", "ID", "CLUSTER"].map(|title| (title, Align::Left))));
+    for one in &topics {
+        table.row([
+            escape::line(&one.name).to_string(),
+            one.partitions.to_string(),
+            one.id.clone(),
+            one.cluster.clone(),
+        ]);
+    }
+    let none =
+        "the store has no topics; its URL must have the path that the cluster had in `flumen tiering set`\n";
+    output.print(&serde_json::json!({ "topics": topics }), |_| {
+        if topics.is_empty() { none.to_owned() } else { table.to_string() }
+    });
+    Ok(())
+}
+
+/// Ranges of offsets that are without their ends.
+fn offsets_text(ranges: &[(u64, u64)]) -> String {
+    Vec::from_iter(ranges.iter().map(|(from, to)| format!("{from} to {}", to.saturating_sub(1)))).join(", ")
 }
 
 fn sizes_table(first: &[(&'static str, Align)]) -> Table {
@@ -81,6 +124,7 @@ fn status_text(status: &Status) -> String {
     text.extend(
         status.nodes.iter().filter_map(|one| problem_line(format!("node {}", one.node), &one.problem)),
     );
+    text.extend(problem_line("warning".to_owned(), &status.notice));
     if status.topics.is_empty() {
         return text
             + "to use it, run `flumen topic alter NAME --set remote.storage.enable=true --set local.retention.ms=1h`\n";
@@ -90,6 +134,7 @@ fn status_text(status: &Status) -> String {
         let states = [
             (topic.problem.is_some(), "failing"),
             (topic.partitions_unavailable > 0, "unavailable"),
+            (status.detached, "detached"),
             (topic.paused, "paused"),
         ];
         let state = states.into_iter().find(|(holds, _)| *holds).map_or("healthy", |(_, name)| name);
@@ -99,7 +144,11 @@ fn status_text(status: &Status) -> String {
     }
     text += &format!("\n{table}");
     text.extend(
-        status.topics.iter().filter_map(|one| problem_line(format!("topic {}", one.name), &one.problem)),
+        status
+            .topics
+            .iter()
+            .filter(|one| one.problem != status.notice)
+            .filter_map(|one| problem_line(format!("topic {}", one.name), &one.problem)),
     );
     text
 }
@@ -130,7 +179,7 @@ pub(super) fn partitions_text(reports: &[Option<TierReport>]) -> String {
 
 pub(super) fn restore(args: &RestoreTopic, servers: &Servers, output: OutputFormat) -> Result<()> {
     let (from, name, mut client) =
-        (checked(&args.from)?, args.new_name.as_ref().unwrap_or(&args.name), connect(servers)?);
+        (checked(&args.from)?, args.new_name.as_ref().unwrap_or(&args.name), connect(servers, TIMEOUT)?);
     let settings = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
     if call::<Status>(&mut client, &Operation::Status)?.url.is_none() {
         call::<Status>(&mut client, &Operation::Set(from.clone()))?;
@@ -142,6 +191,7 @@ pub(super) fn restore(args: &RestoreTopic, servers: &Servers, output: OutputForm
         from,
         id: args.id.clone(),
         settings,
+        accept_loss: args.accept_loss,
     });
     let bar = print::progress::bytes("copying", 0);
     let restored = loop {
@@ -157,11 +207,22 @@ pub(super) fn restore(args: &RestoreTopic, servers: &Servers, output: OutputForm
     bar.finish_and_clear();
     output.print(&restored, |restored| {
         let mut table = Table::new(&["PARTITION", "LOG START", "END"].map(|title| (title, Align::Right)));
+        let mut losses = String::new();
         for one in &restored.partitions {
+            if !one.lost.is_empty() {
+                losses +=
+                    &format!("partition {}: skipped offsets {}\n", one.partition, offsets_text(&one.lost));
+            }
+            if one.without_manifest {
+                losses += &format!(
+                    "partition {}: its manifest is lost, so records after its end may be missing\n",
+                    one.partition
+                );
+            }
             table.row([one.partition.into(), one.log_start, one.end].map(|number| number.to_string()));
         }
         format!(
-            "restored {name} ({}); new records follow after a gap in the offsets\n\n{table}",
+            "restored {name} ({}); new records follow after a gap in the offsets\n\n{table}{losses}",
             units::bytes(restored.bytes)
         )
     });

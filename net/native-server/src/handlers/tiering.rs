@@ -1,29 +1,32 @@
 //! The handler for operations on tiered storage. They run on the client's node.
 
+mod leaders;
+mod store;
+
 use crate::context::RequestContext;
 use flumen_access::Resource;
-use flumen_engine::Feature;
 use flumen_engine::metadata::{Command, CreateTopic, NodeState, TieringChange, Topic, topic_exists};
+use flumen_engine::tiered::ClaimState;
 use flumen_engine::tiering::api::{
-    NodeStatus, Operation, RestoreProgress, RestoreRequest, Status, TierReport, TopicStatus,
+    NodeStatus, Operation, RestoreProgress, RestoreRequest, Status, TopicStatus,
 };
+use flumen_engine::tiering::claim_problem;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::topic::{check_name, check_not_reserved};
 use flumen_model::security::Operation::Describe;
-use flumen_model::{Code, Error, RaftGroupId, Result, TopicId};
-use flumen_rpc::tiering::{CheckStore, DescribeTiers};
+use flumen_model::{Code, Error, Result, TopicId};
+use flumen_rpc::tiering::CheckStore;
 use flumen_rpc::{CONTROLLER, ChangeMetadata};
 use flumen_wire::node::{TieringReply, TieringRequest};
+use leaders::reports;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// Longer than a node waits for the store.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(12);
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(30);
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn refusal(message: impl Into<String>) -> Error {
     Error::new(Code::InvalidRequest, message)
@@ -42,8 +45,8 @@ pub(crate) fn authorize<B: IoBackend>(context: &RequestContext<B>, json: &str) -
     match parse(json)? {
         Operation::Status => context.access.authorize(Describe, Resource::Cluster),
         Operation::Topic(name) => context.access.authorize(Describe, Resource::Topic(&name)),
-        // They make the nodes use their credentials and files at any URL.
-        Operation::Set(_) | Operation::Restore(_) => context.access.authorize_super_user(),
+        // They make the nodes use their credentials and files at any URL, or act on all topics.
+        _ => context.access.authorize_super_user(),
     }
 }
 
@@ -51,11 +54,23 @@ pub(super) async fn handle<B: IoBackend>(
     context: &RequestContext<B>,
     request: TieringRequest,
 ) -> Result<TieringReply> {
+    let status_after = async |change: Result<()>| {
+        change?;
+        Result::Ok(json!(status(context).await))
+    };
     let result = match parse(&request.json)? {
         Operation::Status => json!(status(context).await),
-        Operation::Set(url) => {
-            set_store(context, url).await?;
-            json!(status(context).await)
+        Operation::Set(url) => status_after(store::set(context, url, false).await).await?,
+        Operation::SetAcceptingLoss(url) => status_after(store::set(context, url, true).await).await?,
+        Operation::Detach => status_after(store::detach(context).await).await?,
+        Operation::Attach { accept_loss } => status_after(store::attach(context, accept_loss).await).await?,
+        Operation::Run { number, task, topics } => {
+            json!(leaders::run(context, number, &task, &topics).await?)
+        }
+        Operation::List(url) => {
+            let url = url.or_else(|| Some(context.shard.view().tiering()?.url.clone()));
+            let url = url.ok_or_else(|| refusal("this cluster has no object store; pass --from URL"))?;
+            json!(context.shard.jobs().tiering.list(&url).await.map_err(|error| refusal(error.message))?)
         }
         Operation::Restore(request) => json!(restore(context, &request).await?),
         Operation::Topic(name) => {
@@ -100,72 +115,6 @@ async fn check_nodes<B: IoBackend>(context: &RequestContext<B>, request: CheckSt
     statuses
 }
 
-async fn set_store<B: IoBackend>(context: &RequestContext<B>, url: String) -> Result<()> {
-    context.router.catch_up(&context.shard).await;
-    let view = context.shard.view();
-    // A store in use must still have its marker. A new one would hide that the directory is not mounted.
-    let used = view.tiering().filter(|old| old.is_at(&url) && !old.topics.is_empty());
-    let marker = used.map_or_else(|| context.shard.backend().entropy(), |old| old.marker);
-    let command = Command::Tiering(TieringChange::SetStore(url.clone(), marker));
-    context.shard.require_controller()?.metadata.with(|metadata| metadata.validate(&command))?;
-    if used.is_none() {
-        context
-            .shard
-            .jobs()
-            .tiering
-            .client(&url, marker)
-            .write_marker()
-            .await
-            .map_err(|error| refusal(error.message))?;
-    }
-    for NodeStatus { node, problem } in
-        check_nodes(context, CheckStore { url: url.clone(), marker, checks_rights: true }).await
-    {
-        if let Some(problem) = problem {
-            let feature = Feature::Tiering.description();
-            return Err(refusal(format!(
-                "node {node} cannot use the store: {problem}; every node must run, support {feature}, and reach the same bucket or shared directory"
-            )));
-        }
-    }
-    context.access.audit("set object store", &url);
-    commit(context, command).await
-}
-
-/// The reports of the partitions whose leaders respond.
-async fn reports<B: IoBackend>(
-    context: &RequestContext<B>,
-    topics: &[&Topic],
-) -> BTreeMap<RaftGroupId, TierReport> {
-    let (backend, mut by_leader, mut reports) =
-        (context.shard.backend(), BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
-    for partition in topics.iter().flat_map(|topic| &topic.partitions) {
-        let own = if context.router.is_alone() {
-            partition.replicas[0].place()
-        } else {
-            (context.shard.node(), context.shard.id())
-        };
-        if let Ok(leader) = context.remote_leader(partition.raft_group).unwrap_or(Ok(own)) {
-            by_leader.entry(leader).or_default().push(partition.raft_group);
-        }
-    }
-    let calls = Vec::from_iter(by_leader.into_iter().map(|((node, shard), all)| {
-        (all.clone(), backend.spawn(context.router.call_node(node, shard, DescribeTiers(all))))
-    }));
-    let until = backend.now().plus(REPORT_TIMEOUT);
-    for (partitions, call) in calls {
-        if let Ok(Ok(found)) = timeout(backend, until.since(backend.now()), call).await {
-            reports.extend(
-                partitions
-                    .into_iter()
-                    .zip(found)
-                    .filter_map(|(partition, report)| Some((partition, report.ok()?))),
-            );
-        }
-    }
-    reports
-}
-
 async fn status<B: IoBackend>(context: &RequestContext<B>) -> Status {
     let view = context.shard.view();
     let Some(tiering) = view.tiering() else { return Status::default() };
@@ -174,11 +123,8 @@ async fn status<B: IoBackend>(context: &RequestContext<B>) -> Status {
         CheckStore { url: tiering.url.clone(), marker: tiering.marker, checks_rights: false },
     )
     .await;
-    let topics = Vec::from_iter(
-        view.topics()
-            .map(|topic| &**topic)
-            .filter(|topic| topic.settings.is_tiered() && context.may_describe(topic.name.as_str(), false)),
-    );
+    let mut topics = leaders::tiered_topics(&view);
+    topics.retain(|topic| context.may_describe(topic.name.as_str(), false));
     let mut reports = reports(context, &topics).await;
     let describe = |topic: &Topic| {
         let mut status = TopicStatus {
@@ -195,7 +141,14 @@ async fn status<B: IoBackend>(context: &RequestContext<B>) -> Status {
         }
         status
     };
-    Status { url: Some(tiering.url.clone()), nodes, topics: topics.into_iter().map(describe).collect() }
+    let state = view.store_claim().map(|claim| claim.state).filter(|state| state.is_copy());
+    Status {
+        url: Some(tiering.url.clone()),
+        nodes,
+        detached: state == Some(ClaimState::Detached),
+        notice: state.and_then(claim_problem),
+        topics: topics.into_iter().map(describe).collect(),
+    }
 }
 
 async fn restore<B: IoBackend>(

@@ -7,6 +7,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -46,6 +47,10 @@ pub struct SimulatedStore {
     pub fault: Cell<Option<(StoreFault, u64)>>,
     /// The time of any other request.
     pub latency: Cell<Duration>,
+    /// A machine whose requests are refused.
+    pub refused_machine: Cell<Option<IpAddr>>,
+    /// Writes are refused if their key contains this.
+    pub refused_writes: Cell<Option<&'static str>>,
 }
 
 impl SimulatedStore {
@@ -55,6 +60,8 @@ impl SimulatedStore {
             backend: backend.clone(),
             objects: RefCell::default(),
             fault: Cell::new(None),
+            refused_machine: Cell::new(None),
+            refused_writes: Cell::new(None),
             latency: Cell::new(Duration::from_millis(3)),
         });
         CURRENT.set(Rc::downgrade(&store));
@@ -63,10 +70,13 @@ impl SimulatedStore {
 }
 
 fn request<T: 'static>(
+    machine: IpAddr,
     effect: impl FnOnce(&mut Objects, Option<StoreFault>, usize) -> Option<T> + 'static,
 ) -> StoreFuture<T> {
     let (sender, receiver) = oneshot();
-    if let Some(store) = CURRENT.with_borrow(Weak::upgrade) {
+    if let Some(store) =
+        CURRENT.with_borrow(Weak::upgrade).filter(|store| store.refused_machine.get() != Some(machine))
+    {
         drop(store.backend.clone().spawn(async move {
             let random = store.backend.entropy();
             let fault = store
@@ -98,14 +108,21 @@ fn names_in<'a>(objects: &'a Objects, folder: &str) -> impl Iterator<Item = &'a 
     objects.range(prefix.clone()..).map_while(move |(key, _)| key.strip_prefix(&prefix))
 }
 
-/// A node's access to the installed store.
+/// The access of the machine with this address to the installed store.
 #[derive(Debug)]
-pub struct StoreAccess;
+pub struct StoreAccess(pub IpAddr);
 
 impl ObjectStore for StoreAccess {
     fn put(&self, _: &str, key: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
+        if CURRENT
+            .with_borrow(Weak::upgrade)
+            .and_then(|store| store.refused_writes.get())
+            .is_some_and(|part| key.contains(part))
+        {
+            return Box::pin(async { Err("the quota is exceeded".to_owned()) });
+        }
         let (key, bytes) = (key.to_owned(), Bytes::from(parts.concat()));
-        request(move |objects, fault, _| {
+        request(self.0, move |objects, fault, _| {
             assert!(objects.get(&key).is_none_or(|old| *old == bytes), "{key} is never changed");
             objects.extend((fault != Some(StoreFault::LostWrite)).then_some((key, bytes)));
             Some(())
@@ -114,7 +131,7 @@ impl ObjectStore for StoreAccess {
 
     fn get(&self, _: &str, key: &str, range: Option<Range<u64>>, _: Progress) -> StoreFuture<Bytes> {
         let key = key.to_owned();
-        request(move |objects, fault, random| {
+        request(self.0, move |objects, fault, random| {
             let wrong = (fault == Some(StoreFault::WrongBytes)).then_some(random % 4);
             let object =
                 if wrong == Some(0) { objects.range(..key).next_back()?.1 } else { objects.get(&key)? };
@@ -133,9 +150,14 @@ impl ObjectStore for StoreAccess {
         })
     }
 
+    fn size(&self, _: &str, key: &str) -> StoreFuture<Option<u64>> {
+        let key = key.to_owned();
+        request(self.0, move |objects, _, _| Some(objects.get(&key).map(|bytes| bytes.len() as u64)))
+    }
+
     fn list(&self, _: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>> {
         let (folder, after) = (folder.to_owned(), after.to_owned());
-        request(move |objects, _, _| {
+        request(self.0, move |objects, _, _| {
             Some(
                 names_in(objects, &folder)
                     .filter(|name| **name > *after)
@@ -148,7 +170,7 @@ impl ObjectStore for StoreAccess {
 
     fn folders(&self, _: &str, folder: &str) -> StoreFuture<Vec<String>> {
         let folder = folder.to_owned();
-        request(move |objects, _, _| {
+        request(self.0, move |objects, _, _| {
             Some(
                 BTreeSet::from_iter(
                     names_in(objects, &folder).filter_map(|name| Some(name.split_once('/')?.0)),
@@ -161,7 +183,7 @@ impl ObjectStore for StoreAccess {
     }
 
     fn delete(&self, _: &str, keys: Vec<String>) -> StoreFuture<()> {
-        request(move |objects, _, _| {
+        request(self.0, move |objects, _, _| {
             keys.iter().for_each(|key| drop(objects.remove(key)));
             Some(())
         })

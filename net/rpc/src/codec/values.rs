@@ -19,7 +19,7 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
-use crate::tiering::{CheckStore, DescribeTiers};
+use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
@@ -37,7 +37,7 @@ use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Acquired;
 use flumen_engine::shares::HeldJobs;
-use flumen_engine::tiering::api::TierReport;
+use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
@@ -101,9 +101,10 @@ archived! {
     CommittedEnds, DescribeDrive, DescribeHealth, HoldRecords,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
-    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs,
+    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask,
     // Responses.
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
+    Vec<Result<Option<TaskResult>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
     Option<(u64, u64)>, StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,

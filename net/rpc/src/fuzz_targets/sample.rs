@@ -20,7 +20,7 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
-use crate::tiering::{CheckStore, DescribeTiers};
+use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
@@ -42,7 +42,7 @@ use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, 
 use flumen_engine::security::SecurityChange;
 use flumen_engine::shares::HeldJobs;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
-use flumen_engine::tiering::api::{TierReport, TierTotals};
+use flumen_engine::tiering::api::{Task, TaskResult, TierReport, TierTotals};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
 use flumen_io::rng::Rng;
@@ -139,6 +139,8 @@ structs! {
     MirrorSource { servers credentials topics groups }
     DescribeCopies { raft_groups accept_loss }
     CheckStore { url marker checks_rights }
+    RunTierTask { number task raft_groups }
+    TaskResult { intact bad lost problem }
     TierReport { local_start remote_end totals problem }
     TierTotals { local_bytes remote_bytes upload_lag_bytes upload_lag_ms partitions_failing_uploads partitions_failing_reads }
     CopyReport { log_start end source_end source_epoch age_ms quiet_ms lag_ms has_open_transaction problem is_stopped promoted }
@@ -236,6 +238,7 @@ structs! {
     Error { code message }
 }
 one_of! {
+    Task: rng => Task::Flush, Task::Verify(Sample::draw(rng)), Task::Compare(Sample::draw(rng)),;
     bool: rng => false, true,;
     Decision: rng => Decision::Abort, Decision::Commit,;
     TransactionStatus: rng => TransactionStatus::Empty, TransactionStatus::Ongoing, TransactionStatus::CompleteAbort,;

@@ -36,7 +36,11 @@ impl Nodes {
 
     /// Tries the nodes in turn until the request succeeds or fails permanently.
     pub async fn call_with_retry<R: Request>(&self, asked: &R) -> Result<R::Reply> {
-        for node in (0..MACHINES).cycle().filter(|node| self.runs(*node)).take(300) {
+        for node in (0..MACHINES)
+            .cycle()
+            .filter(|node| self.runs(*node) && self.avoided.get() != Some(*node))
+            .take(300)
+        {
             match self.native(node, asked).await {
                 Some(response)
                     if response.as_ref().err().is_none_or(|error| error.kind() == Kind::Invalid) =>

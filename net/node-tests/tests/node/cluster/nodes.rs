@@ -159,10 +159,13 @@ impl Nodes {
 
     /// Starts a node with other settings.
     pub fn start_with(&self, node: usize, change: impl FnOnce(&mut NodeConfig)) {
-        let (seen, handle) = (
-            Arc::new(NodeEvents::default()),
-            Arc::new(Handle::new(1).with_object_store(Box::new(flumen_node::simulated::StoreAccess))),
-        );
+        let (seen, handle) =
+            (
+                Arc::new(NodeEvents::default()),
+                Arc::new(Handle::new(1).with_object_store(Box::new(flumen_node::simulated::StoreAccess(
+                    self.machines[node].ip(),
+                )))),
+            );
         let mut config = config_of(&self.machines, node);
         change(&mut config);
         let process =

@@ -1,11 +1,13 @@
 //! Tests of tiered storage on three nodes and a simulated store.
 
+mod copies;
 mod losses;
 mod reads;
+mod repairs;
 mod retention;
 
 use super::client::{fetch, produce, text};
-use super::each;
+use super::each_unstarted;
 use super::nodes::{MACHINES, NATIVE, Nodes, ms};
 use crate::common::raw::{RawClient, opening};
 use bytes::BytesMut;
@@ -27,6 +29,8 @@ use std::rc::Rc;
 const URL: &str = "s3://simulated";
 const TIERED: &str = "remote.storage.enable=true local.retention.ms=0";
 const RECORD_BYTES: usize = 5000;
+/// A started cluster deletes older objects after this many seconds.
+const PROBATION: u64 = 25;
 const EARLIEST: i64 = -2;
 
 /// A cluster with the tiered topic `t`, whose record N has the value N and the timestamp 1000 + N.
@@ -36,7 +40,18 @@ struct Tiered {
 }
 
 fn with_store<F: Future<Output = ()> + 'static>(seeds: u64, script: impl Fn(Tiered) -> F + Copy + 'static) {
-    each(seeds, move |nodes| async move {
+    with_store_on(3, seeds, script);
+}
+
+fn with_store_on<F: Future<Output = ()> + 'static>(
+    size: usize,
+    seeds: u64,
+    script: impl Fn(Tiered) -> F + Copy + 'static,
+) {
+    each_unstarted(seeds, move |nodes| async move {
+        (0..size)
+            .for_each(|node| nodes.start_with(node, |config| drop(config.cluster.take_if(|_| size == 1))));
+        nodes.wait_ready().await;
         let t = Tiered { store: SimulatedStore::install(&nodes.backend), nodes };
         t.nodes.within.set(ms(15_000));
         t.nodes.create("t", 1, -1).await;
@@ -53,7 +68,9 @@ fn all(numbers: Range<u64>) -> Vec<u64> {
 
 impl Nodes {
     pub async fn tiering(&self, operation: Operation) -> Result<Value> {
-        let node = self.machine((0..MACHINES).find(|node| self.runs(*node)).unwrap());
+        let node = self.machine(
+            (0..MACHINES).find(|node| self.runs(*node) && self.avoided.get() != Some(*node)).unwrap(),
+        );
         let (raw, mut frames) = (
             RawClient::connect_to(&self.backend, node.address(NATIVE)).await.unwrap(),
             BytesMut::from(opening(0)),
@@ -287,7 +304,7 @@ fn pausing_forgets_nothing_and_disabling_keeps_the_local_records() {
         t.restart().await;
         assert_eq!(t.read().await, all(40..80));
         t.fail(None);
-        t.wait(3).await;
+        t.wait(PROBATION).await;
         assert_eq!(t.keys("/topics/"), [""; 0]);
         t.alter("t", TIERED).await.unwrap();
         t.write(80..100).await;

@@ -19,13 +19,11 @@ impl Tiered {
     }
 
     async fn restore(&self, id: Option<String>) -> Result<Value> {
-        let request = RestoreRequest {
-            name: "t".into(),
-            new_name: "t".into(),
-            from: URL.into(),
-            id,
-            settings: Vec::new(),
-        };
+        self.restore_with(RestoreRequest { new_name: "t".into(), id, ..RestoreRequest::default() }).await
+    }
+
+    pub(super) async fn restore_with(&self, request: RestoreRequest) -> Result<Value> {
+        let request = RestoreRequest { name: "t".into(), from: URL.into(), ..request };
         loop {
             let mut progress = self.nodes.tiering(Operation::Restore(request.clone())).await?;
             if progress["done"] == true {
@@ -92,14 +90,14 @@ fn a_topic_is_restored_twice_from_the_store_alone_and_no_old_object_changes() {
         t.write(0..200).await;
         t.trim(21).await;
         t.wait(2).await;
-        let old = t.store.objects.borrow().clone();
+        let (old, stored) = (t.store.objects.borrow().clone(), t.stored_records());
         t.replace_cluster().await;
-        let key = t.keys("/data/").remove(7);
+        let key = t.data_objects().remove(7);
         t.store.objects.borrow_mut().remove(&key);
         assert!(t.restore(None).await.unwrap_err().message.contains(&key));
         t.store.objects.borrow_mut().extend(old.clone());
         assert_eq!(t.restore(None).await.unwrap(), json!([{"partition": 0, "log_start": 21, "end": 200}]));
-        assert_eq!(t.keys("/data/").len(), 2 * old.keys().filter(|key| key.contains("/data/")).count());
+        assert_eq!(t.stored_records(), 2 * stored);
         assert_eq!(t.write(200..202).await, GAP);
         t.restart().await;
         assert_eq!((t.read().await, t.offset_at(1100).await), (all(21..202), 100));
@@ -163,5 +161,37 @@ fn an_empty_log_adopts_later_uploads_and_keeps_them() {
             t.wait(5).await;
         }
         assert_eq!((t.write(40..42).await, t.read().await), (GAP, all(0..42)));
+    });
+}
+
+#[test]
+fn a_restore_needs_consent_for_lost_objects_and_names_their_offsets() {
+    with_store(1, |t| async move {
+        for start in (0..100).step_by(10) {
+            t.write(start..start + 10).await;
+        }
+        t.replace_cluster().await;
+        t.lose_offsets(0..10);
+        t.lose_offsets(40..60);
+        assert!(t.restore(None).await.unwrap_err().message.contains("--accept-loss to skip"));
+        t.lose(t.keys("/manifests/"));
+        assert!(t.restore(None).await.unwrap_err().message.contains("partition 0 has no manifest"));
+        let request = RestoreRequest { new_name: "t".into(), accept_loss: true, ..RestoreRequest::default() };
+        assert_eq!(t.restore_with(request).await.unwrap()[0]["lost"], json!([[0, 10], [40, 60]]));
+        assert_eq!(t.read().await, [all(10..40), all(60..100)].concat());
+    });
+}
+
+#[test]
+fn a_lost_sole_replica_finds_its_objects_without_a_manifest() {
+    with_store(1, |t| async move {
+        t.nodes.run_operation(t.nodes.reassignment_of("t", &[3]).await).await;
+        t.write(0..100).await;
+        t.nodes.kill(2);
+        t.lose(t.keys("/manifests/"));
+        t.wait(3).await;
+        t.nodes.recover(&[3], true).await.unwrap();
+        t.wait(PROBATION).await;
+        assert_eq!(t.read().await, all(0..100));
     });
 }

@@ -74,7 +74,7 @@ fn a_corrupt_or_missing_object_is_reported_and_never_skipped() {
         let intact = t.store.objects.borrow_mut().remove(&key).unwrap();
         let mut shifted = intact.to_vec();
         shifted[7] ^= 1;
-        for (object, cause) in [(None, "no such object"), (Some(shifted), "checksum")] {
+        for (object, cause) in [(None, "no such object"), (Some(shifted), "missing or corrupt")] {
             t.store.objects.borrow_mut().extend(object.map(|bytes| (key.clone(), bytes.into())));
             let response: FetchResponse = t
                 .nodes

@@ -66,7 +66,7 @@ fn retention_works_while_the_store_is_down_and_uploads_continue_at_the_log_start
         t.write(140..160).await;
         t.trim(143).await;
         t.fail(None);
-        t.wait(5).await;
+        t.wait(PROBATION).await;
         assert_eq!((t.tiers().await, t.read().await, t.stored_records()), ((160, 160), all(143..160), 18));
     });
 }

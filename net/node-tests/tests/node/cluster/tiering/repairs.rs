@@ -1,0 +1,161 @@
+//! A store that loses objects, is full, or refuses one node.
+
+use super::*;
+use flumen_engine::tiering::api::Task;
+
+fn base_of(key: &str) -> u64 {
+    key.rsplit('/').next().unwrap()[..20].parse().unwrap()
+}
+
+impl Tiered {
+    pub(super) fn data_objects(&self) -> Vec<String> {
+        self.keys("/data/")
+            .into_iter()
+            .filter(|key| self.store.objects.borrow()[key].len() > RECORD_BYTES)
+            .collect()
+    }
+
+    pub(super) fn lose(&self, keys: Vec<String>) -> Vec<(String, bytes::Bytes)> {
+        keys.iter().map(|key| self.store.objects.borrow_mut().remove_entry(key).unwrap()).collect()
+    }
+
+    pub(super) fn lose_offsets(&self, offsets: Range<u64>) -> Vec<(String, bytes::Bytes)> {
+        self.lose(self.data_objects().into_iter().filter(|key| offsets.contains(&base_of(key))).collect())
+    }
+
+    async fn verify(&self, checksums: bool) -> Value {
+        let operation = Operation::Run {
+            number: self.nodes.backend.entropy(),
+            task: Task::Verify(checksums),
+            topics: Vec::new(),
+        };
+        loop {
+            let result = self.nodes.tiering(operation.clone()).await.unwrap()[0].take();
+            if result["done"] == true {
+                return result;
+            }
+            self.wait(1).await;
+        }
+    }
+
+    async fn unreadable(&self) -> usize {
+        self.nodes.report(self.leader().await).await.store.iter().map(|shard| shard.unreadable.len()).sum()
+    }
+}
+
+#[test]
+fn local_records_stay_until_their_lost_objects_are_uploaded_again() {
+    with_store(2, |t| async move {
+        t.alter("t", "local.retention.ms=-2").await.unwrap();
+        t.write(0..200).await;
+        t.lose_offsets(20..180);
+        t.alter("t", TIERED).await.unwrap();
+        t.wait(10).await;
+        assert_eq!(
+            (t.tiers().await, t.read().await, t.report().await.problem),
+            ((200, 200), all(0..200), None)
+        );
+    });
+}
+
+#[test]
+fn a_verification_of_the_checksums_replaces_a_corrupt_object() {
+    with_store(1, |t| async move {
+        t.alter("t", "local.retention.ms=-2").await.unwrap();
+        t.write(0..40).await;
+        let (key, intact) = t.lose_offsets(0..1).remove(0);
+        t.store.objects.borrow_mut().insert(key, [b"x", &intact[1..]].concat().into());
+        assert_eq!(
+            (t.verify(true).await["bad"].take(), t.verify(true).await["bad"].take()),
+            (json!(1), json!(0))
+        );
+        t.alter("t", TIERED).await.unwrap();
+        t.wait(3).await;
+        assert_eq!((t.tiers().await, t.read().await, t.stored_records()), ((40, 40), all(0..40), 40));
+    });
+}
+
+#[test]
+fn a_lost_manifest_and_its_pages_are_rebuilt_and_a_hole_is_reported_until_its_object_returns() {
+    with_store(2, |t| async move {
+        for range in [0..60, 60..80, 80..200] {
+            t.write(range).await;
+        }
+        let (objects, away) = (t.data_objects(), t.lose_offsets(60..80));
+        t.lose(t.keys("/topics/").into_iter().filter(|key| !objects.contains(key)).collect());
+        t.restart().await;
+        t.write(200..220).await;
+        t.wait(PROBATION).await;
+        assert_eq!((t.tiers().await, t.unreadable().await), ((220, 220), 1));
+        assert_eq!(t.verify(false).await["lost"], json!([[60, 80]]));
+        t.store.objects.borrow_mut().extend(away);
+        t.wait(20).await;
+        assert_eq!((t.read().await, t.report().await.problem), (all(0..220), None));
+    });
+}
+
+#[test]
+fn setting_the_store_writes_a_lost_marker_only_beside_the_committed_objects() {
+    with_store(1, |t| async move {
+        t.write(0..40).await;
+        t.lose(t.keys("/marker-"));
+        let away = t.lose_offsets(0..1);
+        t.write(40..60).await;
+        let refusal = t.nodes.tiering(Operation::Set(URL.into())).await.unwrap_err().message;
+        assert!(refusal.contains("lacks offsets 0 to") && t.keys("/marker-").is_empty(), "{refusal}");
+        t.store.objects.borrow_mut().extend(away);
+        t.nodes.tiering(Operation::Set(URL.into())).await.unwrap();
+        t.wait(5).await;
+        assert_eq!((t.tiers().await, t.read().await), ((60, 60), all(0..60)));
+    });
+}
+
+#[test]
+fn retention_frees_a_store_that_takes_no_object_or_not_even_a_manifest() {
+    for refused in ["/data/", "/"] {
+        with_store(1, move |t| async move {
+            t.write(0..100).await;
+            t.write(100..120).await;
+            t.store.refused_writes.set(Some(refused));
+            t.write(120..140).await;
+            t.trim(100).await;
+            t.wait(10).await;
+            assert_eq!((t.stored_records(), t.read().await), (20, all(100..140)), "{refused}");
+        });
+    }
+}
+
+#[test]
+fn retries_back_off_and_upload_an_object_once() {
+    with_store(1, |t| async move {
+        t.write(0..2).await;
+        t.wait(PROBATION).await;
+        t.store.refused_writes.set(Some("/manifests/"));
+        t.write(2..4).await;
+        t.wait(60).await;
+        let requests = t.nodes.report(t.leader().await).await.store.remove(0).requests;
+        let writes = requests.iter().find(|one| one.operation == "write").unwrap();
+        assert!((5..20).contains(&writes.failures) && t.stored_records() == 4, "{writes:?}");
+    });
+}
+
+#[test]
+fn a_leader_hands_over_if_only_it_lacks_the_store_and_reports_an_outage_otherwise() {
+    with_store(2, |t| async move {
+        t.write(0..40).await;
+        let before = t.nodes.partition_leaders("t").await;
+        for (fault, unreadable) in [(Some(StoreFault::Refused), 1), (None, 0)] {
+            t.fail(fault);
+            t.wait(25).await;
+            assert_eq!((&t.nodes.partition_leaders("t").await, t.unreadable().await), (&before, unreadable));
+        }
+        t.store.refused_machine.set(Some(t.nodes.machine(before[0].0).ip()));
+        t.wait(25).await;
+        let moved = t.nodes.partition_leaders("t").await;
+        t.wait(20).await;
+        assert_eq!((t.read().await, t.nodes.partition_leaders("t").await), (all(0..40), moved));
+        t.store.refused_machine.set(None);
+        t.wait(35).await;
+        assert_eq!(t.leader().await, before[0].0);
+    });
+}
