@@ -286,3 +286,15 @@ tests:
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenRemoteReadsFailing"}'}
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenRemoteReadsFailing",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: flumen_tiering_store_reachable, values: 1x40 0x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenStoreUnreachable"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenStoreUnreachable",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: flumen_tiering_purges_failing, values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenPurgeFailing"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenPurgeFailing",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}

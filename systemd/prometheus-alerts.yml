@@ -98,6 +98,16 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "Objects of topic {{ $labels.topic }} are unreachable, missing or corrupt: flumen tiering status"}
+      - alert: FlumenStoreUnreachable
+        expr: flumen_tiering_store_reachable == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot reach the object store: flumen tiering status"}
+      - alert: FlumenPurgeFailing
+        expr: flumen_tiering_purges_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The objects of a deleted topic stay in the store: flumen cluster status"}
       - alert: FlumenCoordinatorNearLimit
         # Early expiry holds transactional ids at 90%.
         expr: flumen_coordinator_usage{limit!~"transactional.*"} / flumen_coordinator_limit > 0.8 or flumen_coordinator_usage / flumen_coordinator_limit > 0.95

@@ -6,6 +6,7 @@ pub mod limits;
 pub mod partitions;
 pub mod security;
 pub mod snapshot;
+pub mod tiering;
 pub mod warnings;
 
 use flumen_config::display::{counted, names};
@@ -167,6 +168,11 @@ impl Cluster {
             node,
             text,
             allows_restarts: false,
+        }));
+        problems.extend(tiering::problem(&shards).map(|text| Problem {
+            node: None,
+            text,
+            allows_restarts: true,
         }));
         problems
     }

@@ -139,6 +139,7 @@ pub(super) fn text(
     families.extend(transactions::families(cores));
     families.extend(mirrors::families(cores));
     families.extend(tiering::families(cores));
+    families.extend(tiering::store_families(cores));
     families.extend(limits::families(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));

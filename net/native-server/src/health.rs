@@ -4,6 +4,7 @@
 
 use flumen_engine::health::PartitionStatus;
 use flumen_engine::metadata::{Address, LeaderPolicy, MetadataView, Node, Topic};
+use flumen_engine::tiering::{StoreHealth, claim_problem};
 use flumen_engine::{Feature, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{NodeId, RaftGroupId};
@@ -42,6 +43,9 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         status["min_insync_all"] =
             topics(&view, |topic| assigned(topic) > 1 && min_insync(topic) >= assigned(topic));
     }
+    if let Some(health) = shard.jobs().tiering.health() {
+        status["tiering"] = tiering(&health);
+    }
     if view.is_cluster() {
         status["cluster"] = cluster_status(shard, &view);
         status["cluster"]["degraded"] = degraded(shard, &view);
@@ -49,6 +53,18 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
             status["cluster"]["whole"]["without_leader"] = without_leader(router, &view);
         }
     }
+}
+
+fn tiering(health: &StoreHealth) -> Value {
+    let list = |key: &str, names: &[String]| json!({ "count": names.len(), key: names[..names.len().min(PARTITIONS_NAMED_MAX)] });
+    json!({
+        "reachable": health.is_reachable,
+        "claimed": health.claim.is_some(),
+        "notice": health.claim.filter(|state| state.is_copy()).and_then(claim_problem),
+        "unreadable": list("partitions", &health.unreadable),
+        "failing": list("partitions", &health.failing),
+        "failing_purges": list("topics", &health.failing_purges),
+    })
 }
 
 /// By status: the number of the partitions served here that are not healthy, and the first of their names.

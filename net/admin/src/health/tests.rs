@@ -138,3 +138,19 @@ fn a_restart_check_for_a_non_member_is_refused() {
     let refused = cluster(|_| {}).verdict(Check::Restart(Some(NodeId(4)))).unwrap_err();
     assert_eq!(refused.code, Code::InvalidRequest);
 }
+
+#[test]
+fn a_fault_of_the_store_fails_the_check_only_for_unreadable_records_and_allows_restarts() {
+    let list = json!({ "count": 1, "partitions": ["orders/0"], "topics": ["old"] });
+    for (key, value) in
+        [("reachable", &json!(false)), ("failing", &list), ("failing_purges", &list), ("unreadable", &list)]
+    {
+        let (cluster, is_warning) =
+            (cluster(|all| all[1]["tiering"][key] = value.clone()), key != "unreadable");
+        assert_eq!(
+            (results(&cluster), cluster.warnings().len()),
+            ((is_warning, vec![1, 2, 3]), is_warning.into()),
+            "{key}"
+        );
+    }
+}

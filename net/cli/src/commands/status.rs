@@ -78,6 +78,7 @@ fn problems(shards: &[Value]) -> Vec<String> {
         .chain(shards.iter().flat_map(health::security::problems))
         .chain(full)
         .chain(replication)
+        .chain(health::tiering::problem(&Vec::from_iter(shards)))
         .collect()
 }
 

@@ -163,3 +163,30 @@ fn only_configured_credentials_are_used_and_a_key_file_is_reloaded() {
     );
     assert_eq!(*lookups.lock().unwrap(), "");
 }
+
+#[test]
+fn an_operator_flushes_lists_and_verifies_a_store() {
+    let root = tempfile::tempdir().unwrap();
+    let (node, url) = (Node::start(&root.path().join("data")), format!("file://{}", root.path().display()));
+    let lose_objects = || {
+        let find =
+            Command::new("find").arg(root.path()).args(words("-path */topics/t/*/data/* -delete")).status();
+        assert!(find.unwrap().success());
+    };
+    node.ok(&["tiering", "set", &url]);
+    node.ok(&words("topic create t --partitions 1 --set remote.storage.enable=true"));
+    node.produce(&["t"], &numbers(0, 10));
+    assert_output(&node.run(&words("tiering flush u")), 64, "no tiered topic u");
+    node.ok(&words("tiering flush"));
+    assert_eq!(node.json(&words("topic describe t"))["tiering"][0]["remote_end"], 10);
+    assert_eq!(node.json(&["tiering", "list", "--from", &url])["topics"][0]["name"], "t");
+    lose_objects();
+    node.ok(&words("tiering verify"));
+    node.ok(&words("topic alter t --set local.retention.ms=0"));
+    wait_for(&node, "local_start", 10);
+    assert_output(&node.run(&words("tiering verify t --checksums")), 0, "complete");
+    lose_objects();
+    assert_output(&node.run(&words("tiering verify")), 65, "offsets 0 to 9 cannot be read");
+    assert!(!node.run(&words("cluster check")).status.success());
+    node.ok(&words("cluster check --restart"));
+}

@@ -143,6 +143,15 @@ fn example() -> String {
                 is_reached: false,
             },
         )),
+        store: vec![flumen_engine::tiering::StoreHealth {
+            requests: vec![flumen_engine::tiering::RequestCounts {
+                operation: "read",
+                requests: 3,
+                failures: 1,
+                bytes: 70,
+            }],
+            ..Default::default()
+        }],
         tiers: vec![(
             "orders".into(),
             flumen_engine::tiering::api::TierTotals {
