@@ -93,7 +93,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&sequenced::SCENARIOS)
         .chain([&native_workers::SCENARIO, &combined::SCENARIO, &super::standby::SCENARIO])
         .chain(&hardware::SCENARIOS)
-        .chain([&super::tiering::SCENARIO])
+        .chain([&super::tiering::SCENARIO, &super::impatient::SCENARIO])
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -245,6 +245,8 @@ pub struct ClusterPlan {
     pub has_standby: bool,
     /// The features that the scenario `combined` has chosen.
     pub features: Vec<Feature>,
+    /// The seeds of the commands in the scenario `impatient`.
+    pub commands: Vec<u64>,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,
     /// Invariants that are known to be violated, and are ignored.
@@ -299,6 +301,7 @@ impl ClusterPlan {
             has_native_workers: false,
             has_standby: false,
             features: Vec::new(),
+            commands: Vec::new(),
             faults,
             except: Vec::new(),
         };

@@ -16,8 +16,8 @@ use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::transactions::TransactionalTopic;
 use super::{
-    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, hardware, partition_client::PartitionClient, reader,
-    security, verify,
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, hardware, impatient, partition_client::PartitionClient,
+    reader, security, verify,
 };
 use crate::oracle::{Invariant, Oracle, Violation};
 use crate::report::{EventLog, Stats, counted};
@@ -79,7 +79,7 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     let (result, logged) = counted(verbose, || {
         catch_unwind(AssertUnwindSafe(|| {
             live(plan, &cluster, &machines, &observed);
-            if !observed.has_violation() {
+            if !observed.has_violation() && plan.scenario != impatient::SCENARIO.name {
                 compare(plan, &machines, &observed);
             }
         }))
@@ -128,6 +128,9 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], o
         (plan.clone(), cluster.clone(), machines.to_vec(), observed.clone());
     let seed = plan.seed;
     let script = move |backend: MemBackend| async move {
+        if plan.scenario == impatient::SCENARIO.name {
+            return Box::pin(impatient::run(plan, backend, shared, machines, known)).await;
+        }
         let sim_node = |(number, machine)| Rc::new(SimNode::new(&backend, machine, number, &plan));
         let sim_nodes = machines.into_iter().enumerate().map(sim_node).collect();
         let context = Rc::new(ClusterContext::new(plan, backend, shared, sim_nodes, known));

@@ -9,6 +9,9 @@ use crate::report::{EventLog, Shrinker};
 pub fn shrink(plan: &ClusterPlan, invariant: Invariant) -> (ClusterVerdict, usize) {
     let mut shrinker = Shrinker::new(plan, invariant, |plan| run(plan, EventLog::silent()).violation);
     fewer_faults(&mut shrinker);
+    for command in plan.commands.iter().rev() {
+        shrinker.try_change(|plan| plan.commands.retain(|other| other != command));
+    }
     shrinker.try_change(|plan| plan.partitions = 1);
     shrinker.try_change(|plan| plan.producers = 1);
     shrinker.try_change(|plan| plan.cores = 1);

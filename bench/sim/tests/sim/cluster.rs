@@ -291,3 +291,14 @@ fn a_tiered_topic_survives_a_faulty_store_and_is_restored() {
 fn an_upload_that_is_acked_ahead_of_the_leaders_disk_does_not_stall_the_next() {
     assert_eq!(verdict(13, "tiering").violation, None);
 }
+
+#[test]
+fn an_impatient_operator_loses_no_acknowledged_record() {
+    let commands = vec![
+        "impatient: replace all drives",
+        "impatient: run a clone",
+        "impatient: return to the snapshot",
+        "impatient: records read",
+    ];
+    crate::compaction::holds_until("impatient", commands);
+}

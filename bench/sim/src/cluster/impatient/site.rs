@@ -1,0 +1,217 @@
+//! The machines of the impatient operator's cluster, or of its clone, and the commands that they take.
+
+use super::{SECOND, TIERED};
+use crate::cluster::hardware::SECOND_DRIVE;
+use crate::cluster::sim_node;
+use crate::transport::{Dialect, KafkaClient, NativeClient, Response};
+use flumen_engine::tiering::api::Operation;
+use flumen_io::IoBackend;
+use flumen_io::mem::{ClusterMachine, MemBackend};
+use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use flumen_kafka::messages::{ProduceRequest, ProduceResponse, TopicName};
+use flumen_kafka::{Api, codes};
+use flumen_model::batch::{BatchBuilder, Compression};
+use flumen_model::{Kind, NodeId, ShardId, UnixMillis};
+use flumen_wire::node::{ChangeSettingsRequest, TieringRequest};
+use flumen_wire::{AlterTopicRequest, Request, StatusRequest, node};
+use serde_json::{Value, json};
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+const RECORD_BYTES: usize = 20_000;
+const ATTEMPTS: usize = 9;
+const SLOW_BYTES_PER_SECOND: u64 = 20_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum DriveCommand {
+    Replace,
+    Retry,
+    Fail,
+}
+
+pub(super) struct Site {
+    pub(super) backend: MemBackend,
+    pub(super) machines: Vec<ClusterMachine>,
+    /// The number of the first machine, and the size of the original cluster.
+    first: usize,
+    size: usize,
+    /// The drives that the operator has put on the shelf so far.
+    shelved: Cell<usize>,
+}
+
+impl Site {
+    pub(super) fn new(
+        backend: &MemBackend,
+        machines: Vec<ClusterMachine>,
+        first: usize,
+        size: usize,
+    ) -> Site {
+        Site { backend: backend.clone(), machines, first, size, shelved: Cell::new(0) }
+    }
+
+    fn numbers(&self) -> Range<usize> {
+        self.first..self.first + self.machines.len()
+    }
+
+    pub(super) fn start(&self, node: usize) {
+        let mut config = sim_node::config(self.first + node, self.size, 2);
+        (config.data, config.limits.catch_up_bytes_per_second) = (sim_node::data(2), SLOW_BYTES_PER_SECOND);
+        config.cluster.take_if(|_| self.size == 1);
+        if let Some(cluster) = &mut config.cluster {
+            (cluster.node, cluster.join) = (Some(NodeId(node as u32 + 1)), Vec::new());
+        }
+        sim_node::start_once(&self.machines[node], &config);
+    }
+
+    pub(super) fn start_all(&self) {
+        (0..self.machines.len()).for_each(|node| self.start(node));
+    }
+
+    /// Tries the nodes in turn, until one gives a definite response.
+    async fn attempt<T>(&self, send: impl AsyncFn(NativeClient) -> Response<T>) -> Result<T, String> {
+        for number in self.numbers().cycle().take(ATTEMPTS) {
+            match send(NativeClient::at(&self.backend, "operator", sim_node::native(number))).await {
+                Response::Ok(reply) => return Ok(reply),
+                Response::Refused(error) if error.kind() == Kind::Invalid => return Err(error.message),
+                _ => self.backend.sleep(SECOND / 5).await,
+            }
+        }
+        Err("no node responds".to_owned())
+    }
+
+    pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, String> {
+        self.call_shard(ShardId(0), request).await
+    }
+
+    pub(super) async fn call_shard<R: Request>(
+        &self,
+        shard: ShardId,
+        request: &R,
+    ) -> Result<R::Reply, String> {
+        self.attempt(async |mut client| client.request(shard, request).await).await
+    }
+
+    pub(super) async fn call_node<R: node::Request>(&self, request: &R) -> Result<R::Reply, String> {
+        self.attempt(async |mut client| client.request_node(ShardId(0), request).await).await
+    }
+
+    pub(super) async fn tiering(&self, operation: Operation) -> Result<Value, String> {
+        let reply = self.call_node(&TieringRequest { json: json!(operation).to_string() }).await?;
+        Ok(serde_json::from_str(&reply.json).expect("it is JSON"))
+    }
+
+    /// Changes a setting of the tiered topic.
+    pub(super) async fn alter(&self, key: &str, value: &str) -> Result<(), String> {
+        self.call(&AlterTopicRequest {
+            name: TIERED.to_owned(),
+            settings: vec![(key.to_owned(), value.to_owned())],
+        })
+        .await
+        .map(drop)
+    }
+
+    fn kafka(&self, number: usize) -> KafkaClient {
+        KafkaClient::at(&self.backend, "operator", Dialect::Librdkafka, sim_node::kafka(number))
+    }
+
+    /// Makes new replicas copy as slowly as if they had terabytes, or ends that.
+    pub(super) async fn throttle(&self, is_on: bool) -> Result<(), String> {
+        let key = "limits.catch_up_bytes_per_second".to_owned();
+        let (set, unset) =
+            if is_on { (Vec::new(), vec![key]) } else { (vec![(key, "64MiB".to_owned())], Vec::new()) };
+        self.call_node(&ChangeSettingsRequest { node: None, set, unset }).await.map(drop)
+    }
+
+    /// Offers a record to each node, and returns its offset if one acknowledges it.
+    pub(super) async fn produce(&self, topic: &'static str, partition: u32, number: u64) -> Option<u64> {
+        let mut batch = BatchBuilder::new(1 << 20, Compression::None).ok()?;
+        batch
+            .append(
+                UnixMillis(self.backend.wall_ms()),
+                None,
+                Some(&number.to_le_bytes().repeat(RECORD_BYTES / 8)),
+                &[],
+            )
+            .ok()?;
+        let data =
+            PartitionProduceData::default().with_index(partition as i32).with_records(Some(batch.finish()));
+        let topic =
+            TopicProduceData::default().with_name(TopicName(topic.into())).with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]);
+        for number in self.numbers() {
+            let response: Option<ProduceResponse> =
+                self.kafka(number).request(Api::Produce, &request, SECOND / 2).await;
+            let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
+            if let Some(part) = part.filter(|part| part.error_code == codes::NONE) {
+                return Some(part.base_offset as u64);
+            }
+        }
+        None
+    }
+
+    /// Stops a node, mounts a drive from the shelf or none, runs a command, and starts the node. If the command refuses,
+    /// the operator mounts the previous drive again.
+    pub(super) async fn swap_drive(
+        &self,
+        node: usize,
+        from_shelf: Option<usize>,
+        command: DriveCommand,
+    ) -> Result<(), String> {
+        let (disk, shelf) = (self.machines[node].world(), |place| format!("/shelf-{place}"));
+        self.machines[node].cut_power();
+        let previous = shelf(self.shelved.replace(self.shelved.get() + 1));
+        // After `flumen drive fail`, nothing is mounted.
+        let _ = disk.remount(SECOND_DRIVE, &previous);
+        from_shelf.inspect(|place| drop(disk.remount(shelf(*place), SECOND_DRIVE)));
+        let result = self.run_drive_command(node, command).await;
+        if result.is_err() {
+            from_shelf.inspect(|place| drop(disk.remount(SECOND_DRIVE, shelf(*place))));
+            let _ = disk.remount(&previous, SECOND_DRIVE);
+        }
+        self.start(node);
+        result
+    }
+
+    async fn run_drive_command(&self, node: usize, command: DriveCommand) -> Result<(), String> {
+        let result = Arc::new(OnceLock::new());
+        let shared = result.clone();
+        let main = move |backend| async move {
+            let (drive, limits) = ((&sim_node::data(2), 1), sim_node::limits());
+            let _ = shared.set(match command {
+                DriveCommand::Replace => {
+                    flumen_node::replace_drive(&backend, drive, false, &limits, |_, _| {}).await
+                }
+                DriveCommand::Retry => flumen_node::retry_drive(&backend, drive, &limits).await,
+                DriveCommand::Fail => flumen_node::fail_drive(&backend, drive).await,
+            });
+        };
+        self.machines[node].start(|_| vec![main]).ended().await;
+        result.get().ok_or("it was killed")?.as_ref().map(drop).map_err(ToString::to_string)
+    }
+
+    /// The places of a node's drives on the shelf, oldest first.
+    pub(super) fn shelf_of(&self, node: usize) -> Vec<usize> {
+        let files = self.machines[node].world().files();
+        (0..self.shelved.get())
+            .filter(|place| files.iter().any(|(path, _)| path.starts_with(format!("/shelf-{place}"))))
+            .collect()
+    }
+
+    /// Tries the drives on the shelf, while a node's second shard is offline.
+    pub(super) async fn restore_drives(&self) {
+        for node in self.numbers().cycle().take(self.size * (1 + self.shelved.get())) {
+            let status = NativeClient::at(&self.backend, "operator", sim_node::native(node))
+                .request(ShardId(1), &StatusRequest {})
+                .await;
+            if status.ok().is_none_or(|status| status.json.contains("\"offline\":\"")) {
+                for place in self.shelf_of(node) {
+                    if self.swap_drive(node, Some(place), DriveCommand::Retry).await.is_ok() {
+                        break;
+                    }
+                }
+                self.backend.sleep(6 * SECOND).await;
+            }
+        }
+    }
+}
