@@ -175,7 +175,7 @@ fn an_operator_flushes_lists_and_verifies_a_store() {
     };
     node.ok(&["tiering", "set", &url]);
     node.ok(&words("topic create t --partitions 1 --set remote.storage.enable=true"));
-    node.produce(&["t"], &numbers(0, 10));
+    node.produce(&["t"], &numbers(0, 9));
     assert_output(&node.run(&words("tiering flush u")), 64, "no tiered topic u");
     node.ok(&words("tiering flush"));
     assert_eq!(node.json(&words("topic describe t"))["tiering"][0]["remote_end"], 10);
