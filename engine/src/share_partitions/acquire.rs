@@ -124,7 +124,13 @@ impl<B: IoBackend> SharePartitions<B> {
             return Ok(());
         }
         let open = Command::Open { name: share.name.clone(), start, deletes_acknowledged };
-        self.await_commit(partition, partition.propose_share(&share.name, &open)?).await
+        self.await_commit(partition, partition.propose_share(&share.name, &open)?).await?;
+        // The followers can commit the command before this replica has written and applied it.
+        while !self.has_share(partition, &share.name) && partition.is_acked_ahead() && !partition.closed.get()
+        {
+            self.shard.wait_for_progress().await;
+        }
+        Ok(())
     }
 
     /// Waits until the journal has capacity for a command. Does not wait on a full disk, which only
