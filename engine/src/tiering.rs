@@ -12,6 +12,7 @@ mod claim_keeper;
 mod collector;
 mod expiry;
 mod health;
+mod heartbeat;
 mod history;
 mod inventory;
 mod keys;
@@ -113,6 +114,10 @@ impl<B: IoBackend> Context<B> {
         Ok((client, keys))
     }
 
+    fn may_have_objects(&self) -> bool {
+        self.shard.with_view(|view| view.tiering().is_some_and(|tiering| !tiering.topics.is_empty()))
+    }
+
     fn check_interval(&self) -> Duration {
         Duration::from_millis(self.shard.limits.tiering_check_ms)
     }
@@ -200,6 +205,7 @@ impl<B: IoBackend> TieredStorage<B> {
         if shard.id == ShardId(0) {
             shard.spawn(claim_keeper::ClaimKeeper::run(self.context.clone()));
             shard.spawn(reachability::watch(self.context.clone()));
+            shard.spawn(heartbeat::HeartbeatWriter::run(self.context.clone()));
             shard.spawn(purge::run(self.context.clone()));
         }
     }

@@ -1,7 +1,7 @@
 //! The task that keeps the cluster's claim on the store. Each node confirms it, and the controller changes it.
 
 use super::history::claim_problem;
-use super::{Context, keys};
+use super::{Context, heartbeat, keys};
 use crate::metadata::{Command, TieringChange};
 use crate::tiered::{ClaimState, Document, ObjectName, StoreClaim};
 use flumen_io::IoBackend;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const STEP: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A running original has this many checks to object: ten minutes.
-const PROBATION_CHECKS: u32 = 60;
+pub(super) const PROBATION_CHECKS: u32 = 60;
 /// An owner forgets its older starts. A tag without a claim counts as its own.
 const STARTS_KEPT: usize = 16;
 
@@ -79,8 +79,9 @@ impl<B: IoBackend> ClaimKeeper<B> {
     /// Brings the store up to date with a committed claim, and returns its next change.
     async fn next_claim(&mut self, claim: &StoreClaim, term: u32) -> Result<Option<StoreClaim>> {
         let context = &self.context;
-        if claim.term != term {
-            let has_run = context.node.borrow().confirmed_claim.load(Relaxed) > 0;
+        let is_clone = context.node.borrow().heartbeats.is_shared(claim.tag());
+        if claim.term != term || is_clone {
+            let has_run = !is_clone && context.node.borrow().confirmed_claim.load(Relaxed) > 0;
             return Ok(Some(claim.in_term(term, has_run, context.shard.backend.entropy() as u32)));
         }
         let (client, name) = (context.client()?, claim.name());
@@ -94,7 +95,12 @@ impl<B: IoBackend> ClaimKeeper<B> {
         }
         let has_written = claims.iter().any(|old| old.tag() == name.tag());
         if !claims.contains(&name) && (has_written || claim.state != ClaimState::Detached) {
-            client.put(&format!("{folder}/{name}"), vec![claim.lineage.encode(name)]).await?;
+            let written = client.put(&format!("{folder}/{name}"), vec![claim.lineage.encode(name)]).await;
+            if written.is_err() && claim.state == ClaimState::Announcing {
+                // The store may be full, and retention frees it only under a claim.
+                heartbeat::delete(context, &client, &heartbeat::check(context, &client).await?).await?;
+            }
+            written?;
             claims.push(name);
         }
         let mut next = claim.after_listing(&claims).unwrap_or_else(|| claim.clone());

@@ -1,6 +1,6 @@
 //! Which objects are those of this cluster's history, and which of them it may delete. See [`StoreClaim`].
 
-use super::{Context, StoreClient, keys};
+use super::{Context, StoreClient, heartbeat, keys};
 use crate::tiered::{ClaimState, Lineage, ObjectName, StoreClaim};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Result};
@@ -29,9 +29,13 @@ pub fn claim_problem(state: ClaimState) -> Option<String> {
 impl<B: IoBackend> Context<B> {
     /// The claim under which this shard acts. A cluster without claims owns its store, and has no tag.
     pub(super) fn claim(&self) -> StoreClaim {
-        let confirmed = self.node.borrow().confirmed_claim.load(Relaxed);
+        let node = self.node.borrow();
+        let confirmed = node.confirmed_claim.load(Relaxed);
         self.shard.with_view(|view| match view.store_claim() {
             None => StoreClaim::default().in_state(ClaimState::Owner),
+            Some(claim) if claim.state.writes() && node.heartbeats.is_shared(claim.tag()) => {
+                claim.in_state(ClaimState::Outranked)
+            }
             Some(claim) if (1..=claim.changes).contains(&confirmed) => claim.clone(),
             // The stored tag may be that of the original.
             Some(claim) => claim.in_state(ClaimState::Starting),
@@ -118,6 +122,9 @@ pub(super) async fn delete_own<B: IoBackend>(
     folder: &str,
     mut objects: Vec<(ObjectName, String)>,
 ) -> Result<()> {
+    if !objects.is_empty() {
+        heartbeat::check(context, client).await?;
+    }
     let claim = context.claim();
     let is_of_this_start = |name: &ObjectName| claim.state.writes() && claim.tag() == Some(name.tag());
     objects.retain(|(name, _)| is_of_this_start(name) || claim.state == ClaimState::Owner);

@@ -1,11 +1,15 @@
 //! The layout of the store. `engine/state/FORMAT-objects.md` specifies it.
 
 use crate::tiered::{Extent, ObjectName};
-use flumen_model::{Offset, TopicId};
+use flumen_model::{NodeId, Offset, TopicId};
 use uuid::Uuid;
 
 pub(super) fn claims(cluster: Uuid) -> String {
     format!("{cluster}/claims")
+}
+
+pub(super) fn heartbeats(cluster: Uuid, node: NodeId) -> String {
+    format!("{cluster}/heartbeats/{node}")
 }
 
 pub(super) fn topics(cluster: Uuid) -> String {

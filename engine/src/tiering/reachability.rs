@@ -35,8 +35,7 @@ pub(super) async fn watch<B: IoBackend>(context: Rc<Context<B>>) {
     let (shard, interval) = (&context.shard, context.check_interval());
     let (delay, mut failing_since, mut failed_at) = (interval + REQUEST_TIMEOUT + CHECK_INTERVAL, None, None);
     while !shard.is_closing() {
-        let is_used =
-            shard.with_view(|view| view.tiering().is_some_and(|tiering| !tiering.topics.is_empty()));
+        let is_used = context.may_have_objects();
         let result = if is_used { async { context.client()?.check_marker().await }.await } else { Ok(()) };
         let (now, node) = (shard.backend.now(), context.node.borrow().clone());
         failing_since = result.is_err().then(|| failing_since.unwrap_or(now));

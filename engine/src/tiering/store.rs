@@ -1,5 +1,6 @@
 //! The interface to object stores, and a client that adds timeouts and verifies what it gets.
 
+use super::heartbeat::Heartbeats;
 use super::memory::MemoryPool;
 use super::reachability::Reachability;
 use super::traffic::{Request, Traffic};
@@ -65,6 +66,7 @@ pub struct NodeStore {
     pub(super) read_memory: MemoryPool,
     pub(super) traffic: Traffic,
     pub(super) reachability: Reachability,
+    pub(super) heartbeats: Heartbeats,
     /// The changes of the first claim that this process has seen a running controller confirm; 0 before that.
     pub(super) confirmed_claim: AtomicU64,
 }
