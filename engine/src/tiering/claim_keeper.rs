@@ -104,6 +104,7 @@ impl<B: IoBackend> ClaimKeeper<B> {
             claims.push(name);
         }
         let mut next = claim.after_listing(&claims).unwrap_or_else(|| claim.clone());
+        next.note_foreign(&claims);
         let surplus = if claim.state == ClaimState::Owner {
             next.lineage.own.len().saturating_sub(STARTS_KEPT)
         } else {
@@ -121,7 +122,9 @@ impl<B: IoBackend> ClaimKeeper<B> {
 }
 
 fn log_change(old: &StoreClaim, new: &StoreClaim) {
-    if let Some(problem) = claim_problem(new.state).filter(|_| new.state.is_copy()) {
+    if let Some(problem) = claim_problem(new.state)
+        .filter(|_| new.state.is_copy() && (old.state, old.term) != (new.state, new.term))
+    {
         tracing::warn!("{problem}");
     } else if old.state.writes() && old.rank != new.rank {
         tracing::warn!(

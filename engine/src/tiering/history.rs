@@ -99,7 +99,8 @@ impl History {
     }
 
     pub(super) fn origin(&self, name: ObjectName) -> Origin {
-        if !self.own.lineage.has(name.tag()) && self.claims.iter().any(|claim| claim.tag() == name.tag()) {
+        let mut claimed = self.claims.iter().map(ObjectName::tag).chain(self.own.foreign.iter().copied());
+        if !self.own.lineage.has(name.tag()) && claimed.any(|tag| tag == name.tag()) {
             Origin::Foreign
         } else if self.own.lineage.is_superseded(name) {
             Origin::Superseded

@@ -9,6 +9,8 @@ use flumen_replication::Term;
 
 /// The tag of the objects that a restore has copied. No start draws it.
 pub const RESTORED_TAG: u32 = 0;
+/// Further histories are known only by their claims.
+const FOREIGN_MAX: usize = 1024;
 
 /// The precedence among a cluster and its copies, with the strongest part first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,6 +112,8 @@ pub struct StoreClaim {
     pub rank: Rank,
     /// Its tags.
     pub lineage: Lineage,
+    /// The tags of the other histories that it has seen, in case the store loses their claims.
+    pub foreign: Vec<u32>,
     /// Its state.
     pub state: ClaimState,
 }
@@ -137,6 +141,15 @@ impl StoreClaim {
                 || (Rank::of(other) == self.rank && !self.lineage.has(other.tag()) && wins_tie(other))
         };
         claims.iter().filter(precedes).map(Rank::of).max()
+    }
+
+    /// Adds the other histories among the store's claims to [`Self::foreign`].
+    pub fn note_foreign(&mut self, claims: &[ObjectName]) {
+        for tag in claims.iter().map(ObjectName::tag) {
+            if !self.lineage.has(tag) && !self.foreign.contains(&tag) && self.foreign.len() < FOREIGN_MAX {
+                self.foreign.push(tag);
+            }
+        }
     }
 
     /// The same in another state.
@@ -202,6 +215,7 @@ impl StoreClaim {
         let Rank { takeovers, objections, starts } = self.rank;
         [self.term, takeovers, objections, starts].into_iter().for_each(|value| out.put_u32_le(value));
         self.lineage.put(out);
+        put_list(out, &self.foreign, |out, tag| out.put_u32_le(*tag));
         out.put_u8(self.state as u8);
     }
 
@@ -211,6 +225,7 @@ impl StoreClaim {
             term: reader.u32()?,
             rank: Rank { takeovers: reader.u32()?, objections: reader.u32()?, starts: reader.u32()? },
             lineage: Lineage::read(reader)?,
+            foreign: reader.list(Reader::u32)?,
             state: *ClaimState::ALL
                 .get(usize::from(reader.u8()?))
                 .ok_or_else(|| reader.malformed("a claim's state is unknown"))?,

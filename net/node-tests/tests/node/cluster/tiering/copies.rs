@@ -145,3 +145,40 @@ fn a_cluster_on_old_snapshots_keeps_both_histories_until_the_operator_decides() 
         });
     }
 }
+
+#[test]
+fn a_clone_of_a_running_process_deletes_nothing_and_makes_a_claim_of_its_own() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..60).await;
+        t.wait(PROBATION).await;
+        // The original has continued since the snapshot of its memory.
+        let (claims, own) = (t.keys("/claims/").len(), t.keys("/heartbeats/").pop().unwrap_or_default());
+        let later = own.replace("/0000000000-00", "/0000000000-01");
+        t.store.objects.borrow_mut().insert(later, "x".into());
+        t.trim(60).await;
+        t.wait(5).await;
+        assert_eq!((t.stored_records(), t.keys("/claims/").len()), (60, claims + 1));
+        t.wait(PROBATION).await;
+        assert_eq!(t.stored_records(), 0, "no original has objected");
+        assert!(t.keys("/heartbeats/").len() <= 2);
+    });
+}
+
+#[test]
+fn the_objects_of_a_copy_stay_when_the_store_loses_its_claim() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..20).await;
+        t.store.refused_machine.set(Some(t.nodes.machine(ORIGINAL).ip()));
+        t.start_on(COPY, &t.snapshot(ORIGINAL)).await;
+        t.wait(2).await;
+        t.write(500..520).await;
+        t.store.refused_machine.set(None);
+        t.wait(3).await;
+        t.nodes.kill(COPY);
+        t.lose(t.keys("/claims/"));
+        t.use_only(ORIGINAL);
+        t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
+        t.wait(2 * PROBATION).await;
+        assert_eq!(t.stored_records(), 20);
+    });
+}
