@@ -55,6 +55,10 @@ pub(super) struct Findings {
     pub(super) needs_manifest: bool,
     /// The objects that are missing or corrupt.
     pub(super) bad: Vec<Extent>,
+    /// The corrupt ones without a note in the store.
+    pub(super) newly_corrupt: Vec<Extent>,
+    /// The intact objects with such a note.
+    pub(super) recovered: Vec<Extent>,
     /// All data objects without pages, unless all is in order.
     pub(super) manifest: Rc<Manifest>,
 }
@@ -129,13 +133,20 @@ impl<B: IoBackend> Audit<'_, B> {
         }
         for some in objects.chunks(OBJECTS_PER_YIELD) {
             for object in some {
-                let depth = if self.suspects.contains(&object.name) { Depth::Records } else { self.depth };
+                let has_note = inventory.has_note(object);
+                let depth = if has_note || self.suspects.contains(&object.name) {
+                    Depth::Records
+                } else {
+                    self.depth
+                };
                 if inventory.has(object)
                     && (depth == Depth::Name || is_complete(client, keys, object, depth).await?)
                 {
                     findings.intact += 1;
+                    findings.recovered.extend(has_note.then_some(object));
                 } else if object.end > partition.log_start() {
                     findings.bad.push(*object);
+                    findings.newly_corrupt.extend((inventory.has(object) && !has_note).then_some(object));
                 }
             }
             context.shard.backend.yield_now().await;

@@ -1,10 +1,10 @@
 //! The audits of one partition's leader: when they run, and what the last one has found. They run beside its uploads.
 
-use super::Context;
 use super::audit::{Audit, Depth, Findings};
+use super::{Context, keys};
 use crate::Partition;
 use crate::partition_name::log_partition;
-use crate::tiered::{Manifest, ObjectName};
+use crate::tiered::{Extent, Manifest, ObjectName};
 use flumen_io::IoBackend;
 use flumen_io::local::{Semaphore, SemaphorePermit};
 use flumen_model::{Code, Error, Mono, Result};
@@ -145,7 +145,21 @@ impl<B: IoBackend> Auditor<B> {
         }
         self.suspects.borrow_mut().retain(|name| !audit.suspects.contains(name));
         self.findings.replace(findings.clone());
+        if context.claim().state.writes() {
+            // After a failure, the next audit finds the same.
+            let _ = self.update_notes(&findings).await;
+        }
         Ok(findings)
+    }
+
+    /// Notes the corrupt objects in the store, because a new leader compares only names.
+    async fn update_notes(&self, findings: &Findings) -> Result<()> {
+        let (client, folders) = self.context.client_for(&self.partition)?;
+        let note = |object: &Extent| keys::extent_name(object) + keys::CORRUPT;
+        for name in findings.newly_corrupt.iter().map(note) {
+            client.put(&format!("{}/{name}", folders.data), vec![name.into()]).await?;
+        }
+        client.delete(&folders.data, &Vec::from_iter(findings.recovered.iter().map(note))).await
     }
 
     /// Audits any store, with or without a marker, and keeps no result.

@@ -20,15 +20,26 @@ pub(super) struct Inventory<'a, B: IoBackend> {
     client: &'a StoreClient<B>,
     keys: &'a PartitionKeys,
     names: Vec<(Offset, ObjectName)>,
+    noted: Vec<(Offset, ObjectName)>,
 }
 
 impl<'a, B: IoBackend> Inventory<'a, B> {
     pub(super) async fn list(client: &'a StoreClient<B>, keys: &'a PartitionKeys) -> Result<Self> {
-        let mut names = client
-            .list_all(&keys.data, |name| keys::parse_extent(name).filter(|_| !name.contains('#')))
-            .await?;
+        let parse = |name: &str| {
+            Some((keys::parse_extent(name).filter(|_| !name.contains('#'))?, name.ends_with(keys::CORRUPT)))
+        };
+        let (mut names, mut noted) = (Vec::new(), Vec::new());
+        for (name, is_note) in client.list_all(&keys.data, parse).await? {
+            if is_note { noted.push(name) } else { names.push(name) }
+        }
         names.sort_unstable();
-        Ok(Inventory { client, keys, names })
+        noted.sort_unstable();
+        Ok(Inventory { client, keys, names, noted })
+    }
+
+    /// Whether an audit, possibly of an earlier leader, has found an object corrupt.
+    pub(super) fn has_note(&self, object: &Extent) -> bool {
+        self.noted.binary_search(&(object.base, object.name)).is_ok()
     }
 
     pub(super) fn has(&self, object: &Extent) -> bool {

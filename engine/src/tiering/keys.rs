@@ -4,6 +4,9 @@ use crate::tiered::{Extent, ObjectName};
 use flumen_model::{NodeId, Offset, TopicId};
 use uuid::Uuid;
 
+/// The ending of a note that the object with the same name is corrupt. The two are deleted together.
+pub(super) const CORRUPT: &str = ".corrupt";
+
 pub(super) fn claims(cluster: Uuid) -> String {
     format!("{cluster}/claims")
 }
@@ -61,6 +64,6 @@ pub(super) fn parse_manifest(name: &str) -> Option<ObjectName> {
 
 /// Parses a name in the data folder. A directory store appends `#` and a number while it writes a file.
 pub(super) fn parse_extent(name: &str) -> Option<(Offset, ObjectName)> {
-    let (base, name) = name.split('#').next()?.split_once('-')?;
+    let (base, name) = name.split('#').next()?.trim_end_matches(CORRUPT).split_once('-')?;
     Some((Offset(base.parse().ok()?), ObjectName::parse(name)?))
 }

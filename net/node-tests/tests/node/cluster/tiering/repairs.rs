@@ -159,3 +159,33 @@ fn a_leader_hands_over_if_only_it_lacks_the_store_and_reports_an_outage_otherwis
         assert_eq!(t.leader().await, before[0].0);
     });
 }
+
+#[test]
+fn a_new_leader_reports_a_corrupt_object_until_it_is_put_back() {
+    with_store(1, |t| async move {
+        t.write(0..40).await;
+        let (key, intact) = t.lose_offsets(0..1).remove(0);
+        t.store.objects.borrow_mut().insert(key.clone(), [b"x", &intact[1..]].concat().into());
+        assert_eq!(t.verify(true).await["bad"], 1);
+        t.restart().await;
+        t.wait(5).await;
+        assert_eq!(t.unreadable().await, 1);
+        t.store.objects.borrow_mut().insert(key.clone(), intact);
+        t.wait(5).await;
+        assert_eq!((t.unreadable().await, t.keys(&key).len()), (0, 1));
+    });
+}
+
+#[test]
+fn the_controller_reports_a_deleted_topic_until_it_has_deleted_its_objects() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..10).await;
+        t.fail(StoreFault::Refused);
+        t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
+        t.wait(5).await;
+        assert_eq!(t.nodes.report(0).await.store[0].failing_purges, ["t"]);
+        t.fail(None);
+        t.wait(35).await;
+        assert_eq!((t.nodes.report(0).await.store[0].failing_purges.len(), t.stored_records()), (0, 0));
+    });
+}
