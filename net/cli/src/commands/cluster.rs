@@ -160,9 +160,11 @@ fn fault_tolerance(cluster: &Cluster, is_healthy: bool) -> String {
     }
     if cluster.stopped > 0 {
         let stopped = units::counted(cluster.stopped, "partition");
-        lines.push(format!(
-            "{stopped} cannot be written to; start the offline nodes, or wait for replicas to catch up"
-        ));
+        let remedy = match cluster.nodes.iter().all(|node| node.is_up()) {
+            true => "repair any failed drive",
+            false => "start the offline nodes",
+        };
+        lines.push(format!("{stopped} cannot be written to; {remedy}, or wait for replicas to catch up"));
     }
     let mut stop = cluster.unavailable_if_node_fails.iter().filter(|(_, count)| **count > 0).peekable();
     if stop.peek().is_none() && online.len() > majority {

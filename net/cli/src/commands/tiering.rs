@@ -108,7 +108,8 @@ fn sizes(totals: &TierTotals) -> [String; 4] {
 }
 
 fn problem_line(object: String, problem: &Option<String>) -> Option<String> {
-    Some(format!("{object}: {}\n", escape::line(problem.as_ref()?)))
+    let problem = problem.as_ref()?.trim_start_matches(&format!("partition {object}: "));
+    Some(format!("{object}: {}\n", escape::line(problem)))
 }
 
 fn status_text(status: &Status) -> String {
