@@ -26,7 +26,7 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
     "An operator runs commands at any moment, and starts clones and old snapshots beside a store that loses objects.",
     &[],
     |rng, plan| {
-        (plan.nodes, plan.drives, plan.cores) = (if rng.one_in(3) { 1 } else { 3 }, 2, 2);
+        (plan.nodes, plan.drives, plan.cores) = ([1, 3, 4][rng.index(3)], 2, 2);
         plan.commands = (0..rng.between(4, 16)).map(|_| rng.below(u64::MAX)).collect();
     },
 );
@@ -49,6 +49,8 @@ struct Operator {
     observed: Rc<Observations>,
     rng: Rng,
     sent: u64,
+    /// Whether a command may have left a partition with one replica, or a node outside the cluster.
+    has_reassigned: bool,
     acked: Ledger,
     /// The disks of all nodes at one moment, and what they had acknowledged.
     snapshot: (Vec<MemWorld>, Ledger),
@@ -68,11 +70,12 @@ pub(super) async fn run(
     let mut operator = Operator {
         store: SimulatedStore::install(&backend),
         spare: cluster.machine("clone", super::sim_node::ip(plan.nodes)),
-        site: Site::new(&backend, machines, 0, plan.nodes),
+        site: Site::new(&backend, machines, 0, plan.nodes.min(3)),
         cluster,
         observed,
         rng: rng::stream(plan.seed, 0x1a7e),
         sent: 0,
+        has_reassigned: false,
         acked: Ledger::new(),
         snapshot: Default::default(),
         damaged: BTreeSet::new(),

@@ -112,6 +112,9 @@ impl ClusterScenario {
         if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d4).one_in(8) {
             return &super::tiering::SCENARIO;
         }
+        if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d5).one_in(8) {
+            return &super::impatient::SCENARIO;
+        }
         let mut rng = rng::stream(seed, 0xc5d2);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
             return &hardware::SCENARIOS[rng.index(hardware::SCENARIOS.len())];

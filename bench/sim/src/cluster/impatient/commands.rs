@@ -13,6 +13,7 @@ use flumen_wire::node::ChangeSettingsRequest;
 use flumen_wire::{
     DeleteTopicRequest, MetadataRequest, OrderRequest, PartitionMetadata, RecoverRequest, TrimRequest,
 };
+use std::time::Duration;
 
 /// Longer than a started cluster waits before it deletes older objects.
 const CLONE_SECONDS: u32 = 25;
@@ -22,7 +23,16 @@ type Outcome = Result<(), String>;
 impl Operator {
     pub(super) async fn run_command(&mut self) {
         let (node, is_on) = (self.rng.index(self.site.machines.len()), self.rng.coin());
-        let (name, outcome) = match self.rng.below(16) {
+        let kind = self.rng.below(17);
+        let power_cut = ((5..10).contains(&kind) && self.rng.one_in(4)).then(|| {
+            let (site, delay) = (self.site.clone(), Duration::from_micros(self.rng.skewed(100, 100_000)));
+            self.site.backend.spawn(async move {
+                site.backend.sleep(delay).await;
+                site.machines[node].cut_power();
+                site.start(node);
+            })
+        });
+        let (name, outcome) = match kind {
             0 => ("replace all drives", self.replace_drives(node).await),
             1 => ("replace a drive", self.site.swap_drive(node, None, DriveCommand::Replace).await),
             2 => ("fail a drive", self.site.swap_drive(node, None, DriveCommand::Fail).await),
@@ -41,6 +51,7 @@ impl Operator {
                 self.take_snapshot();
                 ("take a snapshot", Ok(()))
             }
+            15 => ("wipe all nodes", self.wipe_nodes(node).await),
             _ => {
                 for node in if is_on { 0..self.site.machines.len() } else { node..node + 1 } {
                     self.site.machines[node].cut_power();
@@ -49,6 +60,9 @@ impl Operator {
                 ("cut the power", Ok(()))
             }
         };
+        if let Some(task) = power_cut {
+            task.await;
+        }
         self.count(name, outcome.is_ok().into());
         self.log(format!("{name} (node {}, {is_on}): {outcome:?}", node + 1));
     }
@@ -63,6 +77,19 @@ impl Operator {
         Ok(())
     }
 
+    async fn wipe_nodes(&mut self, first: usize) -> Outcome {
+        let size = self.site.machines.len();
+        if size == 1 || self.has_reassigned || !(0..size).all(|node| self.site.shelf_of(node).is_empty()) {
+            return Err("that could destroy the last copy".to_owned());
+        }
+        self.site.throttle(true).await?;
+        for node in first..first + size {
+            self.site.wipe(node % size).await?;
+            self.count("wiped nodes", 1);
+        }
+        Ok(())
+    }
+
     async fn any_partition(&mut self) -> Result<(&'static str, u32, PartitionMetadata), String> {
         let (topic, number) = (TOPICS[self.rng.index(TOPICS.len())], self.rng.index(PARTITIONS as usize));
         let mut reply = self.site.call(&MetadataRequest { topics: vec![topic.to_owned()] }).await?;
@@ -72,8 +99,9 @@ impl Operator {
 
     async fn change_topology(&mut self, node: usize) -> Outcome {
         let ((topic, _, partition), id) = (self.any_partition().await?, NodeId(node as u32 + 1));
+        let size = self.site.machines.len() as u32;
         let places =
-            [0, 1, 2].map(|step| (NodeId((id.0 + step) % 3 + 1), Some(ShardId(self.rng.coin().into()))));
+            [0, 1, 2].map(|step| (NodeId((id.0 + step) % size + 1), Some(ShardId(self.rng.coin().into()))));
         let order = match self.rng.below(9) {
             0..3 => AdminOperation::Move(partition.group, places[..self.rng.index(4)].to_vec()),
             3 => AdminOperation::Replicate(topic.to_owned(), if self.rng.coin() { 1 } else { 3 }),
@@ -90,6 +118,7 @@ impl Operator {
                     .map(drop);
             }
         };
+        self.has_reassigned = true;
         self.log(format!("{order:?}"));
         self.site.call(&OrderRequest { order }).await.map(drop)
     }
@@ -151,12 +180,13 @@ impl Operator {
         self.site.tiering(Operation::Attach { accept_loss: false }).await?;
         self.site.machines.iter().for_each(|machine| self.cluster.set_links(machine, &self.spare, Link::CUT));
         self.spare.world().copy_disk_from(&self.snapshot.0[0]);
-        let clone = Site::new(&backend, vec![self.spare.clone()], size, size);
+        let clone = Site::new(&backend, vec![self.spare.clone()], size, size.min(3));
         clone.start_all();
         if size > 1 {
             backend.sleep(12 * SECOND).await;
-            let _ =
-                clone.call(&RecoverRequest { lost: vec![NodeId(2), NodeId(3)], is_confirmed: true }).await;
+            let _ = clone
+                .call(&RecoverRequest { lost: (2..=size as u32).map(NodeId).collect(), is_confirmed: true })
+                .await;
         }
         backend.sleep(SECOND).await;
         self.write(4).await;

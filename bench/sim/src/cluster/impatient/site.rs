@@ -6,7 +6,7 @@ use crate::cluster::sim_node;
 use crate::transport::{Dialect, KafkaClient, NativeClient, Response};
 use flumen_engine::tiering::api::Operation;
 use flumen_io::IoBackend;
-use flumen_io::mem::{ClusterMachine, MemBackend};
+use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::{ProduceRequest, ProduceResponse, TopicName};
 use flumen_kafka::{Api, codes};
@@ -18,8 +18,10 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 const RECORD_BYTES: usize = 20_000;
+const JOIN_TIME: Duration = Duration::from_secs(8);
 const ATTEMPTS: usize = 9;
 const SLOW_BYTES_PER_SECOND: u64 = 20_000;
 
@@ -30,10 +32,11 @@ pub(super) enum DriveCommand {
     Fail,
 }
 
+#[derive(Clone)]
 pub(super) struct Site {
     pub(super) backend: MemBackend,
     pub(super) machines: Vec<ClusterMachine>,
-    /// The number of the first machine, and the size of the original cluster.
+    /// The number of the first machine, and the initial members of the original cluster. The others join.
     first: usize,
     size: usize,
     /// The drives that the operator has put on the shelf so far.
@@ -59,7 +62,8 @@ impl Site {
         (config.data, config.limits.catch_up_bytes_per_second) = (sim_node::data(2), SLOW_BYTES_PER_SECOND);
         config.cluster.take_if(|_| self.size == 1);
         if let Some(cluster) = &mut config.cluster {
-            (cluster.node, cluster.join) = (Some(NodeId(node as u32 + 1)), Vec::new());
+            cluster.node = Some(NodeId(node as u32 + 1));
+            cluster.join.retain(|_| node >= self.size);
         }
         sim_node::start_once(&self.machines[node], &config);
     }
@@ -164,7 +168,13 @@ impl Site {
         // After `flumen drive fail`, nothing is mounted.
         let _ = disk.remount(SECOND_DRIVE, &previous);
         from_shelf.inspect(|place| drop(disk.remount(shelf(*place), SECOND_DRIVE)));
-        let result = self.run_drive_command(node, command).await;
+        let mut result =
+            self.run_drive_command(node, command, self.backend.entropy().is_multiple_of(4)).await;
+        if result.is_none() {
+            // The command may already have taken effect, so the operator ignores a refusal of the second run.
+            result = self.run_drive_command(node, command, false).await.map(|_| Ok(()));
+        }
+        let result = result.expect("nothing interrupts the second run");
         if result.is_err() {
             from_shelf.inspect(|place| drop(disk.remount(SECOND_DRIVE, shelf(*place))));
             let _ = disk.remount(&previous, SECOND_DRIVE);
@@ -173,7 +183,13 @@ impl Site {
         result
     }
 
-    async fn run_drive_command(&self, node: usize, command: DriveCommand) -> Result<(), String> {
+    /// `None` if a power cut has ended the command.
+    async fn run_drive_command(
+        &self,
+        node: usize,
+        command: DriveCommand,
+        is_interrupted: bool,
+    ) -> Option<Result<(), String>> {
         let result = Arc::new(OnceLock::new());
         let shared = result.clone();
         let main = move |backend| async move {
@@ -186,8 +202,40 @@ impl Site {
                 DriveCommand::Fail => flumen_node::fail_drive(&backend, drive).await,
             });
         };
-        self.machines[node].start(|_| vec![main]).ended().await;
-        result.get().ok_or("it was killed")?.as_ref().map(drop).map_err(ToString::to_string)
+        let (process, machine) = (self.machines[node].start(|_| vec![main]), self.machines[node].clone());
+        if is_interrupted {
+            let trigger =
+                DiskTrigger { path: "/".to_owned(), changes: 1 + self.backend.entropy() % 30, polls: 1 };
+            process.at_change(trigger, move || machine.cut_power());
+        }
+        process.ended().await;
+        Some(result.get()?.as_ref().map(drop).map_err(ToString::to_string))
+    }
+
+    /// Starts a node on empty drives. If it does not join, the operator returns to the old ones.
+    pub(super) async fn wipe(&self, node: usize) -> Result<(), String> {
+        let machine = &self.machines[node];
+        machine.cut_power();
+        let shelved = machine.world().copy();
+        machine.replace_disk();
+        self.start(node);
+        self.backend.sleep(JOIN_TIME).await;
+        if self.is_online(node, ShardId(0)).await {
+            return Ok(());
+        }
+        machine.cut_power();
+        machine.world().copy_disk_from(&shelved);
+        self.start(node);
+        Err("the cluster does not accept the empty node".to_owned())
+    }
+
+    async fn is_online(&self, node: usize, shard: ShardId) -> bool {
+        let mut client = NativeClient::at(&self.backend, "operator", sim_node::native(node));
+        client
+            .request(shard, &StatusRequest {})
+            .await
+            .ok()
+            .is_some_and(|status| !status.json.contains("\"offline\":\""))
     }
 
     /// The places of a node's drives on the shelf, oldest first.
@@ -200,11 +248,8 @@ impl Site {
 
     /// Tries the drives on the shelf, while a node's second shard is offline.
     pub(super) async fn restore_drives(&self) {
-        for node in self.numbers().cycle().take(self.size * (1 + self.shelved.get())) {
-            let status = NativeClient::at(&self.backend, "operator", sim_node::native(node))
-                .request(ShardId(1), &StatusRequest {})
-                .await;
-            if status.ok().is_none_or(|status| status.json.contains("\"offline\":\"")) {
+        for node in self.numbers().cycle().take(self.machines.len() * (1 + self.shelved.get())) {
+            if !self.is_online(node, ShardId(1)).await {
                 for place in self.shelf_of(node) {
                     if self.swap_drive(node, Some(place), DriveCommand::Retry).await.is_ok() {
                         break;
