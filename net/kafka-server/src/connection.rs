@@ -30,7 +30,7 @@ pub struct ClientState {
     client_id: String,
     migrations: u32,
     traffic: Option<Box<ClientTraffic>>,
-    session: Option<FetchSession>,
+    session: Option<Box<FetchSession>>,
     share_sessions: ShareSessions,
 }
 
@@ -92,10 +92,10 @@ impl<B: IoBackend> Connection<B> {
             pending_read: RefCell::default(),
             opened: server.backend().now(),
             sessions: Sessions {
-                fetch: RefCell::new(session),
+                fetch: Cell::new(session),
                 share: RefCell::new(share_sessions),
                 share_memory: RefCell::new(share_session_memory),
-                watched_fetches: Cell::new(None),
+                fetch_routes: Cell::new(None),
                 last_fetch_failed: Cell::new(false),
             },
             context: RequestContext {
@@ -128,7 +128,12 @@ impl<B: IoBackend> Connection<B> {
             client_id: self.context.client_id.take(),
             traffic: Some(Box::new(self.context.traffic.clone())),
             migrations: self.context.affinity.borrow().migrations() + 1,
-            session: self.sessions.fetch.take().map(|(session, _)| session),
+            session: self
+                .sessions
+                .fetch
+                .take()
+                .map(|(session, _)| session)
+                .filter(|session| session.id() != 0),
             share_sessions: self.sessions.share.take(),
         }
     }

@@ -29,6 +29,7 @@ mod transactions;
 mod users;
 
 pub(crate) use cluster::versions_unsupported;
+pub(crate) use fetch::FetchRoutes;
 pub(crate) use produce::ProduceState;
 pub(crate) use share_fetch::end_share_session;
 

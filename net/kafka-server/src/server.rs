@@ -105,7 +105,10 @@ impl<B: IoBackend> Server<B> {
     }
 
     /// Reserves memory for a fetch session. If there is none, the client continues with full fetches.
-    pub(crate) fn reserve_session(&self, session: FetchSession) -> Option<(FetchSession, Reservation)> {
+    pub(crate) fn reserve_session(
+        &self,
+        session: Box<FetchSession>,
+    ) -> Option<(Box<FetchSession>, Reservation)> {
         let mut reservation = self.session_reservation();
         reservation.resize(session.bytes()).then_some((session, reservation))
     }

@@ -2,17 +2,18 @@
 
 use crate::budget::Reservation;
 use crate::fetch_session::FetchSession;
+use crate::handlers::FetchRoutes;
 use crate::share_session::ShareSessions;
 use flumen_io::IoBackend;
 use std::cell::{Cell, RefCell};
 
 pub(crate) struct Sessions<B: IoBackend> {
     /// The fetch session and its memory.
-    pub(crate) fetch: RefCell<Option<(FetchSession, Reservation)>>,
+    pub(crate) fetch: Cell<Option<(Box<FetchSession>, Reservation)>>,
     pub(crate) share: RefCell<ShareSessions>,
     pub(crate) share_memory: RefCell<Reservation>,
     /// They do not migrate with the connection.
-    pub(crate) watched_fetches: Cell<Option<(flumen_rpc::WatchedFetches<B>, Reservation)>>,
+    pub(crate) fetch_routes: Cell<Option<Box<FetchRoutes<B>>>>,
     /// The last fetch returned only errors.
     pub(crate) last_fetch_failed: Cell<bool>,
 }

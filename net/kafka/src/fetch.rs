@@ -110,15 +110,11 @@ impl FetchRequest {
         reader.skip_tags()?;
         Ok(FetchRequest { wait_ms, bytes_min, bytes_max, isolation, session, topics, forgotten, rack })
     }
+}
 
-    /// An upper bound on the size of a response for all partitions, without records.
-    pub fn heads_bytes(&self) -> usize {
-        let topic = |requested: &FetchTopic| {
-            let name = if let TopicRef::Name(name) = &requested.topic { name.len() } else { 0 };
-            name + TOPIC_HEAD_BYTES + requested.partitions.len() * PARTITION_HEAD_BYTES
-        };
-        RESPONSE_HEAD_BYTES + self.topics.iter().map(topic).sum::<usize>()
-    }
+/// An upper bound on the size of a response without its records. `name_bytes` are those of all topics.
+pub fn heads_bytes(topics: usize, name_bytes: usize, partitions: usize) -> usize {
+    RESPONSE_HEAD_BYTES + topics * TOPIC_HEAD_BYTES + name_bytes + partitions * PARTITION_HEAD_BYTES
 }
 
 /// The meaning of a request's isolation level.
@@ -297,18 +293,6 @@ mod tests {
                 true => TopicRef::Name("orders".to_owned()),
                 false => TopicRef::Id(TopicId(uuid::Uuid::from_u128(7))),
             };
-            let part = FetchPartition { number: 0, leader_epoch: -1, offset: 0, bytes_max: 1 };
-            let requested = FetchTopic { topic: topic.clone(), partitions: vec![part; 200] };
-            let request = FetchRequest {
-                rack: String::new(),
-                wait_ms: 0,
-                bytes_min: 0,
-                bytes_max: 0,
-                isolation: Isolation::Committed,
-                session: SessionMode::Sessionless,
-                topics: vec![requested; 3],
-                forgotten: Vec::new(),
-            };
             let served = FetchPartitionResult {
                 number: 0,
                 error: 0,
@@ -334,7 +318,8 @@ mod tests {
                     reply.end_topic();
                 }
                 let heads = reply.finish(&[]).concat().len() - 3 * 200 * records;
-                let estimate = request.heads_bytes();
+                let estimate =
+                    heads_bytes(3, if version < IDS_FROM { 3 * "orders".len() } else { 0 }, 3 * 200);
                 assert!((heads..heads * 2).contains(&estimate), "version {version}: {heads}, not {estimate}");
             }
         }

@@ -54,4 +54,4 @@ pub use security::{ChangeSecurity, SecurityChanged};
 pub use share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,
 };
-pub use watched_fetch::WatchedFetches;
+pub use watched_fetch::{PartitionRead, WatchedFetches};

@@ -1,21 +1,25 @@
-//! The fetches of one client over several shards. A shard watches each partition that it has read, also between requests,
-//! and reports its next change once. So a fetch waits on the client's core, and calls only the shards that have something new.
+//! The partitions that one client fetches. A shard watches each partition that it has read, also between requests, and
+//! reports its next change once. So a fetch waits on the client's core, and visits only the partitions that changed or lag.
 
 use crate::fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline};
 use crate::request::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart};
 use crate::router::Router;
+use flumen_engine::table::RaftGroupTable;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
+
+/// A fetch of so few partitions on one shard waits there, which saves two messages between cores.
+const DIRECT_PARTITIONS_MAX: usize = 3;
 
 /// The changes that shards have reported to one [`WatchedFetches`].
 #[derive(Default)]
 pub(crate) struct Changes {
-    partitions: RefCell<BTreeSet<RaftGroupId>>,
+    partitions: RefCell<Vec<RaftGroupId>>,
     is_closing: Cell<bool>,
     wake: Notify,
 }
@@ -33,56 +37,80 @@ impl Changes {
     }
 }
 
-/// A partition as of its last read.
-#[derive(Default)]
+/// A partition that the client fetches or has fetched.
 struct Watched {
-    /// The shard and the leader epoch of that read; `None` after an error or a change.
-    valid_for: Option<(ShardId, Option<u32>)>,
-    high_watermark: Offset,
-    log_start: Offset,
+    /// The caller's name for it; `None` once it is removed.
+    key: Option<usize>,
+    /// An index into [`WatchedFetches::shards`].
+    shard: usize,
+    part: FetchPart,
+    /// The high watermark of the last read; `None` after an error or a change.
+    end: Option<Offset>,
     last_stable: Offset,
-    /// The last request that named it, and its shard's index and its own there.
-    position: (u64, usize, usize),
+    is_ready: bool,
+    /// The last request that has read it, and the index of that result.
+    result: (u64, usize),
 }
 
-/// One shard's part of a request.
+/// A shard with partitions of the client, and its part in the current request.
 struct ShardFetch {
-    shard: ShardId,
-    parts: Vec<FetchPart>,
-    results: Vec<Result<FetchedPart>>,
+    id: ShardId,
+    partitions: usize,
     bytes: usize,
-    /// The indexes of the partitions that must be read.
-    unread: BTreeSet<usize>,
     /// The client is known to be behind in one of them.
     is_lagging: bool,
 }
+
+/// The result for one partition.
+pub struct PartitionRead {
+    /// As given to [`WatchedFetches::set`].
+    pub key: usize,
+    /// What was requested.
+    pub part: FetchPart,
+    /// What the shard has found.
+    pub result: Result<FetchedPart>,
+}
+
+type Reads = SmallVec<[PartitionRead; 1]>;
+
+/// A partition to read, after its shard's index and its rank.
+type Unread = (usize, u64, RaftGroupId);
 
 /// One client's watched partitions. Dropping it ends the watches.
 pub struct WatchedFetches<B: IoBackend> {
     router: Rc<Router<B>>,
     id: FetchId,
     changes: Rc<Changes>,
-    partitions: BTreeMap<RaftGroupId, Watched>,
-    shards: BTreeSet<ShardId>,
+    partitions: RaftGroupTable<Watched>,
+    /// The partitions that may have to be read. The client is at the end of all others.
+    ready: Vec<RaftGroupId>,
+    shards: Vec<ShardFetch>,
     requests: u64,
+}
+
+impl Watched {
+    fn mark_ready(&mut self, ready: &mut Vec<RaftGroupId>) {
+        if self.key.is_some() && !std::mem::replace(&mut self.is_ready, true) {
+            ready.push(self.part.raft_group);
+        }
+    }
+
+    /// A follower does not report the loss of its leader as a change.
+    fn is_at_end(&self) -> bool {
+        self.end == Some(self.part.offset) && self.part.source == FetchSource::Leader
+    }
 }
 
 impl<B: IoBackend> WatchedFetches<B> {
     /// The memory of a watched partition, here and on its shard.
-    pub const PARTITION_BYTES: usize = 256;
+    pub const PARTITION_BYTES: usize = 320;
 
     /// Watches nothing yet.
     pub fn new(router: &Rc<Router<B>>) -> WatchedFetches<B> {
         let (id, changes) = (router.next_fetch_id(), Rc::<Changes>::default());
         router.watched_fetches.borrow_mut().insert(id.number, changes.clone());
-        WatchedFetches {
-            router: router.clone(),
-            id,
-            changes,
-            partitions: BTreeMap::new(),
-            shards: BTreeSet::new(),
-            requests: 0,
-        }
+        let (partitions, ready, shards) = Default::default();
+        WatchedFetches { router: router.clone(), id, changes, partitions, ready, shards, requests: 0 }
     }
 
     /// The number of partitions that were ever fetched.
@@ -90,59 +118,102 @@ impl<B: IoBackend> WatchedFetches<B> {
         self.partitions.len()
     }
 
-    /// Fetches partitions, grouped by shard and in the order in which they are to be served. The results are in the same order.
-    pub async fn fetch(
-        &mut self,
-        bounds: FetchBounds,
-        by_shard: Vec<(ShardId, Vec<FetchPart>)>,
-    ) -> Vec<Vec<Result<FetchedPart>>> {
-        let (began, mut wait) = (self.router.backend().now(), bounds.wait);
-        self.requests += 1;
-        self.take_changes(&mut []);
-        // A request that does not wait would miss a report that is on its way.
-        let waits = !wait.is_zero() && bounds.bytes_min > 0;
-        let mut fetches = Vec::from_iter(
-            by_shard.into_iter().enumerate().map(|(index, of_shard)| self.plan(index, of_shard, waits)),
-        );
-        loop {
-            wait = wait.min(self.read(bounds, &mut fetches).await);
-            let left = fetch_deadline(began, wait).since(self.router.backend().now());
-            let is_enough = fetches.iter().map(|fetch| fetch.bytes).sum::<usize>() >= bounds.bytes_min;
-            if is_enough || left.is_zero() || !self.wait_for_change(left).await {
-                return fetches.into_iter().map(|fetch| fetch.results).collect();
-            }
-            self.take_changes(&mut fetches);
+    /// The shards of the current partitions.
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> {
+        self.shards.iter().filter(|shard| shard.partitions > 0).map(|shard| shard.id)
+    }
+
+    /// Adds a partition to the following fetches, or changes it.
+    pub fn set(&mut self, key: usize, id: ShardId, part: FetchPart) {
+        let shard = self.shards.iter().position(|shard| shard.id == id).unwrap_or_else(|| {
+            self.shards.push(ShardFetch { id, partitions: 0, bytes: 0, is_lagging: false });
+            self.shards.len() - 1
+        });
+        let new = Watched {
+            key: None,
+            shard,
+            part,
+            end: None,
+            last_stable: Offset(0),
+            is_ready: false,
+            result: (0, 0),
+        };
+        let one = self.partitions.entry(part.raft_group).or_insert(new);
+        if (one.key, one.shard, one.part.leader_epoch, one.part.source)
+            != (Some(key), shard, part.leader_epoch, part.source)
+        {
+            self.shards[one.shard].partitions -= usize::from(one.key.is_some());
+            self.shards[shard].partitions += 1;
+            (one.key, one.shard, one.end) = (Some(key), shard, None);
+        }
+        one.part = part;
+        one.mark_ready(&mut self.ready);
+    }
+
+    /// Leaves a partition out of the following fetches.
+    pub fn remove(&mut self, raft_group: RaftGroupId) {
+        if let Some(one) = self.partitions.get_mut(&raft_group) {
+            self.shards[one.shard].partitions -= usize::from(one.key.take().is_some());
         }
     }
 
-    /// Fills in the results of the unchanged partitions that the client has read to their end.
-    fn plan(
+    /// Fetches the partitions, the lowest `rank` of a key first. One without a result is as its last result has
+    /// described it, and has no records.
+    pub async fn fetch(
         &mut self,
-        index: usize,
-        (shard, parts): (ShardId, Vec<FetchPart>),
-        may_skip: bool,
-    ) -> ShardFetch {
-        let (mut results, mut unread, mut is_lagging) =
-            (Vec::with_capacity(parts.len()), BTreeSet::new(), false);
-        for (number, part) in parts.iter().enumerate() {
-            let watched = self.partitions.entry(part.raft_group).or_default();
-            watched.position = (self.requests, index, number);
-            let Watched { valid_for, high_watermark, log_start, last_stable, .. } = *watched;
-            // A follower does not report the loss of its leader as a change.
-            let may_skip = may_skip && part.source == FetchSource::Leader;
-            if !may_skip || valid_for != Some((shard, part.leader_epoch)) || part.offset != high_watermark {
-                unread.insert(number);
-            }
-            is_lagging |= part.offset < last_stable;
-            results.push(Ok(FetchedPart {
-                high_watermark,
-                log_start,
-                last_stable,
-                ..FetchedPart::default()
-            }));
+        bounds: FetchBounds,
+        rank: impl Fn(usize) -> u64,
+    ) -> SmallVec<[PartitionRead; 1]> {
+        self.requests += 1;
+        self.shards.iter_mut().for_each(|shard| (shard.bytes, shard.is_lagging) = (0, false));
+        let (count, mut reads) =
+            (self.shards.iter().map(|shard| shard.partitions).sum::<usize>(), Reads::new());
+        let is_direct = count <= DIRECT_PARTITIONS_MAX && self.shards().count() == 1;
+        // A request that does not wait would miss a report that is on its way.
+        let reads_all = is_direct || bounds.wait.is_zero() || bounds.bytes_min == 0;
+        if reads_all && self.ready.iter().filter(|id| self.partitions[id].key.is_some()).count() < count {
+            self.partitions.values_mut().for_each(|one| one.mark_ready(&mut self.ready));
         }
-        self.shards.insert(shard);
-        ShardFetch { shard, parts, results, bytes: 0, unread, is_lagging }
+        let unread = self.take_unread(reads_all, &rank, &reads);
+        if is_direct {
+            let results =
+                self.router.fetch_from(self.shards[unread[0].0].id, bounds, self.parts(&unread)).await;
+            self.record(&unread, results, false, &mut reads);
+        } else {
+            Box::pin(self.read_and_wait(bounds, unread, &rank, &mut reads)).await;
+        }
+        // The next request shows whether the client has taken the records.
+        for read in &reads {
+            self.partitions.entry(read.part.raft_group).and_modify(|one| one.mark_ready(&mut self.ready));
+        }
+        reads
+    }
+
+    async fn read_and_wait(
+        &mut self,
+        bounds: FetchBounds,
+        mut unread: SmallVec<[Unread; 4]>,
+        rank: &impl Fn(usize) -> u64,
+        reads: &mut Reads,
+    ) {
+        let (began, mut wait) = (self.router.backend().now(), bounds.wait);
+        loop {
+            if !unread.is_empty() {
+                let results = self.read(bounds, &unread).await;
+                wait = results.iter().fold(wait, |wait, result| match result {
+                    Ok(part) if !part.is_truncated => wait,
+                    Err(_) if bounds.was_refused => wait.min(REFUSED_WAIT),
+                    _ => Duration::ZERO,
+                });
+                self.record(&unread, results, true, reads);
+            }
+            let left = fetch_deadline(began, wait).since(self.router.backend().now());
+            let is_enough = self.shards.iter().map(|shard| shard.bytes).sum::<usize>() >= bounds.bytes_min;
+            if is_enough || left.is_zero() || !self.wait_for_change(left).await {
+                return;
+            }
+            unread = self.take_unread(false, rank, reads);
+        }
     }
 
     async fn wait_for_change(&self, limit: Duration) -> bool {
@@ -152,62 +223,101 @@ impl<B: IoBackend> WatchedFetches<B> {
             && (has_changed || timeout(self.router.backend(), limit, wake.notified()).await.is_ok())
     }
 
-    fn take_changes(&mut self, fetches: &mut [ShardFetch]) {
-        for raft_group in self.changes.partitions.take() {
-            let Some(watched) = self.partitions.get_mut(&raft_group) else { continue };
-            watched.valid_for = None;
-            let (request, index, number) = watched.position;
-            if request == self.requests && fetches[index].unread.insert(number) {
-                fetches[index].bytes -= bytes_of(&fetches[index].results[number]);
-            }
+    /// Takes the reported changes and the ready partitions, and returns those to read, in order.
+    fn take_unread(
+        &mut self,
+        reads_all: bool,
+        rank: &impl Fn(usize) -> u64,
+        reads: &Reads,
+    ) -> SmallVec<[Unread; 4]> {
+        for raft_group in self.changes.partitions.borrow_mut().drain(..) {
+            let Some(one) = self.partitions.get_mut(&raft_group) else { continue };
+            one.end = None;
+            one.mark_ready(&mut self.ready);
         }
+        let mut unread = SmallVec::new();
+        for raft_group in self.ready.drain(..) {
+            let one = self.partitions.get_mut(&raft_group).expect("no partition leaves the table");
+            one.is_ready = false;
+            let Some(key) = one.key.filter(|_| reads_all || !one.is_at_end()) else { continue };
+            let shard = &mut self.shards[one.shard];
+            match one.result {
+                (request, at) if request == self.requests => shard.bytes -= bytes_of(&reads[at].result),
+                _ => shard.is_lagging |= one.part.offset < one.last_stable,
+            }
+            unread.push((one.shard, rank(key), raft_group));
+        }
+        unread.sort_unstable();
+        unread
     }
 
-    /// Reads the unread partitions on all their shards at once. Returns the longest wait that the results allow.
-    async fn read(&mut self, bounds: FetchBounds, fetches: &mut [ShardFetch]) -> Duration {
-        let FetchBounds { bytes_max, bytes_min, mut wait, was_refused, isolation } = bounds;
-        let shares =
-            shares(bytes_max, fetches.len(), fetches.iter().filter(|fetch| fetch.is_lagging).count());
-        let calls = fetches.iter_mut().filter(|fetch| !fetch.unread.is_empty()).map(|fetch| {
-            let parts = fetch.unread.iter().map(|number| fetch.parts[*number]).collect();
-            let bytes_max = shares[usize::from(fetch.is_lagging)].saturating_sub(fetch.bytes);
+    fn parts(&self, unread: &[Unread]) -> Vec<FetchPart> {
+        unread.iter().map(|(.., raft_group)| self.partitions[raft_group].part).collect()
+    }
+
+    /// Reads partitions on all their shards at once, without waiting for records.
+    async fn read(&self, bounds: FetchBounds, unread: &[Unread]) -> Vec<Result<FetchedPart>> {
+        let FetchBounds { bytes_max, bytes_min, was_refused, isolation, .. } = bounds;
+        let shares = shares(
+            bytes_max,
+            self.shards().count(),
+            self.shards.iter().filter(|shard| shard.is_lagging).count(),
+        );
+        let call = |unread: &[Unread]| {
+            let (shard, count) = (&self.shards[unread[0].0], unread.len());
             let request = Fetch {
                 fetch_id: self.id,
-                parts,
-                bytes_max,
+                parts: self.parts(unread),
+                bytes_max: shares[usize::from(shard.is_lagging)].saturating_sub(shard.bytes),
                 bytes_min,
                 is_multi_shard: true,
                 wait: Duration::ZERO,
                 was_refused,
                 isolation,
             };
-            (self.router.backend().spawn(self.router.call(fetch.shard, request)), fetch)
-        });
-        for (call, fetch) in Vec::from_iter(calls) {
-            let results = call.await.unwrap_or_else(|error| vec![Err(error); fetch.unread.len()]);
-            for (number, result) in std::mem::take(&mut fetch.unread).into_iter().zip(results) {
-                let watched = self.partitions.entry(fetch.parts[number].raft_group).or_default();
-                watched.valid_for = result.is_ok().then_some((fetch.shard, fetch.parts[number].leader_epoch));
-                if let Ok(FetchedPart { high_watermark, log_start, last_stable, .. }) = result {
-                    *watched = Watched { high_watermark, log_start, last_stable, ..*watched };
-                }
-                wait = match &result {
-                    Ok(part) if !part.is_truncated => wait,
-                    Err(_) if was_refused => wait.min(REFUSED_WAIT),
-                    _ => Duration::ZERO,
-                };
-                fetch.bytes += bytes_of(&result);
-                fetch.results[number] = result;
+            let response = self.router.call(shard.id, request);
+            async move { response.await.unwrap_or_else(|error| vec![Err(error); count]) }
+        };
+        let mut by_shard = unread.chunk_by(|one, next| one.0 == next.0);
+        let Some(first) = by_shard.next() else { return Vec::new() };
+        let others = Vec::from_iter(by_shard.map(|unread| self.router.backend().spawn(call(unread))));
+        let mut results = call(first).await;
+        for other in others {
+            results.extend(other.await);
+        }
+        results
+    }
+
+    fn record(
+        &mut self,
+        unread: &[Unread],
+        results: Vec<Result<FetchedPart>>,
+        is_watched: bool,
+        reads: &mut Reads,
+    ) {
+        for ((shard, _, raft_group), result) in unread.iter().zip(results) {
+            let one = self.partitions.get_mut(raft_group).expect("no partition leaves the table");
+            one.end = result.as_ref().ok().filter(|_| is_watched).map(|part| part.high_watermark);
+            one.last_stable = result.as_ref().map_or(one.last_stable, |part| part.last_stable);
+            self.shards[*shard].bytes += bytes_of(&result);
+            if one.result.0 == self.requests {
+                reads[one.result.1].result = result;
+            } else {
+                one.result = (self.requests, reads.len());
+                reads.push(PartitionRead {
+                    key: one.key.expect("a removed partition is not read"),
+                    part: one.part,
+                    result,
+                });
             }
         }
-        wait
     }
 }
 
 impl<B: IoBackend> Drop for WatchedFetches<B> {
     fn drop(&mut self) {
         self.router.watched_fetches.borrow_mut().remove(&self.id.number);
-        self.shards.iter().for_each(|shard| drop(self.router.call(*shard, CompleteFetch(self.id))));
+        self.shards.iter().for_each(|shard| drop(self.router.call(shard.id, CompleteFetch(self.id))));
     }
 }
 

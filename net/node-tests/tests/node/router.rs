@@ -102,16 +102,11 @@ async fn fetch(
         was_refused: false,
         isolation: Default::default(),
     };
-    if let [(shard, raft_group)] = *homes {
-        return node.router.fetch_from(shard, bounds, vec![part(raft_group)]).await;
-    }
-    let wanted = homes.iter().map(|(shard, raft_group)| (*shard, vec![part(*raft_group)]));
-    flumen_rpc::WatchedFetches::new(&node.router)
-        .fetch(bounds, wanted.collect())
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
+    let mut watched = flumen_rpc::WatchedFetches::new(&node.router);
+    (0..).zip(homes).for_each(|(key, (shard, raft_group))| watched.set(key, *shard, part(*raft_group)));
+    let mut reads = watched.fetch(bounds, |key| key as u64).await;
+    reads.sort_by_key(|read| read.key);
+    reads.into_iter().map(|read| read.result).collect()
 }
 
 #[test]
