@@ -284,19 +284,12 @@ impl<B: IoBackend> ShardService<B> {
         if part.bytes_max < usual && !is_first {
             // The remaining budget is too small to justify a disk read. This partition comes first in the
             // next fetch.
-            self.read_ahead.start(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
+            self.read_ahead.start(partition, FetchPart { bytes_max: usual, ..part });
             return Ok(Vec::new());
         }
-        let replacements = partition.segment_replacements();
-        let records = match self.read_ahead.take(&part, replacements) {
-            Some(reading) => reading.await?,
-            None => self.shard.read(partition, part.offset, part.bytes_max, part.source.replica()).await?,
-        };
-        if bytes_of(&records) > capacity {
-            self.read_ahead.cache(&self.shard, part, replacements, &records);
-        }
+        let records = self.read_ahead.read(partition, part, capacity).await?;
         if let Some(offset) = end_of(&records) {
-            self.read_ahead.start(&self.shard, partition, FetchPart { offset, bytes_max: usual, ..part });
+            self.read_ahead.start(partition, FetchPart { offset, bytes_max: usual, ..part });
         }
         Ok(records)
     }

@@ -27,7 +27,7 @@ pub struct ShardService<B: IoBackend> {
     pub(crate) fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
     pub(crate) spare_waiter: Cell<Option<Rc<FetchWaiter>>>,
     pub(crate) watches: Watches<B>,
-    pub(crate) read_ahead: ReadAhead,
+    pub(crate) read_ahead: ReadAhead<B>,
     /// Handles the requests for the controller; shard 0 only.
     pub(crate) controller: Option<Rc<ControllerService<B>>>,
     /// Shard 0 only.
@@ -47,12 +47,12 @@ impl<B: IoBackend> ShardService<B> {
         let service = Rc::new(ShardService {
             transactions: TransactionCoordinator::start(&shard, router),
             appender: Appender::start(&shard),
+            read_ahead: ReadAhead::new(&shard),
             shard,
             router: Rc::downgrade(router),
             fetches: RefCell::default(),
             spare_waiter: Cell::new(None),
             watches: Watches::new(),
-            read_ahead: ReadAhead::default(),
             controller,
             mirrors,
         });

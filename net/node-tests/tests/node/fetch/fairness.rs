@@ -84,3 +84,25 @@ fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
         assert!(read < 2 * stored, "{read} bytes were read for {stored}");
     });
 }
+
+#[test]
+fn consumers_in_step_share_their_disk_reads() {
+    const BATCHES: i64 = 200;
+    const BATCH: usize = 32 * 1024;
+    let limits = |limits: &mut Limits| limits.read_ahead_bytes_max = 512 * 1024;
+    on_a_node(1, limits, |backend| async move {
+        let client = Client::connect(&backend, 1).await;
+        for _ in 0..BATCHES {
+            client.produce(0, &value(BATCH)).await;
+        }
+        let (before, mut offsets) = (backend.world().bytes_read(), [0; 5]);
+        let options = FetchOptions { part_bytes_max: 4 * BATCH as i32 + 1000, ..FetchOptions::default() };
+        while offsets[0] < BATCHES / 2 {
+            for offset in &mut offsets {
+                *offset = client.fetch(options, &[(0, *offset)], &[]).await.served()[0].1;
+            }
+        }
+        let (read, fetched) = (backend.world().bytes_read() - before, offsets[0] as u64 * BATCH as u64);
+        assert!((fetched..2 * fetched).contains(&read), "{read} bytes were read for {fetched}");
+    });
+}
