@@ -3,8 +3,8 @@
 
 use flumen_engine::Leadership;
 use flumen_engine::table::RaftGroupTable;
-use flumen_io::Mono;
-use flumen_io::local::Notify;
+use flumen_io::local::{Notify, timeout};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 use smallvec::SmallVec;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -14,6 +14,9 @@ use std::time::Duration;
 /// An election finishes within this time. If a node knows no leader for longer, it cannot reach the leader or
 /// there is no majority.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A response waits at most this long for the successor of a leader.
+const SUCCESSOR_WAIT: Duration = Duration::from_millis(100);
 
 /// The source of a leadership update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +64,36 @@ impl Leaders {
     pub fn is_unreachable(&self, raft_group: RaftGroupId) -> bool {
         let leaderless = self.leaderless.borrow().get(&raft_group).copied();
         leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) > ELECTION_TIME_MAX)
+    }
+
+    /// Whether a Raft group has lost its leader so recently that the successor may be known in a moment.
+    pub fn is_changing(&self, raft_group: RaftGroupId) -> bool {
+        let leaderless =
+            self.leaderless.borrow().get(&raft_group).copied().filter(|one| one.last_leader.is_some());
+        leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) < SUCCESSOR_WAIT)
+    }
+
+    /// Waits briefly until some Raft groups have leaders, on other nodes than `except`. A client that is told of no
+    /// leader backs off for much longer.
+    pub async fn wait_for_successors(
+        &self,
+        backend: &impl IoBackend,
+        raft_groups: &[RaftGroupId],
+        except: Option<NodeId>,
+    ) {
+        let all = async {
+            for raft_group in raft_groups {
+                while self.node_of(*raft_group).is_none_or(|node| Some(node) == except) {
+                    self.changed().await;
+                }
+            }
+        };
+        let _ = timeout(backend, SUCCESSOR_WAIT, all).await;
+    }
+
+    /// The node that leads a Raft group.
+    pub fn node_of(&self, raft_group: RaftGroupId) -> Option<NodeId> {
+        Some(self.of(raft_group)?.leader?.0)
     }
 
     /// The node that last led a Raft group that has no known leader now.

@@ -50,6 +50,11 @@ pub(super) async fn metadata<B: IoBackend>(
         None => visible_topics(context).await.into_iter().map(Ok).collect(),
         Some(wanted) => find_all(context, wanted, create, version).await,
     };
+    let leaders = context.router().leaders();
+    let raft_groups =
+        found.iter().flatten().flat_map(|topic| topic.partitions.iter()).map(|one| one.raft_group);
+    let changing = Vec::from_iter(raft_groups.filter(|one| leaders.is_changing(*one)));
+    leaders.wait_for_successors(context.server.backend(), &changing, None).await;
     let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
     let bytes = found.iter().map(entries).sum::<usize>() * ENTRY_BYTES;
     // Building a response yields to other tasks. Without a budget, all concurrent responses would be in

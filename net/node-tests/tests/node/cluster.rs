@@ -16,6 +16,7 @@ mod five_replicas;
 mod growth;
 mod healing;
 mod heartbeats;
+mod leader_moves;
 mod lost_offsets;
 mod memory_acks;
 mod mirrors;

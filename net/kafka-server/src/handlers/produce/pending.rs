@@ -31,7 +31,7 @@ pub(super) struct PendingProduce<B: IoBackend> {
     received: Mono,
     accepted: Cell<Mono>,
     durable: Cell<Mono>,
-    _memory: Reservation,
+    memory: Cell<Option<Reservation>>,
 }
 
 impl<B: IoBackend> PendingProduce<B> {
@@ -58,7 +58,7 @@ impl<B: IoBackend> PendingProduce<B> {
             received,
             accepted: Cell::new(received),
             durable: Cell::new(received),
-            _memory: memory,
+            memory: Cell::new(Some(memory)),
         });
         // Other cores get their batches first, so that they work while this one validates its own.
         let is_local =
@@ -160,15 +160,22 @@ impl<B: IoBackend> PendingProduce<B> {
         connection.context.server.spare_produces.put(state, entries);
     }
 
-    /// Ends a request of which some batches have failed.
+    /// Ends a request of which some batches have failed. During a leadership transfer, only the response waits for the
+    /// successor: the batches are already refused.
     #[cold]
     fn fail(&self, ProduceState { mut results, routes, mut encoded, .. }: ProduceState) {
-        let (connection, brokers) = (&self.connection, self.connection.context.brokers());
-        for Route { raft_group, topic, partition, .. } in routes {
-            let part = &mut results[topic].1[partition];
-            if part.error != codes::NONE {
-                connection.context.traffic.sent(connection.context.shard(), raft_group, Traffic::ERROR);
-                part.leader = brokers.new_leader(raft_group, part.error);
+        let (connection, header, throttle_ms) = (self.connection.clone(), self.header, self.throttle_ms);
+        let context = &self.connection.context;
+        let (leaders, here, mut moving) = (context.router().leaders(), Some(context.setup.node), Vec::new());
+        for &Route { raft_group, topic, partition, .. } in &routes {
+            let error = results[topic].1[partition].error;
+            if error != codes::NONE {
+                context.traffic.sent(context.shard(), raft_group, Traffic::ERROR);
+            }
+            if error == codes::NOT_LEADER_OR_FOLLOWER
+                && (leaders.node_of(raft_group) == here || leaders.is_changing(raft_group))
+            {
+                moving.push(raft_group);
             }
         }
         let Some(slot) = self.response_slot else {
@@ -176,12 +183,20 @@ impl<B: IoBackend> PendingProduce<B> {
             // Without a response, Kafka signals a failure by closing the connection.
             return connection.close();
         };
-        let endpoints =
-            brokers.endpoints(results.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader));
-        connection.respond(
-            slot,
-            vec![encode_reply(self.header, &results, &endpoints, self.throttle_ms, &mut encoded)],
-        );
+        let memory = self.memory.take();
+        drop(context.server.backend().spawn(async move {
+            let (context, _memory) = (&connection.context, memory);
+            context.router().leaders().wait_for_successors(context.server.backend(), &moving, here).await;
+            let brokers = context.brokers();
+            for Route { raft_group, topic, partition, .. } in routes {
+                let part = &mut results[topic].1[partition];
+                part.leader = brokers.new_leader(raft_group, part.error);
+            }
+            let endpoints =
+                brokers.endpoints(results.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader));
+            connection
+                .respond(slot, vec![encode_reply(header, &results, &endpoints, throttle_ms, &mut encoded)]);
+        }));
     }
 }
 
