@@ -101,6 +101,8 @@ features! {
     /// The claim on the object store, by which a cluster tells itself from its copies.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     StoreClaims = 33554432, Cluster, "the claim on the object store";
+    /// The replicas of a new partition get the same shard number. All nodes must compute the same placement.
+    AlignedShards = 67108864, Cluster, "placement on aligned shards";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

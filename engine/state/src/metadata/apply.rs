@@ -171,6 +171,7 @@ impl Metadata {
             old,
             per_shard_max,
             is_rack_aware: self.tables.has_reassignments(),
+            aligns_shards: replicas > 1 && Feature::AlignedShards.is_in(view.features()),
             avoided: if avoids_maintenance { policy.in_maintenance() } else { &[] },
             failed: &view.failed_shards().collect(),
             low_on_space: &self.tables.low_on_space,

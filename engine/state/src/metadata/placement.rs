@@ -1,5 +1,5 @@
 //! Replica placement for new partitions: replicas go to different nodes, preferred leaders are spread over
-//! all nodes, and each node uses its least loaded shard. Placement depends only on the metadata, so it is the same
+//! all nodes, and a partition uses the same shard number on each where the load allows. Placement depends only on the metadata, so it is the same
 //! on every replica of the metadata. Any change to it needs a new version of the commands that place
 //! replicas, or different builds would diverge.
 
@@ -7,8 +7,7 @@ use super::node::{Node, NodeState};
 use super::topic::{Partition, Places, Replica};
 use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request to place new partitions of one topic.
 pub(super) struct PlacementRequest<'a> {
@@ -24,6 +23,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) per_shard_max: u32,
     /// Whether to consider racks. Releases without reassignments ignore them.
     pub(super) is_rack_aware: bool,
+    /// Whether followers get their leader's shard number, so that few pairs of shards exchange messages.
+    pub(super) aligns_shards: bool,
     /// The nodes that get a replica only if no other online node can take it.
     pub(super) avoided: &'a [NodeId],
     /// The shards that get no replicas.
@@ -33,11 +34,11 @@ pub(super) struct PlacementRequest<'a> {
 }
 
 /// The replica count of each shard, including deleted replicas that are not purged yet, and the preferred
-/// leader count of each node.
+/// leader count of each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Loads {
     held: BTreeMap<(NodeId, ShardId), u32>,
-    leads: BTreeMap<NodeId, u32>,
+    leads: BTreeMap<(NodeId, ShardId), u32>,
 }
 
 impl Loads {
@@ -59,7 +60,7 @@ impl Loads {
     /// Counts a live partition.
     pub(super) fn add(&mut self, partition: &Partition) {
         partition.stored().for_each(|replica| self.hold(replica.node, replica.shard));
-        *self.leads.entry(partition.replicas[0].node).or_default() += 1;
+        *self.leads.entry(partition.replicas[0].place()).or_default() += 1;
     }
 
     /// Replaces a partition's old counts with its new ones.
@@ -71,7 +72,7 @@ impl Loads {
 
     /// Stops counting a deleted partition's leader. Its replicas count until they are purged.
     pub(super) fn delete(&mut self, partition: &Partition) {
-        decrement(&mut self.leads, partition.replicas[0].node);
+        decrement(&mut self.leads, partition.replicas[0].place());
     }
 
     /// Places all new partitions, in order, or none.
@@ -128,7 +129,7 @@ fn place_one(
 ) -> Option<Places> {
     let (mut places, mut taken) = (Places::new(), Vec::new());
     while places.len() < request.replicas {
-        let is_first = places.is_empty();
+        let (is_first, leader) = (places.is_empty(), places.first().map(|(_, shard)| *shard));
         // In a two-node cluster each partition has one voter and a non-voting copy. All voters go to the same
         // node; otherwise the failure of either node would make some partitions unavailable.
         let is_fixed = is_first && candidates.len() < FAILOVER_REPLICAS && request.avoided.is_empty();
@@ -145,10 +146,12 @@ fn place_one(
             } else {
                 candidate.rank_to_follow(raft_group)
             };
-            (candidate.unwanted, beside.count(), rank)
+            // Among equally loaded nodes, the one with the most room on the leader's shard.
+            let excess = leader.filter(|_| request.aligns_shards).map(|shard| candidate.excess_on(shard));
+            (candidate.unwanted, beside.count(), (rank.0, rank.1, rank.2, rank.3), excess, rank)
         })?;
         taken.push(best.node);
-        places.push(best.add_replica(is_first, request.per_shard_max));
+        places.push(best.add_replica(leader, request));
     }
     Some(places)
 }
@@ -163,8 +166,22 @@ struct Candidate<'a> {
     leads: u32,
     topic_held: u32,
     held: u32,
-    /// The shards with capacity: whether each is low on space, and its replica count.
-    by_load: BinaryHeap<Reverse<(bool, u32, ShardId)>>,
+    /// The shards with capacity.
+    shards: Vec<ShardLoad>,
+}
+
+/// A shard's load including the placements so far. The least is the emptiest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ShardLoad {
+    is_low: bool,
+    held: u32,
+    id: ShardId,
+    leads: u32,
+}
+
+/// Whether a shard with so many replicas may get another, although the emptiest one of its node has fewer.
+fn is_about_as_empty(held: u32, least: u32) -> bool {
+    held <= least + 2 + least / 8
 }
 
 /// Lower is better.
@@ -173,24 +190,34 @@ type Rank = (u32, u32, u32, u32, u64);
 impl<'a> Candidate<'a> {
     fn new(loads: &Loads, node: &'a Node, request: &PlacementRequest<'_>) -> Candidate<'a> {
         let (id, topic) = (node.id, request.old);
+        let leads_of = |shard| loads.leads.get(&(id, shard)).copied().unwrap_or(0);
         let shards = (0..node.shards)
             .map(ShardId)
             .filter(|shard| !request.failed.contains(&(id, *shard)))
-            .map(|shard| (request.low_on_space.contains(&(id, shard)), loads.of(id, shard), shard));
+            .map(|shard| ShardLoad {
+                is_low: request.low_on_space.contains(&(id, shard)),
+                held: loads.of(id, shard),
+                id: shard,
+                leads: leads_of(shard),
+            });
         let is_here = |replica: &Replica| replica.node == id;
         Candidate {
             node,
             unwanted: (node.offline, request.avoided.contains(&id), node.state == NodeState::Draining),
             topic_leads: topic.iter().filter(|partition| is_here(&partition.replicas[0])).count() as u32,
-            leads: loads.leads.get(&id).copied().unwrap_or(0),
+            leads: loads
+                .leads
+                .range((id, ShardId(0))..=(id, ShardId(u16::MAX)))
+                .map(|(_, leads)| leads)
+                .sum(),
             topic_held: topic.iter().filter(|partition| partition.on(id).is_some()).count() as u32,
-            held: shards.clone().fold(0, |sum: u32, (_, held, _)| sum.saturating_add(held)),
-            by_load: shards.filter(|(_, held, _)| *held < request.per_shard_max).map(Reverse).collect(),
+            held: shards.clone().fold(0, |sum: u32, shard| sum.saturating_add(shard.held)),
+            shards: shards.filter(|shard| shard.held < request.per_shard_max).collect(),
         }
     }
 
     fn has_capacity(&self) -> bool {
-        !self.by_load.is_empty()
+        !self.shards.is_empty()
     }
 
     /// Balances the topic first and the total second, so that a busy topic is not concentrated on one node.
@@ -213,16 +240,31 @@ impl<'a> Candidate<'a> {
         (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
     }
 
-    /// Places a replica on the least loaded shard; ties go to the lowest shard.
-    fn add_replica(&mut self, leads: bool, per_shard_max: u32) -> (NodeId, ShardId) {
-        self.topic_leads += u32::from(leads);
-        self.leads += u32::from(leads);
+    /// How many more replicas a shard has than the emptiest one.
+    fn excess_on(&self, id: ShardId) -> u32 {
+        let both = self.shards.iter().find(|shard| shard.id == id).zip(self.shards.iter().min());
+        both.map_or(u32::MAX, |(shard, least)| shard.held.saturating_sub(least.held))
+    }
+
+    /// Places a follower of the leader on a shard, or else a leader.
+    fn add_replica(&mut self, leader: Option<ShardId>, request: &PlacementRequest<'_>) -> (NodeId, ShardId) {
+        let leads = u32::from(leader.is_none());
+        self.topic_leads += leads;
+        self.leads += leads;
         self.topic_held += 1;
         self.held += 1;
-        let Reverse((is_low, held, shard)) = self.by_load.pop().expect("the node has capacity");
-        if held + 1 < per_shard_max {
-            self.by_load.push(Reverse((is_low, held + 1, shard)));
-        }
-        (self.node.id, shard)
+        let least = *self.shards.iter().min().expect("the node has capacity");
+        let fitting = self
+            .shards
+            .iter_mut()
+            .filter(|one| one.is_low == least.is_low && is_about_as_empty(one.held, least.held));
+        let misfit = |one: &ShardLoad| leader.map_or(one.leads, |leader| (one.id != leader).into());
+        let best = fitting
+            .min_by_key(|one| (request.aligns_shards.then(|| misfit(one)), **one))
+            .expect("the emptiest fits");
+        (best.held, best.leads) = (best.held + 1, best.leads + leads);
+        let place = (self.node.id, best.id);
+        self.shards.retain(|shard| shard.held < request.per_shard_max);
+        place
     }
 }

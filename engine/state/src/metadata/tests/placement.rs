@@ -254,3 +254,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn followers_get_their_leaders_shard_number_and_each_shard_leads_equally() {
+    for (nodes, shards) in [(3, 8), (4, 2), (5, 4), (7, 4)] {
+        let mut fixture = Fixture::cluster(nodes, shards);
+        fixture.run(Command::FinalizeFeatures {
+            features: flumen_model::node::features::Feature::AlignedShards.bit(),
+        });
+        let topic = fixture.create("wide", 12 * nodes * u32::from(shards));
+        let (mut leads, mut strays) = (std::collections::BTreeMap::<_, u32>::new(), 0);
+        for replicas in topic.partitions.iter().map(|partition| &partition.replicas) {
+            *leads.entry(replicas[0].place()).or_default() += 1;
+            strays += replicas.iter().filter(|replica| replica.shard != replicas[0].shard).count();
+        }
+        assert!(strays <= 3 && leads.values().all(|leads| (11..=13).contains(leads)), "{strays} {leads:?}");
+    }
+}
