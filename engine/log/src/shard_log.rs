@@ -13,6 +13,7 @@ mod checkpointer;
 mod copy;
 mod install;
 mod large_checkpoint;
+mod last_write;
 mod no_quorum;
 mod removal;
 mod replacement;
@@ -127,6 +128,10 @@ pub trait LogEvents {
     fn unapplied_entries(&self, _: RaftGroupId) -> Option<Vec<Entry>> {
         None
     }
+    /// Whether three or more voters, and all of them, are known to have this replica's whole log on their disks.
+    fn is_on_all_replicas(&self, _: RaftGroupId) -> bool {
+        false
+    }
     /// Reports that a checkpoint is durable, so that Raft may compact its log up to `point`.
     fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint);
     /// The size and age at which a partition's segments roll.
@@ -198,6 +203,7 @@ pub struct ShardLog<B: IoBackend> {
     has_compaction: Cell<bool>,
     /// The ticket of the latest Raft group removal, until it is durable.
     removal: Cell<Option<Ticket>>,
+    last_write: RefCell<last_write::LastWrite>,
     stats: Cell<LogStats>,
     checkpoint_sequence: Cell<u64>,
 }
@@ -241,6 +247,7 @@ impl<B: IoBackend> ShardLog<B> {
             is_member: Cell::new(false),
             has_compaction: Cell::new(false),
             removal: Cell::new(None),
+            last_write: RefCell::default(),
             stats: Cell::default(),
             checkpoint_sequence: Cell::new(sequence),
         })

@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::ops::Range;
 use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use super::frame::{self, Frame, FrameKind};
@@ -25,6 +25,11 @@ use super::spec::{self, JournalSpec};
 use super::stats::{Stats, WriteTimes};
 use super::write_builder::{self, WriteBuilder};
 use crate::written_batches::{EntryKey, WrittenBatches};
+
+/// A mark that may wait is written after this many times [`JournalSpec::mark_idle`]: half a second.
+const LATE_MARK_FACTOR: u32 = 100;
+/// The journal is mostly idle if it has been idle within this many writes.
+const BURST_WRITES: u64 = 3;
 
 /// The sequence number of an append. Appends become durable in ticket order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,6 +83,10 @@ pub(super) struct State {
     expedited: bool,
     /// Data was written since the last mark.
     unmarked: bool,
+    /// A lazy append or a mark is awaited, so the next mark is not postponed.
+    is_mark_due: bool,
+    /// The writes since the journal was last idle for [`JournalSpec::mark_idle`].
+    burst_writes: u64,
     running: bool,
     pub(super) closing: bool,
     /// The error that stopped the journal.
@@ -157,6 +166,8 @@ impl<B: IoBackend> Journal<B> {
             writing_since: None,
             expedited: false,
             unmarked: false,
+            is_mark_due: false,
+            burst_writes: 0,
             running: false,
             closing: false,
             failed: None,
@@ -184,7 +195,26 @@ impl<B: IoBackend> Journal<B> {
     /// Like [`Journal::append`], but does not trigger a write. The frames are written with the next append,
     /// or with the idle mark.
     pub fn append_lazy(&self, frames: impl IntoIterator<Item = Frame>) -> Ticket {
+        self.state.borrow_mut().is_mark_due = true;
         self.push(frames, true)
+    }
+
+    /// Like [`Journal::append_lazy`], for frames that can also wait for a late mark.
+    pub(crate) fn append_deferred(&self, frames: impl IntoIterator<Item = Frame>) -> Ticket {
+        self.push(frames, true)
+    }
+
+    /// Makes the queued appends wait for no late mark.
+    pub(crate) fn end_deferral(&self) {
+        let state = &mut *self.state.borrow_mut();
+        state.is_mark_due |= !state.queue.is_empty();
+        state.wake();
+    }
+
+    /// Whether the next mark is likely to come before the next append.
+    #[inline]
+    pub fn is_mostly_idle(&self) -> bool {
+        self.state.borrow().burst_writes <= BURST_WRITES
     }
 
     fn push(&self, frames: impl IntoIterator<Item = Frame>, lazy: bool) -> Ticket {
@@ -239,17 +269,26 @@ impl<B: IoBackend> Journal<B> {
     ///
     /// # Panics
     /// If the writer is already running.
-    pub async fn run_writer(&self, mut on_durable: impl FnMut(Durable)) -> Result<()> {
+    pub async fn run_writer(&self, on_durable: impl FnMut(Durable)) -> Result<()> {
+        self.run_writer_with(on_durable, || false).await
+    }
+
+    /// The same, with a late mark whenever the last write `is_redundant`.
+    pub(crate) async fn run_writer_with(
+        &self,
+        mut on_durable: impl FnMut(Durable),
+        is_redundant: impl Fn() -> bool,
+    ) -> Result<()> {
         let _running = Running::new(&self.state);
         let mut scratch = Scratch::default();
-        let (mut ready, mut idle) = (None, IdleTimer::default());
+        let (mut ready, mut idle) = (None, Default::default());
         loop {
             if let Some(error) = &self.state.borrow().failed {
                 return Err(error.clone());
             }
             let written = match ready.take() {
                 Some(built) => self.write(built, &mut scratch, &mut on_durable).await,
-                None => match self.next_work(&mut idle).await {
+                None => match self.next_work(&mut idle, &is_redundant).await {
                     WriterAction::Write => {
                         if self.state.borrow().queue.fills(LARGE_WRITE_BYTES) {
                             // Building a large write takes time, so tasks that were just woken to send acks
@@ -281,9 +320,13 @@ impl<B: IoBackend> Journal<B> {
     }
 
     /// Waits for the writer's next action.
-    async fn next_work(&self, idle: &mut IdleTimer) -> WriterAction {
+    async fn next_work(
+        &self,
+        [early, late]: &mut [IdleTimer; 2],
+        is_redundant: &impl Fn() -> bool,
+    ) -> WriterAction {
         let wants_mark = self.state.borrow().wants_mark();
-        let due = self.backend.recent().plus(self.spec.mark_idle);
+        let (since, mut may_wait) = (self.backend.recent(), None);
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if let Some(work) = state.failed.as_ref().map(|_| WriterAction::Wait).or(state.work(wants_mark)) {
@@ -291,11 +334,17 @@ impl<B: IoBackend> Journal<B> {
             }
             state.waker = Some(cx.waker().clone());
             drop(state);
-            if wants_mark {
-                idle.poll(&self.backend, due, cx).map(|()| WriterAction::Mark)
-            } else {
-                Poll::Pending
+            if !wants_mark {
+                return Poll::Pending;
+            } else if may_wait.is_none() {
+                ready!(early.poll(&self.backend, since.plus(self.spec.mark_idle), cx));
+                self.state.borrow_mut().burst_writes = 0;
+                may_wait = Some(!self.state.borrow().unmarked || is_redundant());
             }
+            if may_wait == Some(true) && !self.state.borrow().is_mark_due {
+                ready!(late.poll(&self.backend, since.plus(LATE_MARK_FACTOR * self.spec.mark_idle), cx));
+            }
+            Poll::Ready(WriterAction::Mark)
         })
         .await
     }
@@ -396,12 +445,15 @@ impl<B: IoBackend> Journal<B> {
         let mut state = self.state.borrow_mut();
         let free_bytes = state.ring.free_bytes();
         let own = if mark { frame::frame_bytes(0) } else { 0 };
-        state.queue.take(own, self.spec.write_bytes_max as u64, free_bytes, &mut scratch.frames)
+        let taken = state.queue.take(own, self.spec.write_bytes_max as u64, free_bytes, &mut scratch.frames);
+        state.is_mark_due &= !state.queue.is_empty();
+        taken
     }
 
     fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Dequeued, mark: bool) {
         let mut state = self.state.borrow_mut();
         state.unmarked = !mark;
+        state.burst_writes += u64::from(!mark);
         state.stats.count_write(bytes, bytes - measured);
         state.stats.appends += taken.appends;
         state.stats.frames += frames;
@@ -491,7 +543,7 @@ impl<B: IoBackend> Journal<B> {
     /// Makes an idle journal write another mark.
     pub fn request_mark(&self) {
         let mut state = self.state.borrow_mut();
-        state.unmarked = true;
+        (state.unmarked, state.is_mark_due) = (true, true);
         state.wake();
     }
 

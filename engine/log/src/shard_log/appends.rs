@@ -7,7 +7,7 @@ use crate::journal::{Durable, Frame};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
 use flumen_model::{Offset, RaftGroupId, Result};
-use flumen_replication::{EntryKind, SnapshotPoint, Write};
+use flumen_replication::{EntryKind, HardState, SnapshotPoint, Write};
 use std::rc::Rc;
 
 /// The purpose of one journal append.
@@ -17,6 +17,8 @@ pub(super) enum AppendPurpose {
         number: u64,
         /// The indexes of its first and last entry.
         indexes: Option<(u64, u64)>,
+        /// It has only batches and the commit index of a partition with other voters.
+        is_replicated: bool,
     },
     Part {
         raft_group: RaftGroupId,
@@ -79,6 +81,11 @@ impl<B: IoBackend> ShardLog<B> {
     pub fn write(&self, log: &RaftGroupLog<B>, number: u64, write: &Write) {
         assert!(write.point.is_none(), "a write with a snapshot point goes through install");
         let raft_group = log.raft_group();
+        let ballot = |state: HardState| (state.term, state.vote);
+        let is_replicated = !raft_group.is_state()
+            && Self::has_other_voters(log)
+            && write.hard_state.is_none_or(|new| ballot(new) == ballot(log.state().hard_state))
+            && write.entries.iter().all(|entry| entry.kind == EntryKind::Batch);
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
         }
@@ -89,7 +96,7 @@ impl<B: IoBackend> ShardLog<B> {
                 stats.record_bytes += bytes;
             });
         }
-        let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write) };
+        let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write), is_replicated };
         let (frames, is_lazy) = (frames::of_write(raft_group, write), !write.must_sync);
         match self.plan_bypass(log, write) {
             Some(run) => self.begin_bypass(run, Append::new(frames.collect(), ready)),
@@ -114,7 +121,11 @@ impl<B: IoBackend> ShardLog<B> {
         &self,
         Append { frames, is_lazy, purpose, also }: Append<impl IntoIterator<Item = Frame>>,
     ) {
-        let ticket = if is_lazy { self.journal.append_lazy(frames) } else { self.journal.append(frames) };
+        let ticket = match purpose {
+            _ if !is_lazy => self.journal.append(frames),
+            AppendPurpose::Ready { is_replicated: true, .. } => self.journal.append_deferred(frames),
+            _ => self.journal.append_lazy(frames),
+        };
         let mut in_flight = self.in_flight.borrow_mut();
         in_flight.push_back((ticket, purpose));
         if let Some(also) = also {
@@ -125,6 +136,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Waits until all currently queued appends are durable, or the log closes.
     pub async fn written(&self) {
         self.wait_released().await;
+        self.journal.end_deferral();
         let last = self.in_flight.borrow().back().map(|(ticket, _)| *ticket);
         while self.in_flight.borrow().front().is_some_and(|(first, _)| Some(*first) <= last)
             && !self.closing.get()
@@ -155,27 +167,27 @@ impl<B: IoBackend> ShardLog<B> {
     /// poisoned, nothing more is acknowledged, and the process must exit.
     pub async fn run_writer(&self, events: Rc<dyn LogEvents>) -> Result<()> {
         let (mut readys, mut record_bytes) = (Vec::new(), 0);
-        self.journal
-            .run_writer(|durable: Durable| {
-                self.on_durable(&durable, &*events, &mut readys);
-                events.durable(&readys);
-                readys.clear();
-                // Only records count, or background work would give way to its own checkpoints.
-                let before = std::mem::replace(&mut record_bytes, self.stats.get().record_bytes);
-                if record_bytes > before {
-                    self.open_files.scheduler.on_append(
-                        record_bytes - before,
-                        durable.took,
-                        self.backend.recent(),
-                    );
-                }
-                self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
-                self.capacity_freed.notify_all();
-            })
-            .await
+        let on_durable = |durable: Durable| {
+            self.on_durable(&durable, &*events, &mut readys);
+            events.durable(&readys);
+            readys.clear();
+            // Only records count, or background work would give way to its own checkpoints.
+            let before = std::mem::replace(&mut record_bytes, self.stats.get().record_bytes);
+            if record_bytes > before {
+                self.open_files.scheduler.on_append(
+                    record_bytes - before,
+                    durable.took,
+                    self.backend.recent(),
+                );
+            }
+            self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
+            self.capacity_freed.notify_all();
+        };
+        self.journal.run_writer_with(on_durable, || self.last_write.borrow().is_redundant(&*events)).await
     }
 
     fn on_durable(&self, durable: &Durable, events: &dyn LogEvents, readys: &mut Vec<(RaftGroupId, u64)>) {
+        self.last_write.borrow_mut().begin(self.removal.get().is_some());
         loop {
             let next = {
                 let mut in_flight = self.in_flight.borrow_mut();
@@ -184,8 +196,9 @@ impl<B: IoBackend> ShardLog<B> {
                 }
                 in_flight.pop_front().expect("the front was just checked").1
             };
+            self.last_write.borrow_mut().add(&next);
             match next {
-                AppendPurpose::Ready { raft_group, number, indexes } => {
+                AppendPurpose::Ready { raft_group, number, indexes, .. } => {
                     self.touch(raft_group, durable.file_seq, indexes);
                     readys.push((raft_group, number));
                 }

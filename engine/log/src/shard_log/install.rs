@@ -77,7 +77,12 @@ impl<B: IoBackend> ShardLog<B> {
         let mut state =
             RaftGroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
         state.note_hole(end, next_offset);
-        let ready = AppendPurpose::Ready { raft_group: log.raft_group(), number, indexes: indexes(write) };
+        let ready = AppendPurpose::Ready {
+            raft_group: log.raft_group(),
+            number,
+            indexes: indexes(write),
+            is_replicated: false,
+        };
         self.append_reset(
             log.raft_group(),
             &state,
