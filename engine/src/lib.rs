@@ -49,6 +49,6 @@ pub use partition_name::PartitionName;
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
 pub use retention::{HoldReason, RetentionStatus};
 pub use shard::{
-    Inspected, ReplicaLag, Shard, ShardConfig, ShardStatus, StableRead, batch_bytes_max, inspect,
+    Inspected, NodeContact, ReplicaLag, Shard, ShardConfig, ShardStatus, StableRead, batch_bytes_max, inspect,
 };
 pub use share_partitions::{AcquireLimits, AcquireResult, DeadLetterRange};

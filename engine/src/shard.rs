@@ -22,6 +22,7 @@ mod liveness;
 mod membership;
 mod metadata_follower;
 mod min_insync;
+mod quiescence;
 mod read;
 mod replace;
 mod replica_report;
@@ -42,6 +43,7 @@ pub use committed_records::CommittedRecords;
 use disk_health::DiskHealth;
 use event_summary::EventSummaries;
 pub(crate) use handle::ShardHandle;
+pub use liveness::NodeContact;
 use liveness::PeerLiveness;
 use membership::Reconfiguration;
 use roles::Roles;
@@ -66,10 +68,12 @@ use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::OrphanFrames;
 use flumen_log::segment::SegmentCorruption;
 use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
-use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX, SHARED_BATCH_BYTES_MIN};
+use flumen_model::node::limits::{
+    BLOCK_BYTES, FAILOVER_REPLICAS, Limits, ORDINARY_BATCH_BYTES_MAX, SHARED_BATCH_BYTES_MIN,
+};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
-use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
+use flumen_replication::{Driver, Entry, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -525,6 +529,12 @@ impl<B: IoBackend> LogEvents for Shard<B> {
             self.take_readys(replica, driver);
             Some(driver.open_entries())
         })?
+    }
+
+    fn is_on_all_replicas(&self, raft_group: RaftGroupId) -> bool {
+        let holds = |driver: &Driver| driver.is_quiesced() && driver.conf().voters.len() >= FAILOVER_REPLICAS;
+        self.with_replica(raft_group, |replica| replica.driver().borrow().as_ref().is_some_and(holds))
+            == Some(true)
     }
 
     fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint) {

@@ -92,11 +92,13 @@ impl Conf {
 
     /// Every replica in any of the lists, each once.
     pub fn members(&self) -> impl Iterator<Item = ReplicaId> {
-        let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
-        let mut all: Vec<ReplicaId> = lists.into_iter().flatten().copied().collect();
-        all.sort_unstable();
-        all.dedup();
-        all.into_iter()
+        // The next learners are among the outgoing voters.
+        let mut lists = [&self.voters[..], &self.learners, &self.voters_outgoing];
+        std::iter::from_fn(move || {
+            let next = *lists.iter().filter_map(|list| list.first()).min()?;
+            lists.iter_mut().for_each(|list| *list = list.strip_prefix(&[next]).unwrap_or(list));
+            Some(next)
+        })
     }
 
     /// Encodes it in little-endian: version `u8`, flags `u8`, four counts `u16` (voters, learners, outgoing

@@ -4,6 +4,7 @@
 mod conf;
 mod hints;
 mod input;
+mod lost_tail;
 mod members;
 mod output;
 mod propose;
@@ -22,6 +23,7 @@ use crate::state::{Restored, SnapshotPoint};
 use hints::Hints;
 pub use members::Candidacy;
 use members::Responses;
+pub use quiesce::Liveness;
 use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
 use receipts::Receipts;

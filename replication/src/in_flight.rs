@@ -60,21 +60,21 @@ impl InFlightWrites {
     /// Queues the messages of the newest Ready, and returns how many must wait. `at_once` means that they
     /// need not wait for log entries, as for a leader. All messages wait for a pending term or vote: a sole
     /// voter leads before its term is on disk, and would reuse that term after a crash.
-    pub(crate) fn send(&mut self, mut messages: Vec<Message>, at_once: bool) -> u32 {
+    pub(crate) fn send(&mut self, messages: Vec<Message>, at_once: bool) -> u32 {
         // A leader whose disk pauses has thousands of writes in flight, so it must not search them.
         if at_once && self.oldest().is_none_or(|oldest| oldest > self.last_ballot) {
-            self.released.append(&mut messages);
+            move_all(messages, &mut self.released);
             return 0;
         }
         let waits_for = self.written.iter_mut().rfind(|written| written.ballot || !at_once);
         match waits_for {
             Some(written) => {
                 let held = messages.len() as u32;
-                written.held.append(&mut messages);
+                move_all(messages, &mut written.held);
                 held
             }
             None => {
-                self.released.append(&mut messages);
+                move_all(messages, &mut self.released);
                 0
             }
         }
@@ -84,9 +84,9 @@ impl InFlightWrites {
     pub(crate) fn complete(&mut self, number: u64) -> Option<u64> {
         let mut point = None;
         while self.oldest().is_some_and(|oldest| oldest <= number) {
-            let mut written = self.written.pop_front().expect("just seen");
+            let written = self.written.pop_front().expect("just seen");
             point = written.point.or(point);
-            self.released.append(&mut written.held);
+            move_all(written.held, &mut self.released);
         }
         if self.written.is_empty() {
             self.written.shrink_to(4);
@@ -103,6 +103,11 @@ impl InFlightWrites {
     pub(crate) fn take_released(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.released)
     }
+}
+
+/// Messages are large, so an empty list takes over their vector.
+fn move_all(mut messages: Vec<Message>, to: &mut Vec<Message>) {
+    if to.is_empty() { *to = messages } else { to.append(&mut messages) }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A message between two replicas of a Raft group. Its contents are opaque to the caller. It is never parsed
 //! from network bytes with protobuf.
 
+use crate::driver::Liveness;
 use crate::entry::{EntryKind, kind_of};
 use crate::ids::{ReplicaId, Term};
 use crate::log_view::snapshot_of;
@@ -29,6 +30,8 @@ pub(crate) const HINT_SLOW: u64 = 1;
 pub(crate) const HINT_READERS: u64 = 2;
 /// The sender's node fails to reach the object store that the Raft group needs.
 pub(crate) const HINT_NO_STORE: u64 = 4;
+/// In the last heartbeat: the quiescence rests on node heartbeats. In its response: the sender has quiesced likewise.
+const ON_NODE_HEARTBEATS: u64 = 8;
 
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
@@ -65,37 +68,34 @@ impl Message {
         matches!(self.kind(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
     }
 
-    /// Marks a heartbeat response: its sender declines leadership transfers.
-    pub(crate) fn abstaining(mut self) -> Message {
-        if self.kind() == MessageType::MsgHeartbeatResponse {
-            self.0.context = Bytes::from_static(ABSTAIN_CONTEXT);
-        }
-        self
-    }
-
-    pub(crate) fn with_hints(mut self, hints: u64) -> Message {
+    /// Adds the sender's state to a heartbeat response.
+    pub(crate) fn describe_sender(&mut self, abstains: bool, hints: u64) {
         if self.kind() == MessageType::MsgHeartbeatResponse {
             self.0.reject_hint = hints;
+            self.0.context = Bytes::from_static(if abstains { ABSTAIN_CONTEXT } else { &[] });
         }
-        self
     }
 
     /// `None` unless it is a heartbeat response.
     pub(crate) fn hints(&self) -> Option<u64> {
-        (self.kind() == MessageType::MsgHeartbeatResponse).then_some(self.0.reject_hint)
+        (self.kind() == MessageType::MsgHeartbeatResponse).then_some(self.0.reject_hint & !ON_NODE_HEARTBEATS)
     }
 
-    /// Marks a heartbeat as the last one before quiescence.
-    pub(crate) fn quiescing(mut self) -> Message {
+    /// Marks a heartbeat, or the response to one, of a quiesced replica.
+    pub(crate) fn mark_quiesced(&mut self, basis: Liveness) {
         if self.kind() == MessageType::MsgHeartbeat {
             self.0.context = Bytes::from_static(QUIESCE_CONTEXT);
         }
-        self
+        self.0.reject_hint |= if basis == Liveness::NodeHeartbeats { ON_NODE_HEARTBEATS } else { 0 };
     }
 
-    /// Whether it is the last heartbeat before quiescence.
-    pub(crate) fn is_quiesce(&self) -> bool {
-        self.kind() == MessageType::MsgHeartbeat && self.0.context == QUIESCE_CONTEXT
+    /// The mark of [`Message::mark_quiesced`], if any.
+    pub(crate) fn quiescence(&self) -> Option<Liveness> {
+        if self.is_heartbeat() && self.0.reject_hint & ON_NODE_HEARTBEATS != 0 {
+            return Some(Liveness::NodeHeartbeats);
+        }
+        (self.kind() == MessageType::MsgHeartbeat && self.0.context == QUIESCE_CONTEXT)
+            .then_some(Liveness::Sentinel)
     }
 
     /// The receipt that precedes this message, if it is a successful append response.

@@ -1,16 +1,17 @@
 //! The Raft clock of a shard: elections, heartbeats and candidacy for Raft groups with remote replicas. Idle
-//! Raft groups quiesce and cost almost nothing; [`PeerLiveness`] explains how a failed node is still
+//! Raft groups quiesce and cost almost nothing; [`QuiescenceRules`] explains how a failed node is still
 //! detected.
 
 use super::Shard;
 use super::disk_health::DiskState;
-use super::liveness::{PeerLiveness, ShardAddress};
+use super::liveness::NodeContact;
+use super::quiescence::{Action, QuiescenceRules, SETTLE_TICKS};
 use crate::leader_election::Ranking;
 use crate::raft_replica::RaftReplica;
 use flumen_io::local::{Notify, timeout};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{NodeId, RaftGroupId};
-use flumen_replication::{Candidacy, Driver, Index, LeaderChangeCause, ReplicaId};
+use flumen_replication::{Candidacy, Driver, Index, LeaderChangeCause, Liveness, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,14 +19,10 @@ use std::time::Duration;
 
 /// The length of a Raft tick.
 const TICK: Duration = Duration::from_millis(10);
-/// A Raft group with a leader is idle when its log has not changed for this long. It then gets its ticks in
-/// batches, and may quiesce.
-const IDLE_AFTER_TICKS: u64 = 50;
-/// The batch size for an idle Raft group's ticks.
-const IDLE_TICKS: u64 = 5;
-/// A leader keeps announcing quiescence until this long after the last change, because a heartbeat may be
-/// lost. Then its timer is parked.
-const PARK_AFTER_TICKS: u64 = IDLE_AFTER_TICKS + 35;
+/// A Raft group that hears from its leader gets its ticks in batches of this size.
+pub(super) const BATCH_TICKS: u64 = 5;
+/// After this long without a message from its leader, it gets each tick on time.
+const OVERDUE_TICKS: u64 = 30;
 
 /// A gap this long between ticks means that the process was paused.
 const PAUSE_TICKS: u64 = 30;
@@ -51,18 +48,14 @@ pub(super) struct RaftClock {
     pub(super) timers_changed: Notify,
     /// The time of the last tick, while there are timers.
     awake_at: Cell<Option<u64>>,
+    /// Until then, the silence of other nodes may be due to the last pause of this process.
+    settles_at: Cell<u64>,
 }
 
 impl RaftClock {
     /// Whether the shard has any Raft timers.
     pub(super) fn is_running(&self) -> bool {
         self.awake_at.get().is_some()
-    }
-
-    /// Starts a quiesced timer again. A pause that is not counted yet also counts against its leader's lease.
-    fn resume(&self, timer: RaftTimer, now_ticks: u64) {
-        let ticked_at = self.awake_at.get().filter(|at| now_ticks - at >= PAUSE_TICKS).unwrap_or(now_ticks);
-        self.timers.borrow_mut().push(RaftTimer { led_at: now_ticks, ticked_at, ..timer });
     }
 }
 
@@ -75,7 +68,9 @@ pub(super) struct RaftTimer {
     ticked_at: u64,
     /// Its last index and commit index, and since when they are unchanged.
     ends: (Index, Index),
-    ends_since: u64,
+    pub(super) ends_since: u64,
+    /// What its quiescence has rested on, from its parking until its next tick.
+    pub(super) parked_on: Option<Liveness>,
     /// When it last had a leader, or was started.
     led_at: u64,
     /// The time of the next attempt to transfer an unwanted leadership.
@@ -106,6 +101,7 @@ impl<B: IoBackend> Shard<B> {
             ticked_at: now,
             ends: (Index(0), Index(0)),
             ends_since: now,
+            parked_on: None,
             led_at: now,
             transfer_at: 0,
             campaign,
@@ -136,9 +132,15 @@ impl<B: IoBackend> Shard<B> {
         self.clock.timers_changed.notify_one();
     }
 
-    /// Reports that all shards of a node ran at this time, and that it heard this node.
-    pub fn on_node_alive(&self, node: NodeId, at: Mono) {
-        self.liveness.record_node(node, at.0 / TICK.as_nanos() as u64, self.now_ticks());
+    /// Reports what the heartbeats have shown of another node.
+    pub fn on_node_alive(&self, node: NodeId, contact: NodeContact) {
+        // A new heartbeat must not hide a gap before it, in which the followers may have elected another leader.
+        self.detect_pause();
+        if self.liveness.expire(self.now_ticks()) {
+            self.wake_all();
+        }
+        let (heard_at, confirmed_at) = (ticks_of(contact.heard_at), contact.confirmed_at.map(ticks_of));
+        self.liveness.record_node(node, heard_at, confirmed_at, self.now_ticks());
     }
 
     /// Removes a Raft group's timer. It may return with a new replica.
@@ -150,10 +152,35 @@ impl<B: IoBackend> Shard<B> {
 
     /// Resumes the timer of a quiesced Raft group.
     pub(super) fn wake(&self, replica: &dyn RaftReplica<B>) {
+        self.wake_at(replica, replica.driver().borrow_mut().as_mut(), self.now_ticks());
+    }
+
+    /// The same, for a caller that has the driver. A pause that is not counted yet also counts against the lease.
+    pub(super) fn wake_at(&self, replica: &dyn RaftReplica<B>, driver: Option<&mut Driver>, now_ticks: u64) {
         replica.quiesced().set(false);
-        if let Some(timer) = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group()) {
-            self.clock.resume(timer, self.now_ticks());
+        let Some(mut timer) = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group()) else {
+            return;
+        };
+        let ticked_at =
+            self.clock.awake_at.get().filter(|at| now_ticks - at >= PAUSE_TICKS).unwrap_or(now_ticks);
+        timer.next_at = now_ticks;
+        if let Some(driver) = driver {
+            if timer.parked_on == Some(Liveness::NodeHeartbeats) {
+                self.quiescence(replica, ticked_at).renew_lease(driver, ticked_at - timer.ticked_at);
+            }
+            // An append is normally complete by then.
+            timer.next_at += if driver.is_quiesced() { 0 } else { BATCH_TICKS };
         }
+        self.clock.timers.borrow_mut().push(RaftTimer { led_at: now_ticks, ticked_at, ..timer });
+    }
+
+    pub(super) fn quiescence<'a>(
+        &'a self,
+        replica: &'a dyn RaftReplica<B>,
+        now_ticks: u64,
+    ) -> QuiescenceRules<'a, B> {
+        let was_paused = now_ticks < self.clock.settles_at.get();
+        QuiescenceRules { replica, liveness: &self.liveness, now_ticks, was_paused }
     }
 
     /// Resumes the timers of all quiesced Raft groups, because the conditions for quiescence may have
@@ -163,14 +190,18 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn wake_all_at(&self, now_ticks: u64) {
-        for (raft_group, timer) in self.clock.quiesced.take() {
-            self.with_replica(raft_group, |replica| replica.quiesced().set(false));
-            self.clock.resume(timer, now_ticks);
+        let raft_groups = Vec::from_iter(self.clock.quiesced.borrow().keys().copied());
+        for raft_group in raft_groups {
+            self.with_replica(raft_group, |one| {
+                self.wake_at(one, one.driver().borrow_mut().as_mut(), now_ticks)
+            });
         }
+        // The rest have no replica here.
+        self.clock.quiesced.take();
     }
 
     pub(super) fn now_ticks(&self) -> u64 {
-        self.backend.now().0 / TICK.as_nanos() as u64
+        ticks_of(self.backend.now())
     }
 
     /// Ticks the Raft groups with remote replicas. A shard without any sleeps.
@@ -181,10 +212,13 @@ impl<B: IoBackend> Shard<B> {
                 self.clock.timers_changed.notified().await;
                 continue;
             }
-            let (now, next_at) =
-                (self.now_ticks(), self.clock.timers.borrow().iter().map(|timer| timer.next_at).min());
+            let now = self.now_ticks();
+            // Beside appends, the checks of the drive need each tick.
+            let due =
+                |timer: &RaftTimer| if now < timer.ends_since + BATCH_TICKS { now } else { timer.next_at };
+            let next_at = self.clock.timers.borrow().iter().map(due).min();
             let pause =
-                TICK * next_at.map_or(IDLE_TICKS, |at| at.saturating_sub(now).clamp(1, IDLE_TICKS)) as u32;
+                TICK * next_at.map_or(BATCH_TICKS, |at| at.saturating_sub(now).clamp(1, BATCH_TICKS)) as u32;
             let _ = timeout(&self.backend, pause, self.clock.timers_changed.notified()).await;
             self.tick();
             self.jobs.catch_up.start_backfills();
@@ -201,11 +235,12 @@ impl<B: IoBackend> Shard<B> {
 
     fn count_pause(&self, now_ticks: u64) {
         let missed = now_ticks - self.clock.awake_at.get().unwrap_or(now_ticks);
-        if missed <= IDLE_TICKS + 1 {
+        if missed <= BATCH_TICKS + 1 {
             return;
         }
         if missed >= PAUSE_TICKS {
             self.wake_all_at(now_ticks);
+            self.clock.settles_at.set(now_ticks + SETTLE_TICKS);
         }
         self.clock.awake_at.set(Some(now_ticks));
         for timer in self.clock.timers.borrow_mut().iter_mut() {
@@ -264,30 +299,30 @@ impl<B: IoBackend> Shard<B> {
             self.jobs.catch_up.mark_incomplete(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
-        let may_quiesce = is_complete && candidacy == Candidacy::Willing;
         timer.count_missed_ticks(replica, now_ticks);
-        let ticks = (now_ticks - timer.ticked_at).clamp(1, IDLE_TICKS);
-        (timer.next_at, timer.ticked_at) = (now_ticks + IDLE_TICKS, now_ticks);
+        let ticks = (now_ticks - timer.ticked_at).clamp(1, BATCH_TICKS);
+        (timer.next_at, timer.ticked_at) = (now_ticks + BATCH_TICKS, now_ticks);
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.set_slow(self.drive.is_slow());
             driver.set_candidacy(candidacy);
-            if driver.is_quiesced() && self.stays_quiesced(replica, driver, may_quiesce, timer, now_ticks) {
-                replica.quiesced().set(true);
-                self.clock.quiesced.borrow_mut().insert(timer.raft_group, *timer);
-                return false;
+            timer.note_changes(driver, now_ticks);
+            match self.quiescence(replica, now_ticks).apply(driver, timer, ticks) {
+                Action::Tick => (0..ticks).for_each(|_| driver.tick(now_ticks)),
+                Action::Skip => {}
+                Action::Park => {
+                    replica.quiesced().set(true);
+                    self.clock.quiesced.borrow_mut().insert(timer.raft_group, *timer);
+                    return false;
+                }
             }
-            (0..ticks).for_each(|_| driver.tick(now_ticks));
             leads = driver.is_leader();
             if driver.leader().is_some() {
                 timer.led_at = now_ticks;
             }
             timer.campaign_if_due(driver, now_ticks);
-            let is_monitored = leads && self.is_monitored(replica, driver, now_ticks);
-            if !timer.is_idle(driver, now_ticks) || !is_complete {
+            if driver.leader().is_none() || driver.leader_silence() >= OVERDUE_TICKS || !is_complete {
                 timer.next_at = now_ticks + 1;
-            } else if is_monitored && may_quiesce {
-                driver.quiesce();
             }
             self.take_readys(replica, driver);
         }
@@ -303,64 +338,13 @@ impl<B: IoBackend> Shard<B> {
         self.refresh_role(replica, false);
         true
     }
-
-    /// A follower stays quiesced while its leader's shard is alive. A leader stays quiesced while all
-    /// members' shards are alive and monitored.
-    fn stays_quiesced(
-        &self,
-        replica: &dyn RaftReplica<B>,
-        driver: &mut Driver,
-        may_quiesce: bool,
-        timer: &mut RaftTimer,
-        now_ticks: u64,
-    ) -> bool {
-        if driver.is_leader() {
-            if may_quiesce && self.is_monitored(replica, driver, now_ticks) {
-                return now_ticks - timer.ends_since >= PARK_AFTER_TICKS;
-            }
-            timer.ends_since = now_ticks;
-            let others: Vec<_> = driver.conf().members().filter(|id| *id != driver.id()).collect();
-            let is_silent = |id: &ReplicaId| {
-                !replica.location_of(*id).is_some_and(|place| self.liveness.is_alive(place, now_ticks))
-            };
-            // Responses from before the quiescence no longer prove that they are alive.
-            others.into_iter().filter(is_silent).for_each(|id| driver.report_disconnected(id));
-            driver.wake();
-            return false;
-        }
-        let place = driver.leader().and_then(|leader| replica.location_of(leader));
-        let is_alive = place.is_some_and(|place| self.liveness.is_alive(place, now_ticks));
-        if is_alive {
-            driver.reset_election_timer();
-        }
-        is_alive
-    }
-
-    /// Whether all other members of a Raft group led here are alive, and covered by node heartbeats or another
-    /// sentinel.
-    fn is_monitored(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
-        let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.liveness);
-        let is_covered = |id: ReplicaId, place: ShardAddress| {
-            // The controller detects offline nodes by their responses in the internal Raft groups.
-            if !raft_group.is_state() && watch.has_heartbeats(place.0, now_ticks) {
-                return true;
-            }
-            if driver.responsive().any(|responsive| responsive == id) {
-                watch.claim_sentinel(place, raft_group, now_ticks);
-            }
-            watch.is_alive(place, now_ticks) && watch.has_other_sentinel(place, raft_group, now_ticks)
-        };
-        let others = driver.conf().members().filter(|id| *id != driver.id());
-        // Visit every member without short-circuiting, because the check also claims sentinels.
-        others.filter(|id| !replica.location_of(*id).is_some_and(|place| is_covered(*id, place))).count() == 0
-    }
 }
 
 impl RaftTimer {
-    /// A late timer gives the driver at most [`IDLE_TICKS`], so that a slow node starts no election. The rest
+    /// A late timer gives the driver at most [`BATCH_TICKS`], so that a slow node starts no election. The rest
     /// of the elapsed time still counts against a leader's lease.
     fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>, now_ticks: u64) {
-        let missed = (now_ticks - self.ticked_at).saturating_sub(IDLE_TICKS);
+        let missed = (now_ticks - self.ticked_at).saturating_sub(BATCH_TICKS);
         self.ticked_at += missed;
         if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| missed > 0) {
             driver.miss_ticks(missed);
@@ -377,13 +361,16 @@ impl RaftTimer {
         }
     }
 
-    fn is_idle(&mut self, driver: &Driver, now_ticks: u64) -> bool {
+    fn note_changes(&mut self, driver: &Driver, now_ticks: u64) {
         let ends = (driver.last_index(), driver.commit());
         if std::mem::replace(&mut self.ends, ends) != ends || driver.leader().is_none() {
             self.ends_since = now_ticks;
         }
-        now_ticks - self.ends_since >= IDLE_AFTER_TICKS
     }
+}
+
+fn ticks_of(time: Mono) -> u64 {
+    time.0 / TICK.as_nanos() as u64
 }
 
 /// Forgets a Raft group's leader if it is on `node`, and returns this replica's position in the campaign

@@ -2,6 +2,7 @@
 //! (a node of an earlier release, a stalled core), one Raft group between each pair of shards stays awake as the
 //! sentinel. Times are in ticks of the shard's clock.
 
+use flumen_io::Mono;
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,16 +12,47 @@ const SILENCE_TIMEOUT_TICKS: u64 = 50;
 /// A sentinel that was not seen awake for this long is dropped. Its successor's heartbeats arrive before the
 /// silence timeout.
 const SENTINEL_TIMEOUT_TICKS: u64 = 20;
+/// The interval of node heartbeats.
+const HEARTBEAT_TICKS: u64 = 10;
 
 /// A shard of a node.
 pub(super) type ShardAddress = (NodeId, ShardId);
 
+/// What the heartbeats have shown of another node.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeContact {
+    /// When its last heartbeat arrived.
+    pub heard_at: Mono,
+    /// When all its shards last ran, and it heard this node. That can be too late by the heartbeats' interval.
+    pub confirmed_at: Option<Mono>,
+}
+
+/// The time of a sign of life.
+#[derive(Clone, Copy, Debug)]
+struct Sign {
+    at: u64,
+    /// Raft groups may stay quiesced because of it.
+    is_valid: bool,
+}
+
+impl Sign {
+    fn is_recent(&self, now_ticks: u64) -> bool {
+        self.is_valid && now_ticks.saturating_sub(self.at) <= SILENCE_TIMEOUT_TICKS
+    }
+
+    /// Returns whether it has just become too old.
+    fn expire(&mut self, now_ticks: u64) -> bool {
+        !self.is_recent(now_ticks) && std::mem::take(&mut self.is_valid)
+    }
+}
+
 /// What a shard knows about the shards that it shares Raft groups with.
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
-    last_seen: RefCell<BTreeMap<ShardAddress, u64>>,
-    /// When node heartbeats last showed that all shards of a node run, and that it hears this node.
-    nodes: RefCell<BTreeMap<NodeId, u64>>,
+    last_seen: RefCell<BTreeMap<ShardAddress, Sign>>,
+    /// The two times of [`NodeContact`].
+    heard: RefCell<BTreeMap<NodeId, u64>>,
+    confirmed: RefCell<BTreeMap<NodeId, Sign>>,
     /// Per remote shard, the Raft group led here that stays awake for all with a member there.
     sentinels: RefCell<BTreeMap<ShardAddress, (RaftGroupId, u64)>>,
 }
@@ -28,53 +60,62 @@ pub(super) struct PeerLiveness {
 impl PeerLiveness {
     /// Records a message from a remote shard.
     pub(super) fn record_message(&self, place: ShardAddress, now_ticks: u64) {
-        self.last_seen.borrow_mut().insert(place, now_ticks);
+        self.last_seen.borrow_mut().insert(place, Sign { at: now_ticks, is_valid: true });
     }
 
-    /// Records an exchange of heartbeats with a node, unless it is too old to count.
-    pub(super) fn record_node(&self, node: NodeId, at_ticks: u64, now_ticks: u64) {
-        if now_ticks.saturating_sub(at_ticks) <= SILENCE_TIMEOUT_TICKS {
-            self.nodes.borrow_mut().insert(node, at_ticks);
-        }
+    /// Records an exchange of heartbeats with a node.
+    pub(super) fn record_node(&self, node: NodeId, heard_at: u64, confirmed_at: Option<u64>, now_ticks: u64) {
+        self.heard.borrow_mut().insert(node, heard_at);
+        let sign =
+            confirmed_at.map(|at| Sign { at, is_valid: true }).filter(|sign| sign.is_recent(now_ticks));
+        self.confirmed.borrow_mut().extend(sign.map(|sign| (node, sign)));
     }
 
     pub(super) fn forget_node(&self, node: NodeId) {
-        self.nodes.borrow_mut().remove(&node);
+        self.confirmed.borrow_mut().remove(&node);
     }
 
     /// Whether node heartbeats cover the shards of a node.
     pub(super) fn has_heartbeats(&self, node: NodeId, now_ticks: u64) -> bool {
-        self.nodes
-            .borrow()
-            .get(&node)
-            .is_some_and(|at| now_ticks.saturating_sub(*at) <= SILENCE_TIMEOUT_TICKS)
+        self.confirmed.borrow().get(&node).is_some_and(|sign| sign.is_recent(now_ticks))
     }
 
     /// Whether a message or a node heartbeat came from there recently.
     pub(super) fn is_alive(&self, place: ShardAddress, now_ticks: u64) -> bool {
-        let last_seen = self.last_seen.borrow().get(&place).copied();
-        last_seen.is_some_and(|at| now_ticks.saturating_sub(at) <= SILENCE_TIMEOUT_TICKS)
-            || self.has_heartbeats(place.0, now_ticks)
+        self.has_heartbeats(place.0, now_ticks)
+            || self.last_seen.borrow().get(&place).is_some_and(|sign| sign.is_recent(now_ticks))
     }
 
-    /// Removes silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely on one.
+    /// A node has heard this one at most so many ticks ago.
+    pub(super) fn unconfirmed_for(&self, node: NodeId, now_ticks: u64) -> u64 {
+        self.confirmed
+            .borrow()
+            .get(&node)
+            .map_or(u64::MAX, |sign| now_ticks.saturating_sub(sign.at) + HEARTBEAT_TICKS)
+    }
+
+    /// When anything last arrived from a shard, or a heartbeat from its node.
+    pub(super) fn heard_at(&self, place: ShardAddress) -> u64 {
+        let message = self.last_seen.borrow().get(&place).map(|sign| sign.at);
+        message.max(self.heard.borrow().get(&place.0).copied()).unwrap_or(0)
+    }
+
+    /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely on one.
     pub(super) fn expire(&self, now_ticks: u64) -> bool {
-        let (mut nodes, mut sentinels) = (self.nodes.borrow_mut(), self.sentinels.borrow_mut());
-        let is_recent = |at: u64| now_ticks.saturating_sub(at) <= SILENCE_TIMEOUT_TICKS;
-        let all = nodes.len() + sentinels.len();
-        nodes.retain(|node, at| {
-            if !is_recent(*at) {
-                // Its own messages may still arrive, but do not show that it hears this node.
-                self.last_seen.borrow_mut().retain(|place, _| place.0 != *node);
-            }
-            is_recent(*at)
-        });
+        let (mut last_seen, mut sentinels) = (self.last_seen.borrow_mut(), self.sentinels.borrow_mut());
+        let all = sentinels.len();
         sentinels.retain(|_, (_, at)| now_ticks.saturating_sub(*at) <= SENTINEL_TIMEOUT_TICKS);
-        let mut has_lapsed = nodes.len() + sentinels.len() < all;
-        self.last_seen.borrow_mut().retain(|(node, _), at| {
-            has_lapsed |= !is_recent(*at) && !nodes.contains_key(node);
-            is_recent(*at)
-        });
+        let mut has_lapsed = sentinels.len() < all;
+        for (node, sign) in self.confirmed.borrow_mut().iter_mut() {
+            if sign.expire(now_ticks) {
+                // Its own messages may still arrive, but do not show that it hears this node.
+                last_seen.iter_mut().for_each(|(place, sign)| sign.is_valid &= place.0 != *node);
+                has_lapsed = true;
+            }
+        }
+        for ((node, _), sign) in last_seen.iter_mut() {
+            has_lapsed |= sign.expire(now_ticks) && !self.has_heartbeats(*node, now_ticks);
+        }
         has_lapsed
     }
 
@@ -109,10 +150,10 @@ mod tests {
     fn node_heartbeats_cover_a_silent_shard_until_they_stop() {
         let liveness = PeerLiveness::default();
         liveness.record_message(THERE, 100);
-        liveness.record_node(THERE.0, 200, 210);
+        liveness.record_node(THERE.0, 200, Some(200), 210);
         assert!(!liveness.expire(250) && liveness.is_alive(THERE, 250));
         assert!(!liveness.is_alive(THERE, 251) && liveness.expire(251));
-        liveness.record_node(THERE.0, 200, 260);
+        liveness.record_node(THERE.0, 200, Some(200), 260);
         assert!(!liveness.expire(260), "a repeated old report wakes nothing");
     }
 

@@ -186,7 +186,7 @@ impl<B: IoBackend> Shard<B> {
 
     pub(super) fn take_readys(&self, replica: &dyn RaftReplica<B>, driver: &mut Driver) {
         if replica.quiesced().get() && !driver.is_quiesced() {
-            self.wake(replica);
+            self.wake_at(replica, Some(driver), self.now_ticks());
         }
         loop {
             if let Some(ready) = driver.take_ready() {
@@ -270,6 +270,14 @@ impl<B: IoBackend> Shard<B> {
                 }
                 self.take_readys(replica, driver);
             }
+        }
+        // Once the followers know that all replicas have the log, no journal needs an early mark.
+        if self.log.journal().is_mostly_idle()
+            && !is_sole_replica(log)
+            && let Some(driver) = driver.as_mut().filter(|one| !one.is_quiesced() && one.is_quiet())
+            && self.quiescence(replica, self.now_ticks()).quiesce_now(driver)
+        {
+            self.take_readys(replica, driver);
         }
         let is_ahead =
             driver.as_ref().is_some_and(|one| one.is_leader() && one.commit() > one.applied_index());

@@ -2,7 +2,7 @@
 //! results to all cores. It sends none while a core is stalled; the shards then monitor each other.
 
 use crate::core_message::{Channels, CoreMessage};
-use flumen_engine::Shard;
+use flumen_engine::{NodeContact, Shard};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::NodeId;
 use flumen_peers::{Heartbeat, Links, Roster};
@@ -17,10 +17,13 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// An older echo proves nothing, and may be of an earlier process.
 const ECHO_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// The end of a longer silence is reported at once, because the shards are about to act on it.
+const SILENCE_MAX: Duration = Duration::from_millis(400);
+
 /// What the first core has learned about other nodes.
 #[derive(Clone)]
 pub(crate) enum LivenessUpdate {
-    Alive { nodes: Arc<[(NodeId, Mono)]>, cores_done: Arc<AtomicUsize> },
+    Alive { nodes: Arc<[(NodeId, NodeContact)]>, cores_done: Arc<AtomicUsize> },
     Disconnected(NodeId),
     Exited(NodeId),
 }
@@ -31,7 +34,7 @@ impl LivenessUpdate {
         match self {
             LivenessUpdate::Alive { nodes, cores_done } => {
                 for shard in shards {
-                    nodes.iter().for_each(|(node, at)| shard.on_node_alive(*node, *at));
+                    nodes.iter().for_each(|(node, contact)| shard.on_node_alive(*node, *contact));
                 }
                 cores_done.fetch_add(1, Ordering::Relaxed);
             }
@@ -46,6 +49,7 @@ impl LivenessUpdate {
 #[derive(Default)]
 struct Peer {
     token: u64,
+    heard_at: Mono,
     /// When it was last known to hear this node.
     confirmed_at: Option<Mono>,
 }
@@ -73,10 +77,7 @@ impl<B: IoBackend> NodeHeartbeats<B> {
 
     pub(crate) async fn run(self: Rc<Self>, links: Rc<Links<B>>, roster: Rc<Roster>) {
         loop {
-            let confirmed = |(node, peer): (&NodeId, &Peer)| Some((*node, peer.confirmed_at?));
-            let nodes = self.peers.borrow().iter().filter_map(confirmed).collect();
-            let cores_done = Arc::new(AtomicUsize::new(0));
-            self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone() });
+            let cores_done = self.publish_contacts();
             loop {
                 self.backend.sleep(INTERVAL).await;
                 if links.is_closed() {
@@ -95,7 +96,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
     pub(crate) fn on_heartbeat(&self, node: NodeId, heartbeat: Heartbeat) {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(node).or_default();
-        peer.token = heartbeat.token;
+        (peer.token, peer.heard_at) = (heartbeat.token, self.backend.now());
+        let was_silent = peer.confirmed_at.is_none_or(|at| peer.heard_at.since(at) > SILENCE_MAX);
         // Only the echo counts: a leader must notice that its followers no longer hear it before they elect another.
         let age = Duration::from_nanos(self.token().wrapping_sub(heartbeat.echo));
         if age <= ECHO_AGE_MAX {
@@ -103,6 +105,21 @@ impl<B: IoBackend> NodeHeartbeats<B> {
             let late_ns = age.saturating_sub(INTERVAL).as_nanos() as u64;
             peer.confirmed_at = Some(Mono(self.backend.now().0.saturating_sub(late_ns)));
         }
+        drop(peers);
+        if was_silent {
+            self.publish_contacts();
+        }
+    }
+
+    /// Returns the number of cores that have taken the update.
+    fn publish_contacts(&self) -> Arc<AtomicUsize> {
+        let contact = |(node, peer): (&NodeId, &Peer)| {
+            (*node, NodeContact { heard_at: peer.heard_at, confirmed_at: peer.confirmed_at })
+        };
+        let (nodes, cores_done) =
+            (self.peers.borrow().iter().map(contact).collect(), Arc::<AtomicUsize>::default());
+        self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone() });
+        cores_done
     }
 
     pub(crate) fn on_disconnect(&self, node: NodeId) {

@@ -1,6 +1,7 @@
 //! The driver's input: ticks, messages, transport reports and campaign requests. Input is held back or
 //! dropped while a pending write makes it unsafe.
 
+use super::quiesce::QuiescenceMark;
 use super::{Candidacy, Driver};
 use crate::cause::LeaderChangeCause;
 use crate::entry::Entry;
@@ -127,8 +128,7 @@ impl Driver {
             || m.from == m.to
             || u32::try_from(m.term).is_err()
             || self.is_installing()
-            // This log has lost entries that it acknowledged. Raft would panic.
-            || (m.msg_type == MessageType::MsgHeartbeat && m.commit > self.last_index().0)
+            || self.handle_lost_tail(m)
         {
             self.counters.messages_dropped += 1;
             return;
@@ -166,7 +166,7 @@ impl Driver {
             self.hints.record(&message);
             self.responses.record(&message, self.config.election_ticks);
         }
-        let (kind, quiesced_by) = (message.kind(), message.is_quiesce().then(|| message.from()));
+        let (kind, mark) = (message.kind(), QuiescenceMark::of(&message));
         if message.is_heartbeat() {
             // Raft would mistake the context for a read index request.
             message.0.context = bytes::Bytes::new();
@@ -174,7 +174,7 @@ impl Driver {
         // A response from a removed replica is an error to Raft, but harmless.
         let _ = self.raw.step(message.0);
         self.record_cause(leader, cause);
-        self.update_quiescence(kind, quiesced_by);
+        self.update_quiescence(kind, mark);
     }
 
     /// Called before a pre-vote for `term`, whose sender is in the preceding term. Raft would respond with

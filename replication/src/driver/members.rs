@@ -85,6 +85,22 @@ impl Driver {
         self.responses.advance(ticks, self.config.election_ticks, self.commit());
     }
 
+    /// Accounts for ticks that a quiesced leader did not get. `silence` gives the ticks since a member's node has
+    /// last heard this one, which is as good as a response if the caller has seen no gap of an election timeout.
+    pub fn skip_ticks(&mut self, ticks: u64, silence: impl Fn(ReplicaId) -> u64) {
+        let now = self.responses.ticks + ticks;
+        for (id, at, _) in &mut self.responses.last {
+            *at = now.saturating_sub(silence(*id)).max(*at);
+        }
+        self.responses.advance(ticks, self.config.election_ticks, self.commit());
+    }
+
+    /// Whether no follower's election timeout can end within so many ticks, by its last response.
+    pub fn are_followers_bound(&self, ticks: u64) -> bool {
+        let age_max = (self.config.election_ticks as u64).saturating_sub(ticks);
+        self.conf().members().all(|id| id == self.config.id || self.responses.is_within(id, age_max))
+    }
+
     /// Whether this replica leads, and a majority has responded so recently that no other replica can have
     /// been elected. The caller must account for all elapsed time, with [`Driver::tick`] or
     /// [`Driver::miss_ticks`].

@@ -106,17 +106,18 @@ impl Driver {
         if messages.is_empty() {
             return;
         }
-        let all = messages.len();
-        let messages: Vec<_> = messages.into_iter().filter(is_consistent).map(crate::Message).collect();
-        self.counters.messages_malformed += (all - messages.len()) as u32;
-        for message in messages.iter().filter(|message| message.is_snapshot()) {
-            self.snapshots.retain(|(id, _)| *id != message.to());
-            self.snapshots.push((message.to(), self.now_ticks));
-        }
         let mut parts = Vec::with_capacity(messages.len());
-        for message in messages {
-            let message = if self.candidacy != Candidacy::Willing { message.abstaining() } else { message };
-            let message = self.mark_if_quiesced(message).with_hints(self.hints.own());
+        for mut message in messages.into_iter().map(crate::Message) {
+            if !is_consistent(&message.0) {
+                self.counters.messages_malformed += 1;
+                continue;
+            } else if message.is_snapshot() {
+                self.snapshots.retain(|(id, _)| *id != message.to());
+                self.snapshots.push((message.to(), self.now_ticks));
+            } else if message.is_heartbeat() {
+                message.describe_sender(self.candidacy != Candidacy::Willing, self.hints.own());
+                self.quiescence().inspect(|basis| message.mark_quiesced(*basis));
+            }
             parts.pop_if(|earlier| message.supersedes(earlier));
             message.split(self.config.message_bytes_max, &mut parts);
         }

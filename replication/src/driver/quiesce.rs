@@ -2,35 +2,59 @@
 //! member counts ticks until something happens. The caller must monitor the other nodes by other means. A
 //! Raft group never quiesces while a member is behind.
 
-use super::Driver;
+use super::{Candidacy, Driver};
 use crate::ids::{Index, ReplicaId, Term};
-use crate::message::Message;
 use raft::eraftpb::MessageType;
 
-/// The state when quiescence began. Any change to it ends quiescence.
+/// How the callers of a quiesced Raft group notice a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// By the messages of other Raft groups. Earlier releases announce only this kind.
+    Sentinel,
+    /// By heartbeats between nodes. The leader's lease and the election timeout both count from the last one.
+    NodeHeartbeats,
+}
+
+/// The state when quiescence began. Another term or log end ends it.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Quiescence {
     term: Term,
     end: Index,
+    basis: Liveness,
+    /// On a leader, a bit for each member that has quiesced too, by its position.
+    confirmed: u64,
 }
 
 impl Driver {
     /// Quiesces an idle Raft group: this replica leads, and every member has responded recently and is up to
     /// date. Returns whether it is quiesced.
-    pub fn quiesce(&mut self) -> bool {
+    pub fn quiesce(&mut self, basis: Liveness) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
-            self.quiesce = Some(self.current_state());
+            self.quiesce = Some(self.current_state(basis));
+            self.is_commit_due |= !self.backlog.is_empty();
+            self.trim();
             self.raw.ping();
         }
         self.is_quiesced()
     }
 
     /// Whether this replica needs no ticks, as long as the caller knows that its leader is alive or, on a
-    /// leader, that all members are.
+    /// leader, that all members are. All members then have its whole log on their disks.
     pub fn is_quiesced(&self) -> bool {
-        self.quiesce == Some(self.current_state())
-            && self.leader().is_some()
-            && self.raw.raft.lead_transferee.is_none()
+        self.quiescence().is_some()
+    }
+
+    /// What its quiescence rests on, if it is quiesced.
+    pub fn quiescence(&self) -> Option<Liveness> {
+        let Quiescence { term, end, basis, .. } = self.quiesce?;
+        let has_leader = self.leader().is_some() && self.raw.raft.lead_transferee.is_none();
+        (has_leader && (term, end) == (self.term(), self.last_index())).then_some(basis)
+    }
+
+    /// Whether all followers of a quiesced leader have confirmed its last heartbeat. Earlier releases never do.
+    pub fn have_all_quiesced(&self) -> bool {
+        self.quiesce
+            .is_some_and(|one| one.confirmed.count_ones() as usize + 1 == self.conf().members().count())
     }
 
     /// Ends quiescence. A leader notifies its members at once.
@@ -47,9 +71,24 @@ impl Driver {
         }
     }
 
-    /// A member that declines transfers is missing something, or must keep reporting until it is healthy
-    /// again. So must a slow one, and one without its object store.
-    fn is_quiet(&self) -> bool {
+    /// The ticks since a follower has last heard from its leader; 0 on a leader.
+    pub fn leader_silence(&self) -> u64 {
+        if self.is_leader() { 0 } else { self.raw.raft.election_elapsed as u64 }
+    }
+
+    /// Reports that nothing has come from the leader's node for so many ticks. It counts only from a whole election
+    /// timeout on, because until then a node heartbeat can still renew the leader's lease.
+    pub fn note_leader_silence(&mut self, ticks: u64) {
+        let timeout = self.config.election_ticks;
+        if !self.is_leader() && self.quiescence() == Some(Liveness::NodeHeartbeats) && ticks >= timeout as u64
+        {
+            self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.max(timeout);
+        }
+    }
+
+    /// Whether a leader could quiesce. A member that declines transfers is missing something, or must keep reporting
+    /// until it is healthy again. So must a slow one, and one without its object store.
+    pub fn is_quiet(&self) -> bool {
         let end = self.last_index();
         let has_all = |id| {
             id == self.config.id
@@ -60,30 +99,56 @@ impl Driver {
         self.is_leader()
             && (self.commit(), self.applied) == (end, end)
             && self.in_flight.is_empty()
+            && self.candidacy == Candidacy::Willing
             && self.raw.raft.lead_transferee.is_none()
             && !self.raw.raft.has_pending_conf()
             && !self.conf().is_joint()
             && self.conf().members().all(|id| has_all(id) && !self.lacks_store(id))
     }
 
-    fn current_state(&self) -> Quiescence {
-        Quiescence { term: self.term(), end: self.last_index() }
+    fn current_state(&self, basis: Liveness) -> Quiescence {
+        Quiescence { term: self.term(), end: self.last_index(), basis, confirmed: 0 }
     }
 
     /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
     /// ends it.
-    pub(super) fn update_quiescence(&mut self, kind: MessageType, quiesced_by: Option<ReplicaId>) {
-        match (kind, quiesced_by) {
-            (MessageType::MsgHeartbeatResponse, _) => {}
-            (_, Some(from)) if !self.is_leader() && self.leader() == Some(from) => {
-                self.quiesce = (self.commit() == self.last_index()).then(|| self.current_state());
+    pub(super) fn update_quiescence(&mut self, kind: MessageType, mark: Option<QuiescenceMark>) {
+        match (kind, mark.filter(|mark| mark.term == u64::from(self.term().0))) {
+            (MessageType::MsgHeartbeatResponse, None) => {}
+            (MessageType::MsgHeartbeatResponse, Some(mark)) => {
+                let bit = self
+                    .conf()
+                    .members()
+                    .position(|id| id == mark.from)
+                    .and_then(|at| 1u64.checked_shl(at as u32));
+                if let Some(state) = self.quiesce.as_mut().filter(|state| state.end == mark.commit) {
+                    state.confirmed |= bit.unwrap_or(0);
+                }
+            }
+            (_, Some(mark)) if !self.is_leader() && self.leader() == Some(mark.from) => {
+                self.quiesce = (mark.commit == self.last_index()).then(|| self.current_state(mark.basis));
             }
             _ => self.quiesce = None,
         }
     }
+}
 
-    /// Marks the heartbeats of a quiesced leader.
-    pub(super) fn mark_if_quiesced(&self, message: Message) -> Message {
-        if self.is_quiesced() { message.quiescing() } else { message }
+/// What a heartbeat or its response says about its sender's quiescence.
+pub(super) struct QuiescenceMark {
+    from: ReplicaId,
+    term: u64,
+    commit: Index,
+    basis: Liveness,
+}
+
+impl QuiescenceMark {
+    pub(super) fn of(message: &crate::Message) -> Option<QuiescenceMark> {
+        let basis = message.quiescence()?;
+        Some(QuiescenceMark {
+            from: message.from(),
+            term: message.0.term,
+            commit: Index(message.0.commit),
+            basis,
+        })
     }
 }

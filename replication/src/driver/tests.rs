@@ -235,3 +235,26 @@ fn a_follower_sends_one_response_for_the_appends_of_one_ready() {
     driver.persisted(ready.number);
     assert_eq!(Vec::from_iter(driver.take_ready().unwrap().send.iter().map(|message| message.0.index)), [4]);
 }
+
+#[test]
+fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
+    let conf = Conf::of_voters([1, 2, 3].map(ReplicaId));
+    let mut restored = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
+    let mut drivers = [1, 2].map(|id| Driver::new(Config::new(ReplicaId(id), 7), restored.clone()));
+    let run = |drivers: &mut [Driver; 2]| {
+        for turn in 0..80 {
+            drivers[turn % 2].tick(turn as u64);
+            while let Some(ready) = drivers[turn % 2].take_ready() {
+                drivers[turn % 2].persisted(ready.number);
+                ready.send.into_iter().for_each(|message| drivers[1 - turn % 2].step(message));
+            }
+        }
+    };
+    drivers[0].campaign(0);
+    run(&mut drivers);
+    assert_eq!(drivers[0].matched(ReplicaId(2)), Some(Index(2)));
+    restored.hard_state.term = drivers[0].term();
+    drivers[1] = Driver::new(Config::new(ReplicaId(2), 7), restored);
+    run(&mut drivers);
+    assert_eq!(drivers[1].commit(), Index(2));
+}

@@ -415,17 +415,20 @@ fn a_raft_group_quiesces_once_all_members_are_up_to_date_until_something_happens
     sim.elect_this(1);
     sim.run(20);
     sim.propose(id(1)).expect("it leads");
-    assert!(!sim.driver(1).quiesce(), "an entry is in flight");
+    assert!(!sim.driver(1).quiesce(flumen_replication::Liveness::NodeHeartbeats), "an entry is in flight");
     sim.run(20);
-    assert!(!sim.driver(2).quiesce(), "only a leader starts quiescence");
+    assert!(
+        !sim.driver(2).quiesce(flumen_replication::Liveness::NodeHeartbeats),
+        "only a leader starts quiescence"
+    );
     let rests = |sim: &mut Simulator| [1, 2, 3].map(|n| sim.driver(n).is_quiesced());
-    assert!(sim.driver(1).quiesce());
+    assert!(sim.driver(1).quiesce(flumen_replication::Liveness::NodeHeartbeats));
     sim.settle();
-    assert_eq!(rests(&mut sim), [true; 3]);
+    assert_eq!((rests(&mut sim), sim.driver(1).have_all_quiesced()), ([true; 3], true));
     sim.write();
     assert_eq!(rests(&mut sim), [false; 3], "an entry wakes every replica that gets it");
     sim.run(20);
-    assert!(sim.driver(1).quiesce());
+    assert!(sim.driver(1).quiesce(flumen_replication::Liveness::NodeHeartbeats));
     sim.settle();
     // No caller vouches for 3's leader, so 3 campaigns, and the leader responds.
     let now = sim.now;

@@ -18,6 +18,7 @@ mod healing;
 mod heartbeats;
 mod leader_moves;
 mod lost_offsets;
+mod marks;
 mod memory_acks;
 mod mirrors;
 mod nodes;

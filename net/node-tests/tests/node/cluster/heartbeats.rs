@@ -17,6 +17,20 @@ impl Nodes {
         self.report(node).await.shards.iter().map(|shard| shard.status.as_ref().unwrap().available).sum()
     }
 
+    async fn heartbeats_of_second_shards(&self) -> u64 {
+        let mut sum = 0;
+        for node in 0..3 {
+            sum += self.report(node).await.shards[1].status.as_ref().unwrap().heartbeats;
+        }
+        sum
+    }
+
+    async fn produce_to_all(&self) {
+        for partition in 0..PARTITIONS as i32 {
+            self.produce("orders", partition, "v").await;
+        }
+    }
+
     async fn assert_second_shards_are_silent(&self) {
         for node in 0..3 {
             let sent = async || self.report(node).await.shards[1].status.as_ref().unwrap().heartbeats;
@@ -61,4 +75,34 @@ fn an_idle_leader_with_a_one_way_link_stops_serving_before_its_successor_is_elec
             assert_eq!(nodes.available_on(1).await + nodes.available_on(2).await, PARTITIONS);
         });
     }
+}
+
+#[test]
+fn a_lone_record_costs_one_round_of_heartbeats_and_a_short_pause_none() {
+    each(3, |nodes| async move {
+        nodes.create_idle_topic().await;
+        let before = nodes.heartbeats_of_second_shards().await;
+        nodes.produce_to_all().await;
+        nodes.backend.sleep(ms(2_000)).await;
+        let after = nodes.heartbeats_of_second_shards().await;
+        assert_eq!(after - before, 4 * PARTITIONS as u64 / 2);
+        nodes.pause(0, ms(550)).await;
+        nodes.backend.sleep(ms(2_000)).await;
+        assert_eq!(nodes.heartbeats_of_second_shards().await, after);
+        assert_eq!(nodes.available_on(0).await, PARTITIONS / 3);
+    });
+}
+
+#[test]
+fn a_partition_that_has_just_quiesced_fails_over_within_an_election_timeout() {
+    each(3, |nodes| async move {
+        nodes.create_idle_topic().await;
+        nodes.produce_to_all().await;
+        nodes.backend.sleep(ms(200)).await;
+        nodes.cut_off(0);
+        nodes.backend.sleep(ms(850)).await;
+        assert_eq!(nodes.available_on(0).await, 0);
+        nodes.backend.sleep(ms(700)).await;
+        assert_eq!(nodes.available_on(1).await + nodes.available_on(2).await, PARTITIONS);
+    });
 }

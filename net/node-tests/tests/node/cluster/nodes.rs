@@ -182,6 +182,13 @@ impl Nodes {
         self.incarnations.borrow_mut()[node].take().expect("it runs").process.kill();
     }
 
+    pub async fn pause(&self, node: usize, time: Duration) {
+        let process = self.incarnations.borrow()[node].as_ref().expect("it runs").process.clone();
+        process.pause();
+        self.backend.sleep(time).await;
+        process.resume();
+    }
+
     /// Cuts a node's power shortly after a given disk write. Anything that is not durable may be lost.
     pub async fn cut_power_at(&self, node: usize, aim: DiskTrigger) {
         let process = self.incarnations.borrow()[node].as_ref().expect("it runs").process.clone();

@@ -1,0 +1,165 @@
+//! The rules by which a Raft group stops ticking, and starts again.
+//!
+//! With node heartbeats, a leader quiesces as soon as all replicas have its log. Its lease then counts from the last
+//! heartbeat that a follower's node has echoed, and a follower's election timeout from no earlier than that one's arrival.
+//! Without them, it waits until it is idle, and relies on a sentinel; see [`PeerLiveness`].
+
+use super::clock::{BATCH_TICKS, RaftTimer};
+use super::liveness::{PeerLiveness, ShardAddress};
+use crate::raft_replica::RaftReplica;
+use flumen_io::IoBackend;
+use flumen_replication::{Driver, Liveness, ReplicaId};
+
+/// A Raft group with a leader is idle when its log has not changed for this long.
+const IDLE_AFTER_TICKS: u64 = 50;
+/// Unless its followers confirm it, a leader announces quiescence until this long after the last change, because a
+/// heartbeat may be lost.
+const PARK_AFTER_TICKS: u64 = IDLE_AFTER_TICKS + 35;
+/// A partition that has changed this recently fails over after one election timeout. The others add the time for which
+/// they were parked, so that a pause of their leader's node starts few elections.
+const ACTIVE_TICKS: u64 = 100;
+/// After a pause of this process, node heartbeats show within this time whether the others were silent.
+pub(super) const SETTLE_TICKS: u64 = 30;
+
+/// What the clock does with a Raft group whose timer is due.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Tick,
+    /// The ticks are accounted for, and the timer keeps running.
+    Skip,
+    Park,
+}
+
+/// The rules for one replica at one time.
+pub(super) struct QuiescenceRules<'a, B: IoBackend> {
+    pub(super) replica: &'a dyn RaftReplica<B>,
+    pub(super) liveness: &'a PeerLiveness,
+    pub(super) now_ticks: u64,
+    /// This process was paused within [`SETTLE_TICKS`].
+    pub(super) was_paused: bool,
+}
+
+fn others(driver: &Driver) -> impl Iterator<Item = ReplicaId> {
+    driver.conf().members().filter(|id| *id != driver.id())
+}
+
+impl<B: IoBackend> QuiescenceRules<'_, B> {
+    /// Decides what becomes of the ticks since the last call.
+    pub(super) fn apply(&self, driver: &mut Driver, timer: &mut RaftTimer, ticks: u64) -> Action {
+        let (unchanged_for, was_parked) =
+            (self.now_ticks - timer.ends_since, timer.parked_on.take().is_some());
+        let action = match (driver.is_leader(), driver.quiescence()) {
+            (false, None) => Action::Tick,
+            (false, Some(_)) => self.follow(driver, timer),
+            (true, None) if (was_parked || unchanged_for > 0) && self.quiesce_now(driver) => {
+                driver.skip_ticks(ticks, |_| u64::MAX);
+                Action::Skip
+            }
+            (true, None) => {
+                if self.is_monitored(driver) && unchanged_for >= IDLE_AFTER_TICKS {
+                    driver.quiesce(Liveness::Sentinel);
+                }
+                Action::Tick
+            }
+            (true, Some(basis)) => {
+                let is_announced = driver.have_all_quiesced() || unchanged_for >= PARK_AFTER_TICKS;
+                let action = match basis {
+                    Liveness::NodeHeartbeats => self.lead_on_heartbeats(driver, is_announced, ticks),
+                    Liveness::Sentinel => self.lead_on_sentinel(driver, is_announced),
+                };
+                action.unwrap_or_else(|| {
+                    timer.ends_since = self.now_ticks;
+                    driver.wake();
+                    Action::Tick
+                })
+            }
+        };
+        timer.parked_on = driver.quiescence().filter(|_| action == Action::Park);
+        action
+    }
+
+    /// Quiesces a leader, if all members have its log and node heartbeats cover them.
+    pub(super) fn quiesce_now(&self, driver: &mut Driver) -> bool {
+        others(driver).all(|id| self.has_heartbeats(id)) && driver.quiesce(Liveness::NodeHeartbeats)
+    }
+
+    /// Lets node heartbeats stand in for the responses that a leader has not requested during some ticks.
+    pub(super) fn renew_lease(&self, driver: &mut Driver, ticks: u64) {
+        driver.skip_ticks(ticks, |id| {
+            let place = self.replica.location_of(id);
+            place.map_or(u64::MAX, |(node, _)| self.liveness.unconfirmed_for(node, self.now_ticks))
+        });
+    }
+
+    /// A follower stays parked while its leader's shard is alive.
+    fn follow(&self, driver: &mut Driver, timer: &RaftTimer) -> Action {
+        let Some(place) = driver.leader().and_then(|id| self.replica.location_of(id)) else {
+            return Action::Tick;
+        };
+        if self.liveness.is_alive(place, self.now_ticks) {
+            driver.reset_election_timer();
+            return Action::Park;
+        }
+        let heard_at = self.liveness.heard_at(place);
+        if heard_at < timer.ends_since + ACTIVE_TICKS && !self.was_paused {
+            driver.note_leader_silence(self.now_ticks - heard_at);
+        }
+        Action::Tick
+    }
+
+    /// `None` if the leader must wake. It waits for a silent minority until that could campaign, so that a short pause
+    /// causes no message.
+    fn lead_on_heartbeats(&self, driver: &mut Driver, is_announced: bool, ticks: u64) -> Option<Action> {
+        let silent = others(driver).filter(|id| !self.has_heartbeats(*id)).count();
+        let may_wait = is_announced && (2 * silent < driver.conf().voters.len() || self.was_paused);
+        if (silent > 0 && !may_wait) || !driver.is_quiet() || !driver.are_followers_bound(ticks + BATCH_TICKS)
+        {
+            return None;
+        } else if !is_announced {
+            return Some(Action::Tick);
+        }
+        self.renew_lease(driver, ticks);
+        Some(if silent == 0 { Action::Park } else { Action::Skip })
+    }
+
+    /// `None` if the leader must wake.
+    fn lead_on_sentinel(&self, driver: &mut Driver, is_announced: bool) -> Option<Action> {
+        if driver.is_quiet() && self.is_monitored(driver) {
+            return Some(if is_announced { Action::Park } else { Action::Tick });
+        }
+        let is_silent = |id: &ReplicaId| {
+            !self.replica.location_of(*id).is_some_and(|place| self.liveness.is_alive(place, self.now_ticks))
+        };
+        // Responses from before the quiescence no longer prove that they are alive.
+        Vec::from_iter(others(driver).filter(is_silent))
+            .into_iter()
+            .for_each(|id| driver.report_disconnected(id));
+        None
+    }
+
+    /// The controller detects offline nodes by their responses, so node heartbeats cover no internal Raft group.
+    fn has_heartbeats(&self, id: ReplicaId) -> bool {
+        !self.replica.log().raft_group().is_state()
+            && self
+                .replica
+                .location_of(id)
+                .is_some_and(|(node, _)| self.liveness.has_heartbeats(node, self.now_ticks))
+    }
+
+    /// Whether all other members are alive, and covered by node heartbeats or another sentinel.
+    fn is_monitored(&self, driver: &Driver) -> bool {
+        let QuiescenceRules { replica, liveness, now_ticks, .. } = *self;
+        let has_sentinel = |id: ReplicaId, place: ShardAddress| {
+            let raft_group = replica.log().raft_group();
+            if driver.responsive().any(|responsive| responsive == id) {
+                liveness.claim_sentinel(place, raft_group, now_ticks);
+            }
+            liveness.is_alive(place, now_ticks) && liveness.has_other_sentinel(place, raft_group, now_ticks)
+        };
+        let is_covered = |id| {
+            self.has_heartbeats(id) || replica.location_of(id).is_some_and(|place| has_sentinel(id, place))
+        };
+        // Visit every member without short-circuiting, because the check also claims sentinels.
+        others(driver).filter(|id| !is_covered(*id)).count() == 0
+    }
+}

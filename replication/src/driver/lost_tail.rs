@@ -1,0 +1,47 @@
+//! A follower that has lost entries which it had acknowledged. That happens if the last write before a crash is corrupt,
+//! because it then looks torn. Raft would panic at the next heartbeat, and never send the entries again.
+
+use super::Driver;
+use raft::eraftpb::{Message, MessageType};
+
+/// The index in a rejection that reports such a loss. Earlier releases ignore it as stale.
+const LOST_TAIL: u64 = 0;
+
+impl Driver {
+    /// Returns whether the message concerned a lost tail, and must not reach Raft.
+    pub(super) fn handle_lost_tail(&mut self, m: &Message) -> bool {
+        match m.msg_type {
+            MessageType::MsgHeartbeat if m.commit > self.last_index().0 => self.report_lost_tail(m),
+            MessageType::MsgAppendResponse if m.reject && m.index == LOST_TAIL => self.resend_tail(m),
+            _ => return false,
+        }
+        true
+    }
+
+    #[cold]
+    fn report_lost_tail(&mut self, heartbeat: &Message) {
+        let report = Message {
+            msg_type: MessageType::MsgAppendResponse,
+            from: heartbeat.to,
+            to: heartbeat.from,
+            term: self.raw.raft.term,
+            reject: true,
+            index: LOST_TAIL,
+            commit: self.commit().0,
+            ..Message::default()
+        };
+        self.raw.raft.msgs.extend((report.term == heartbeat.term).then_some(report));
+    }
+
+    #[cold]
+    fn resend_tail(&mut self, report: &Message) {
+        if self.is_leader()
+            && report.term == self.raw.raft.term
+            && let Some(progress) = self.raw.raft.mut_prs().get_mut(report.from)
+        {
+            progress.matched = progress.matched.min(report.commit);
+            progress.become_probe();
+            self.quiesce = None;
+        }
+    }
+}
