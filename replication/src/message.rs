@@ -69,7 +69,7 @@ impl Message {
     }
 
     /// Adds the sender's state to a heartbeat response.
-    pub(crate) fn describe_sender(&mut self, abstains: bool, hints: u64) {
+    pub(crate) fn describe_sender(&mut self, (abstains, hints): (bool, u64)) {
         if self.kind() == MessageType::MsgHeartbeatResponse {
             self.0.reject_hint = hints;
             self.0.context = Bytes::from_static(if abstains { ABSTAIN_CONTEXT } else { &[] });

@@ -98,7 +98,7 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         };
         if self.liveness.is_alive(place, self.now_ticks) {
             driver.reset_election_timer();
-            return Action::Park;
+            return if driver.report_changed_state() { Action::Skip } else { Action::Park };
         }
         let heard_at = self.liveness.heard_at(place);
         if heard_at < timer.ends_since + ACTIVE_TICKS && !self.was_paused {

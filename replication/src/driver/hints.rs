@@ -1,8 +1,9 @@
 //! Hints, which a follower sends with its heartbeat responses. They affect latency, and never safety or the ISR.
 
-use super::Driver;
+use super::{Candidacy, Driver};
 use crate::ids::{Index, ReplicaId};
 use crate::message::{HINT_NO_STORE, HINT_READERS, HINT_SLOW, Message};
+use raft::eraftpb::{self, MessageType};
 
 /// A follower has readers until this many ticks after the last read.
 const READER_TICKS: u32 = 6_000;
@@ -14,6 +15,8 @@ pub(super) struct Hints {
     reader_ticks_left: u32,
     /// The commit index that the followers with readers were last sent.
     announced: Index,
+    /// Whether this replica has declined transfers in its last response, and the hints there.
+    pub(super) reported: (bool, u64),
     /// The members whose last response had any.
     received: Vec<(ReplicaId, u64)>,
 }
@@ -41,6 +44,24 @@ impl Driver {
     /// Reports that a consumer reads from this follower.
     pub fn note_reader(&mut self) {
         self.hints.reader_ticks_left = READER_TICKS;
+    }
+
+    pub(super) fn own_state(&self) -> (bool, u64) {
+        (self.candidacy != Candidacy::Willing, self.hints.own())
+    }
+
+    /// Makes a quiesced follower repeat its last heartbeat response if that is outdated, since no heartbeat asks for
+    /// one. Returns whether it does.
+    pub fn report_changed_state(&mut self) -> bool {
+        let has_changed = !self.is_leader() && self.is_quiesced() && self.hints.reported != self.own_state();
+        if has_changed {
+            // The response renews the leader's lease.
+            self.reset_election_timer();
+            let (raft, msg_type) = (&mut self.raw.raft, MessageType::MsgHeartbeatResponse);
+            let (from, to, term) = (raft.id, raft.leader_id, raft.term);
+            raft.msgs.push(eraftpb::Message { msg_type, from, to, term, ..Default::default() });
+        }
+        has_changed
     }
 
     /// Sends a new commit index to the followers with readers. The others learn it with the next message.

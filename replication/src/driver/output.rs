@@ -1,7 +1,7 @@
 //! The driver's output: Readys for the disk and the network, and committed entries for the state machine. No
 //! message is released before the state that it depends on is durable, and no entry is delivered twice.
 
-use super::{Candidacy, Driver};
+use super::Driver;
 use crate::cause::LeaderChangeCause;
 use crate::change;
 use crate::conf::Conf;
@@ -115,7 +115,8 @@ impl Driver {
                 self.snapshots.retain(|(id, _)| *id != message.to());
                 self.snapshots.push((message.to(), self.now_ticks));
             } else if message.is_heartbeat() {
-                message.describe_sender(self.candidacy != Candidacy::Willing, self.hints.own());
+                self.hints.reported = self.own_state();
+                message.describe_sender(self.hints.reported);
                 self.quiescence().inspect(|basis| message.mark_quiesced(*basis));
             }
             parts.pop_if(|earlier| message.supersedes(earlier));

@@ -114,6 +114,11 @@ impl Driver {
     /// ends it.
     pub(super) fn update_quiescence(&mut self, kind: MessageType, mark: Option<QuiescenceMark>) {
         match (kind, mark.filter(|mark| mark.term == u64::from(self.term().0))) {
+            (MessageType::MsgHeartbeatResponse, _)
+                if self.is_leader() && self.is_quiesced() && !self.is_quiet() =>
+            {
+                self.wake()
+            }
             (MessageType::MsgHeartbeatResponse, None) => {}
             (MessageType::MsgHeartbeatResponse, Some(mark)) => {
                 let bit = self
