@@ -12,10 +12,14 @@ use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
 use flumen_log::journal::frame_bytes;
 use flumen_model::batch::BatchView;
-use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Message, Ready, ReplicaId, Term};
 use smallvec::SmallVec;
 use std::rc::Rc;
+
+/// Such a node has also forgotten votes, and the records of its sole replicas.
+const OLD_COPY: &str = "this node lacks metadata that it has acknowledged, so its data directory is an old copy, or its \
+     drive has lost writes; run only the current directory. If that is lost, see \"Replace a lost disk\" in docs/cluster.md";
 
 impl<B: IoBackend> Shard<B> {
     /// Connects the transport for Raft messages. Messages sent before this are dropped.
@@ -48,6 +52,9 @@ impl<B: IoBackend> Shard<B> {
             }
             let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
+                if raft_group == RaftGroupId::METADATA && driver.proves_lost_tail(&message) {
+                    return self.log.journal().fail(Error::new(Code::Corrupt, OLD_COPY));
+                }
                 if bytes > 0 {
                     driver.set_sends_receipts(replica.sends_receipts());
                 }

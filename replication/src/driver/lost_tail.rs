@@ -8,6 +8,14 @@ use raft::eraftpb::{Message, MessageType};
 const LOST_TAIL: u64 = 0;
 
 impl Driver {
+    /// Whether a leader's message shows that this replica has lost entries which it had acknowledged.
+    pub fn proves_lost_tail(&self, crate::Message(m): &crate::Message) -> bool {
+        m.msg_type == MessageType::MsgHeartbeat
+            && m.to == self.config.id.0
+            && m.term >= self.raw.raft.term
+            && m.commit > self.last_index().0
+    }
+
     /// Returns whether the message concerned a lost tail, and must not reach Raft.
     pub(super) fn handle_lost_tail(&mut self, m: &Message) -> bool {
         match m.msg_type {
