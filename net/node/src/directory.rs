@@ -6,6 +6,7 @@ pub(crate) mod drives;
 mod expand;
 mod paths;
 mod replace_drive;
+mod start_counts;
 
 pub use drive_records::DriveRecords;
 pub use expand::{Expansion, expand};
@@ -168,6 +169,7 @@ pub(crate) async fn open_claimed<B: IoBackend>(
     };
     let mut locks = drives::open(backend, data.all(), &superblock).await?;
     locks.push(lock);
+    start_counts::count_start(backend, data.all()).await?;
     label::restore(backend, config, &mut superblock, progress).await?;
     Ok(DataDirectory { superblock, is_new, locks })
 }

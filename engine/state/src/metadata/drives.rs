@@ -97,7 +97,8 @@ impl MetadataView {
         }
         let message = format!(
             "the old drive may have the only copy of acknowledged records in these partitions ({} in all): {}; to \
-             discard those records, run `flumen drive replace` with --accept-loss",
+             discard those records, run `flumen drive replace` with --accept-loss. That also skips the check of all other \
+             partitions, so first start the other nodes, and let them catch up",
             names.len(),
             names[..names.len().min(PARTITIONS_NAMED_MAX)].join(", ")
         );

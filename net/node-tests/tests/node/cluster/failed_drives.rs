@@ -249,3 +249,27 @@ fn a_node_starts_without_a_drive_that_is_gone_at_boot_and_can_take_it_back() {
         assert_eq!(nodes.count("lost").await, 5);
     });
 }
+
+#[test]
+fn a_node_refuses_a_copy_of_either_drive_from_before_its_last_start() {
+    for (outdated, current) in [("/more", "/data"), ("/data", "/more")] {
+        each_unstarted(1, move |nodes| async move {
+            nodes.restart_and_settle().await;
+            nodes.kill(0);
+            let disk = nodes.machine(0).world();
+            let counter = |drive| {
+                let mut files = disk.files().into_iter().map(|(path, _)| path);
+                files
+                    .find(|path| path.to_string_lossy().starts_with(&format!("{drive}/drive-starts")))
+                    .unwrap()
+            };
+            let old = counter(outdated);
+            nodes.restart_and_settle().await;
+            nodes.kill(0);
+            disk.remount(counter(outdated), old).unwrap();
+            nodes.start_on_two_drives();
+            let error = nodes.final_error(0).await;
+            assert!(error.contains(&format!("{outdated} is older than {current}")), "{error}");
+        });
+    }
+}

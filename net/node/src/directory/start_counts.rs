@@ -1,0 +1,81 @@
+//! The check that a node's drives are from the same start. An outdated copy of one has forgotten records and votes.
+//!
+//! Each further drive and the first one have an empty file `drive-starts.POSITION.GENERATION.COUNT`. A start makes the
+//! first drive's count odd, and then raises both to the next even number, so a crash never looks like an old copy.
+
+use super::drive_records::{DriveRecords, record_failure, record_name};
+use super::{failed, list, sync_dir};
+use flumen_io::{Access, IoBackend};
+use flumen_model::{Code, Error, Result};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+const KIND: &str = "drive-starts";
+
+/// One of the two files; 0 if it is missing.
+struct StartCount<'a> {
+    dir: &'a Path,
+    prefix: &'a str,
+    count: u64,
+}
+
+impl<'a> StartCount<'a> {
+    async fn read<B: IoBackend>(backend: &B, dir: &'a Path, prefix: &'a str) -> Result<StartCount<'a>> {
+        let count =
+            list(backend, dir).await?.iter().filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).max();
+        Ok(StartCount { dir, prefix, count: count.unwrap_or(0) })
+    }
+
+    /// Returns false on a full drive, which must not prevent the start.
+    async fn set<B: IoBackend>(&mut self, backend: &B, count: u64) -> Result<bool> {
+        let [old, new] = [self.count, count].map(|count| self.dir.join(format!("{}{count}", self.prefix)));
+        let written = match std::mem::replace(&mut self.count, count) {
+            0 => backend.open(&new, Access::WRITE).await.map(drop),
+            _ if old == new => Ok(()),
+            _ => backend.rename(&old, &new).await,
+        };
+        match written {
+            Ok(()) => sync_dir(backend, self.dir).await.map(|()| true),
+            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                Ok(false)
+            }
+            Err(error) => Err(failed("failed to write to", self.dir, &error)),
+        }
+    }
+}
+
+/// Compares the counts of each working drive, and raises them.
+pub(super) async fn count_start<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<()> {
+    let records = DriveRecords::read(backend, paths).await?;
+    for index in (1..paths.len()).filter(|index| !records.state(*index).has_failed) {
+        let prefix = record_name(KIND, index, records.state(index).generation) + ".";
+        let mut first = StartCount::read(backend, &paths[0], &prefix).await?;
+        let mut drive = StartCount::read(backend, &paths[index], &prefix).await?;
+        if first.count.abs_diff(drive.count) > first.count % 2 {
+            return Err(if drive.count < first.count {
+                outdated(drive.dir, first.dir)
+            } else {
+                outdated(first.dir, drive.dir)
+            });
+        }
+        let odd = drive.count | 1;
+        if first.set(backend, odd).await? {
+            match drive.set(backend, odd.saturating_add(1)).await {
+                Ok(true) => _ = first.set(backend, drive.count).await?,
+                Ok(false) => {}
+                Err(error) => return Err(record_failure(backend, paths, index, error).await),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn outdated(old: &Path, new: &Path) -> Error {
+    let message = format!(
+        "{} is older than {}: the node has started since that copy was made, so it may lack acknowledged records; mount \
+         the current drive. If that is lost, see \"Only an outdated copy of a drive is left\" in docs/hardware.md",
+        old.display(),
+        new.display()
+    );
+    Error::new(Code::InvalidSetting, message)
+}
