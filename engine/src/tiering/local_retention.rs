@@ -6,10 +6,11 @@ use super::auditor::Auditor;
 use super::catalog::Catalog;
 use crate::Partition;
 use crate::retention::AppendTimes;
+use crate::tiered::ObjectName;
 use flumen_io::IoBackend;
 use flumen_log::segment::Segments;
 use flumen_model::{Offset, Result, UnixMillis};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,11 +21,18 @@ pub(super) struct LocalRetention<B: IoBackend> {
     context: Rc<Context<B>>,
     partition: Rc<Partition<B>>,
     appends: RefCell<AppendTimes>,
+    /// The last object whose records were read back.
+    verified: Cell<ObjectName>,
 }
 
 impl<B: IoBackend> LocalRetention<B> {
     pub(super) fn new(context: &Rc<Context<B>>, partition: &Rc<Partition<B>>) -> Self {
-        LocalRetention { context: context.clone(), partition: partition.clone(), appends: RefCell::default() }
+        LocalRetention {
+            context: context.clone(),
+            partition: partition.clone(),
+            appends: RefCell::default(),
+            verified: Cell::default(),
+        }
     }
 
     fn segments(&self) -> &Segments<B> {
@@ -94,7 +102,15 @@ impl<B: IoBackend> LocalRetention<B> {
         for _ in 0..OBJECTS_MAX {
             let next = self.context.wait(|| catalog.find(from, |_| true)).await?;
             let Some(object) = next.filter(|_| from < to) else { break };
-            if !is_complete(&client, &keys, &object, Depth::Index).await? {
+            // An earlier leader may have found it corrupt, and failed to note that in a full store.
+            let depth = if object.name.stamp.term == self.partition.leader_epoch().0
+                || self.verified.get() == object.name
+            {
+                Depth::Index
+            } else {
+                Depth::Records
+            };
+            if !is_complete(&client, &keys, &object, depth).await? {
                 auditor.suspect(object.name);
                 return Err(client.error(
                     "verify",
@@ -103,6 +119,10 @@ impl<B: IoBackend> LocalRetention<B> {
                 ));
             }
             from = object.end;
+            if depth == Depth::Records {
+                self.verified.set(object.name);
+                break;
+            }
         }
         Ok(from.min(to))
     }

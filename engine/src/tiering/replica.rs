@@ -104,6 +104,12 @@ impl<B: IoBackend> TieredReplica<B> {
 
     /// Why some kinds of work fail, or cannot start.
     pub(super) fn problem(&self, kinds: impl Fn(Work) -> bool) -> Option<String> {
+        if self.partition.corruption().is_some() {
+            return Some(
+                "its replica is corrupt, so it uploads nothing; run `flumen check`, then `flumen repair`"
+                    .to_owned(),
+            );
+        }
         let (leadership, state) = (self.leadership.borrow(), self.context.claim().state);
         let is_overdue = state.is_copy() || self.now().since(leadership.since) > CLAIM_TIMEOUT;
         leadership
@@ -121,10 +127,16 @@ impl<B: IoBackend> TieredReplica<B> {
             || (remote.awaits_adoption() && self.problem(|_| true).is_some())
     }
 
+    /// Repeats failed work at once, because an operator waits for it.
+    pub(super) fn retry_now(&self) {
+        self.leadership.borrow_mut().retries.retry_now();
+    }
+
     /// Makes the upload of the records before an offset due. Returns whether it is done.
     pub(super) fn flush(&self, to: Offset) -> bool {
         self.flush_to.update(|old| old.max(to));
         self.partition.remote().manifest().is_some()
+            && self.partition.corruption().is_none()
             && self.partition.remote().end().max(self.leadership.borrow().empty_to) >= to
     }
 
@@ -210,7 +222,11 @@ impl<B: IoBackend> TieredReplica<B> {
 
     fn next_work(&self) -> Option<Work> {
         let due = self.due_work()?;
-        self.leadership.borrow_mut().retries.choose(&due, self.now())
+        self.leadership.borrow_mut().retries.choose(
+            &due,
+            self.auditor.is_busy().then_some(Work::Repair),
+            self.now(),
+        )
     }
 
     /// `None` once the conditions have changed.
@@ -242,7 +258,7 @@ impl<B: IoBackend> TieredReplica<B> {
                 && !view.store_claim().is_some_and(|claim| claim.lineage.is_superseded(old.name))
         });
         let all = [
-            (Work::Repair, self.auditor.needs_repair() && !self.auditor.is_busy()),
+            (Work::Repair, self.auditor.needs_repair()),
             (Work::DeleteReplaced, leadership.collected.0 != state.stamp),
             (Work::DeleteLocal, topic.settings.uploads() && self.local.due(&self.auditor).is_some()),
             (Work::Upload, topic.settings.uploads() && self.is_upload_due(leadership.empty_to)),

@@ -34,12 +34,13 @@ struct Failure {
 pub(super) struct Retries(BTreeMap<Work, Failure>);
 
 impl Retries {
-    /// The first of the due work that may run now. It forgets the failures of all other work.
-    pub(super) fn choose(&mut self, due: &[Work], now: Mono) -> Option<Work> {
+    /// The first of the due work that may run now, apart from `held`. It forgets the failures of all other work.
+    pub(super) fn choose(&mut self, due: &[Work], held: Option<Work>, now: Mono) -> Option<Work> {
         self.0.retain(|work, _| due.contains(work));
         due.iter()
             .copied()
             .filter(|work| self.0.get(work).is_none_or(|failure| failure.retry_at <= now))
+            .filter(|work| Some(*work) != held)
             .min()
     }
 
@@ -50,6 +51,11 @@ impl Retries {
         let retry_at = now.plus((now.since(since) / BACKOFF_DIVISOR).clamp(BACKOFF_MIN, BACKOFF_MAX));
         self.0.extend(error.map(|error| (work, Failure { error, since, retry_at })));
         earlier.is_some()
+    }
+
+    /// Ends all backoffs.
+    pub(super) fn retry_now(&mut self) {
+        self.0.values_mut().for_each(|failure| failure.retry_at = failure.since);
     }
 
     pub(super) fn failing_for(&self, work: Work, now: Mono) -> Duration {

@@ -284,11 +284,15 @@ impl<B: IoBackend> StoreClient<B> {
     /// Reads the marker. An unmounted directory would otherwise look like an empty store.
     pub async fn check_marker(&self) -> Result<()> {
         let key = self.marker_key();
-        if self.get(&key, None).await? == key {
-            Ok(())
-        } else {
-            Err(self.error("read", &key, "the marker has other contents"))
-        }
+        let found = match self.get(&key, None).await {
+            Err(error) if ["No such file", "NoSuchKey"].iter().any(|text| error.message.contains(text)) => {
+                let remedy =
+                    "; mount the store, or if only this marker is lost, run `flumen tiering set` again";
+                return Err(Error::new(error.code, error.message + remedy));
+            }
+            found => found?,
+        };
+        if found == key { Ok(()) } else { Err(self.error("read", &key, "the marker has other contents")) }
     }
 
     /// Checks that this node may write, list and delete.

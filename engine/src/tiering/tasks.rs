@@ -91,6 +91,7 @@ impl<B: IoBackend> Tasks<B> {
 
     async fn run(&self, replica: &TieredReplica<B>, task: Task) -> Result<TaskResult, String> {
         let (auditor, partition) = (&replica.auditor, &replica.partition);
+        replica.retry_now();
         match task {
             Task::Verify(checksums) => {
                 self.wait(|| !partition.remote().awaits_adoption(), || replica.problem(|_| true)).await?;
