@@ -31,7 +31,7 @@ pub(crate) use early_acks::EarlyAcks;
 pub(crate) use expiry::StateExpiry;
 pub use follower_reads::ReadFrom;
 pub use mirror_log::MirrorLog;
-pub(crate) use offset_gap::epoch_base_after;
+pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;
 pub(crate) use share_groups::unknown_share_group;

@@ -25,7 +25,7 @@ fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offse
 }
 
 /// The lowest offset at which the log can resume in `term` after a loss.
-pub(super) fn first_offset_in(term: Term) -> Offset {
+pub(crate) fn first_offset_in(term: Term) -> Offset {
     Offset(u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP)
 }
 

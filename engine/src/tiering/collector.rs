@@ -5,9 +5,12 @@ use super::catalog::{Catalog, after};
 use super::history::delete_own;
 use super::{Context, LIST_NAMES_MAX, keys};
 use crate::Partition;
+use crate::partition::first_offset_in;
+use crate::partition_name::log_partition;
 use crate::tiered::{Manifest, ObjectName, Stamp};
 use flumen_io::IoBackend;
 use flumen_model::{Offset, Result};
+use flumen_replication::Term;
 use std::rc::Rc;
 
 /// Deletes a partition's replaced manifests. Returns whether another process has written a later one under this tag, which
@@ -51,6 +54,7 @@ pub(super) async fn sweep<B: IoBackend>(
     let names = client.list(&keys.data, cursor).await?;
     let (mut next, mut garbage) =
         (names.last().filter(|_| names.len() == LIST_NAMES_MAX).cloned(), Vec::new());
+    let (gap, mut stranded) = (first_offset_in(Term(committed.term)), 0);
     for text in names {
         let Some((base, name)) = keys::parse_extent(&text).filter(|(_, name)| name.stamp <= committed) else {
             continue;
@@ -65,10 +69,27 @@ pub(super) async fn sweep<B: IoBackend>(
         let is_needed = after(&manifest.extents, from).next().is_some_and(|extent| extent.name == name)
             || listed.is_some_and(|object| object.name == name)
             || listed.is_some_and(|object| object.is_hole() && base >= object.base);
-        if !is_needed {
+        // The store lacked it when the leader looked for uploads after a data loss, so it may be the only copy.
+        let is_stranded = base < gap
+            && catalog.summary.is_some()
+            && first_offset_in(Term(name.stamp.term)) < gap
+            && (manifest.log_start == gap
+                || (base >= manifest.log_start && listed.is_none_or(|object| object.end > gap)));
+        if !is_needed && is_stranded {
+            stranded += 1;
+        } else if !is_needed {
             garbage.push((name, text));
         }
         context.shard.backend.yield_now().await;
+    }
+    if stranded > 0 {
+        log_partition!(
+            warn,
+            partition.name(),
+            objects = stranded,
+            folder = keys.data,
+            "objects from before a data loss have returned too late, and are not served; see docs/tiering.md"
+        );
     }
     delete_own(context, &client, &keys.data, garbage).await.map(|()| next)
 }

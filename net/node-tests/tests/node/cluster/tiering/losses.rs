@@ -195,3 +195,20 @@ fn a_lost_sole_replica_finds_its_objects_without_a_manifest() {
         assert_eq!(t.read().await, all(0..100));
     });
 }
+
+#[test]
+fn objects_that_return_after_a_forced_recovery_are_not_swept() {
+    with_store(1, |t| async move {
+        t.nodes.run_operation(t.nodes.reassignment_of("t", &[3]).await).await;
+        t.write(0..40).await;
+        (1..3).for_each(|node| t.nodes.kill(node));
+        let late = t.lose(t.keys("/topics/"));
+        t.nodes.recover(&[2, 3], true).await.unwrap();
+        t.nodes.run_operation(AdminOperation::Look).await;
+        t.wait(3).await;
+        t.write(40..50).await;
+        t.store.objects.borrow_mut().extend(late);
+        t.wait(3 * PROBATION).await;
+        assert_eq!(t.stored_records(), 50);
+    });
+}
