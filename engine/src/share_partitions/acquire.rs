@@ -124,9 +124,20 @@ impl<B: IoBackend> SharePartitions<B> {
             return Ok(());
         }
         let open = Command::Open { name: share.name.clone(), start, deletes_acknowledged };
-        self.await_commit(partition, partition.propose_share(&share.name, &open)?).await?;
-        // The followers can commit the command before this replica has written and applied it.
-        while !self.has_share(partition, &share.name) && partition.is_acked_ahead() && !partition.closed.get()
+        self.await_applied(partition, partition.propose_share(&share.name, &open)?).await
+    }
+
+    /// The followers can commit a command before this replica has written and applied it.
+    async fn await_applied(
+        &self,
+        partition: &Rc<Partition<B>>,
+        commit: crate::oneshot::Receiver<Result<()>>,
+    ) -> Result<()> {
+        self.await_commit(partition, commit).await?;
+        let index = partition.driver.borrow().as_ref().map(|driver| driver.commit());
+        while Some(partition.log.state().start.index) < index
+            && partition.is_serving()
+            && !partition.closed.get()
         {
             self.shard.wait_for_progress().await;
         }
@@ -167,7 +178,7 @@ impl<B: IoBackend> SharePartitions<B> {
             start.map(|start| Command::Open { name: share.into(), start, deletes_acknowledged: false });
         let proposed = close.iter().chain(&open).map(|command| partition.propose_share(share, command));
         match proposed.collect::<Result<Vec<_>>>()?.pop() {
-            Some(last) => self.await_commit(partition, last).await,
+            Some(last) => self.await_applied(partition, last).await,
             None => Ok(()),
         }
     }
