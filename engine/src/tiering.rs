@@ -27,6 +27,7 @@ mod reader;
 mod replica;
 mod restore;
 mod retries;
+mod shared_store;
 mod store;
 mod tasks;
 mod traffic;

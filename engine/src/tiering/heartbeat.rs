@@ -2,12 +2,13 @@
 //! It finds a later heartbeat than its own, stops changing the store, and has its controller make a new claim.
 
 use super::claim_keeper::PROBATION_CHECKS;
+use super::shared_store::SharedStoreCheck;
 use super::{Context, StoreClient, keys};
 use crate::tiered::{ClaimState, ObjectName, Stamp};
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The size of a heartbeat. Its deletion frees enough of a full store for a claim.
 const BYTES: usize = 512;
@@ -21,9 +22,16 @@ pub(super) struct Heartbeats {
     written: AtomicU64,
     /// The tag that another process uses too; 0 if there is none.
     shared_tag: AtomicU64,
+    /// The other nodes' heartbeats do not appear.
+    is_alone: AtomicBool,
 }
 
 impl Heartbeats {
+    /// Whether the node may be using another store than the others.
+    pub(super) fn is_alone(&self) -> bool {
+        self.is_alone.load(Relaxed)
+    }
+
     /// Whether another process acts as this node under a tag.
     pub(super) fn is_shared(&self, tag: Option<u32>) -> bool {
         tag.is_some_and(|tag| self.shared_tag.load(Relaxed) == u64::from(tag))
@@ -70,11 +78,17 @@ pub(super) struct HeartbeatWriter<B: IoBackend> {
     last_seen: u64,
     /// The checks since the newest heartbeat has changed.
     silent_checks: u32,
+    shared: SharedStoreCheck,
 }
 
 impl<B: IoBackend> HeartbeatWriter<B> {
     pub(super) async fn run(context: Rc<Context<B>>) {
-        let mut writer = HeartbeatWriter { context: context.clone(), last_seen: 0, silent_checks: 0 };
+        let mut writer = HeartbeatWriter {
+            context: context.clone(),
+            last_seen: 0,
+            silent_checks: 0,
+            shared: SharedStoreCheck::default(),
+        };
         while !context.shard.is_closing() {
             context.shard.backend.sleep(context.check_interval()).await;
             if context.may_have_objects() {
@@ -116,6 +130,8 @@ impl<B: IoBackend> HeartbeatWriter<B> {
         own.written.store(sequence, Relaxed);
         let name = ObjectName { stamp: Stamp { term: 0, sequence }, random: 0 }.with_tag(tag);
         let key = format!("{}/{name}", keys::heartbeats(client.cluster, context.shard.node));
-        client.put(&key, vec![vec![0; BYTES].into()]).await
+        client.put(&key, vec![vec![0; BYTES].into()]).await?;
+        self.shared.run(context, &client).await?.inspect(|is_alone| own.is_alone.store(*is_alone, Relaxed));
+        Ok(())
     }
 }

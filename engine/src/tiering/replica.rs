@@ -8,7 +8,7 @@ use super::history::claim_problem;
 use super::local_retention::LocalRetention;
 use super::publication::{Leftover, Publication, describe};
 use super::retries::{Retries, Work};
-use super::{Context, collector};
+use super::{Context, collector, shared_store};
 use crate::Partition;
 use crate::shard::event_summary::summarize;
 use crate::tiered::{ClaimState, Stamp};
@@ -93,6 +93,10 @@ impl<B: IoBackend> TieredReplica<B> {
         self.partition.log.segments().expect("a partition has segments")
     }
 
+    fn is_alone(&self) -> bool {
+        self.context.node.borrow().heartbeats.is_alone()
+    }
+
     fn now(&self) -> Mono {
         self.context.shard.backend.now()
     }
@@ -141,8 +145,10 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     pub(super) fn report(&self) -> TierReport {
+        let alone = self.is_alone().then(|| shared_store::PROBLEM.to_owned());
         let is_detached = self.context.claim().state == ClaimState::Detached;
-        let (remote, upload) = (self.partition.remote(), self.problem(|_| true).filter(|_| !is_detached));
+        let (remote, upload) =
+            (self.partition.remote(), self.problem(|_| true).or(alone).filter(|_| !is_detached));
         let loss = self.auditor.loss().map(|error| error.message);
         let cut_off = || self.is_unreadable().then(|| "its leader cannot use the object store".to_owned());
         let read = self
@@ -260,7 +266,10 @@ impl<B: IoBackend> TieredReplica<B> {
         let all = [
             (Work::Repair, self.auditor.needs_repair()),
             (Work::DeleteReplaced, leadership.collected.0 != state.stamp),
-            (Work::DeleteLocal, topic.settings.uploads() && self.local.due(&self.auditor).is_some()),
+            (
+                Work::DeleteLocal,
+                topic.settings.uploads() && !self.is_alone() && self.local.due(&self.auditor).is_some(),
+            ),
             (Work::Upload, topic.settings.uploads() && self.is_upload_due(leadership.empty_to)),
             (Work::Describe, is_used && !is_current),
             (Work::Sweep, self.now() >= leadership.sweep_at),

@@ -51,6 +51,7 @@ pub struct SimulatedStore {
     pub refused_machine: Cell<Option<IpAddr>>,
     /// Writes are refused if their key contains this.
     pub refused_writes: Cell<Option<&'static str>>,
+    fork: RefCell<Option<(IpAddr, Objects)>>,
 }
 
 impl SimulatedStore {
@@ -62,10 +63,16 @@ impl SimulatedStore {
             fault: Cell::new(None),
             refused_machine: Cell::new(None),
             refused_writes: Cell::new(None),
+            fork: RefCell::default(),
             latency: Cell::new(Duration::from_millis(3)),
         });
         CURRENT.set(Rc::downgrade(&store));
         store
+    }
+
+    /// Gives one machine a copy of the store instead, or discards that copy.
+    pub fn fork_for(&self, machine: Option<IpAddr>) {
+        self.fork.replace(machine.map(|machine| (machine, self.objects.borrow().clone())));
     }
 }
 
@@ -93,7 +100,10 @@ fn request<T: 'static>(
             let result = match fault {
                 Some(StoreFault::Refused) => return,
                 Some(StoreFault::Unmounted) => effect(&mut Objects::new(), fault, 0),
-                _ => effect(&mut store.objects.borrow_mut(), fault, random as usize),
+                _ => match &mut *store.fork.borrow_mut() {
+                    Some((owner, copy)) if *owner == machine => effect(copy, fault, random as usize),
+                    _ => effect(&mut store.objects.borrow_mut(), fault, random as usize),
+                },
             };
             if fault != Some(StoreFault::LostResponse) {
                 sender.send(result.ok_or_else(|| "no such object".to_owned()));

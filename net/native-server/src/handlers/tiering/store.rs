@@ -8,7 +8,7 @@ use flumen_engine::tiered::{ClaimState, StoreClaim};
 use flumen_engine::tiering::api::{NodeStatus, PartitionResult, Task};
 use flumen_engine::tiering::claim_problem;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Result};
+use flumen_model::{Code, Error, Result};
 use flumen_rpc::tiering::CheckStore;
 use std::time::Duration;
 
@@ -42,8 +42,15 @@ pub(super) async fn set<B: IoBackend>(
     let checked = async {
         if needs_marker {
             client.write_marker().await.map_err(|error| refusal(error.message))?;
+            return check_access(context, &url, marker).await;
         }
-        check_access(context, &url, marker).await
+        // A copy of the store has the old marker too.
+        let probe = context.shard.backend().entropy();
+        let client = context.shard.jobs().tiering.client(&url, probe);
+        client.write_marker().await.map_err(|error| refusal(error.message))?;
+        let checked = check_access(context, &url, probe).await;
+        let _ = client.delete_marker().await;
+        checked
     };
     if let Err(error) = checked.await {
         if used.is_none() {
@@ -122,7 +129,15 @@ async fn change_claim<B: IoBackend>(
         .view()
         .tiering()
         .ok_or_else(|| refusal("no object store is set; run `flumen tiering set URL`"))?;
-    commit(context, Command::Tiering(TieringChange::Claim(change(&claim(context))))).await?;
+    commit(context, Command::Tiering(TieringChange::Claim(change(&claim(context))))).await.map_err(
+        |error| match error.code {
+            Code::Unsupported => Error::new(
+                error.code,
+                format!("upgrade all nodes first; the controller reports: {}", error.message),
+            ),
+            _ => error,
+        },
+    )?;
     Ok(claim(context))
 }
 

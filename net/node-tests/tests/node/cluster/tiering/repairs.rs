@@ -24,11 +24,11 @@ impl Tiered {
     }
 
     async fn verify(&self, checksums: bool) -> Value {
-        let operation = Operation::Run {
-            number: self.nodes.backend.entropy(),
-            task: Task::Verify(checksums),
-            topics: Vec::new(),
-        };
+        self.run(Task::Verify(checksums)).await
+    }
+
+    async fn run(&self, task: Task) -> Value {
+        let operation = Operation::Run { number: self.nodes.backend.entropy(), task, topics: Vec::new() };
         loop {
             let result = self.nodes.tiering(operation.clone()).await.unwrap()[0].take();
             if result["done"] == true {
@@ -187,5 +187,62 @@ fn the_controller_reports_a_deleted_topic_until_it_has_deleted_its_objects() {
         t.fail(None);
         t.wait(35).await;
         assert_eq!((t.nodes.report(0).await.store[0].failing_purges.len(), t.stored_records()), (0, 0));
+    });
+}
+
+#[test]
+fn a_repair_that_a_full_store_has_refused_survives_a_restart() {
+    with_store_on(1, 1, |t| async move {
+        t.alter("t", "local.retention.ms=-2").await.unwrap();
+        t.write(0..40).await;
+        let (key, intact) = t.lose_offsets(0..1).remove(0);
+        t.store.objects.borrow_mut().insert(key, [b"x", &intact[1..]].concat().into());
+        t.store.refused_writes.set(Some("/"));
+        assert_eq!(t.verify(true).await["bad"], 1);
+        t.nodes.kill(0);
+        t.store.refused_writes.set(None);
+        t.nodes.start_with(0, |config| config.cluster = None);
+        t.alter("t", TIERED).await.unwrap();
+        t.wait(10).await;
+        assert_eq!((t.tiers().await, t.verify(true).await["bad"].take()), ((40, 40), json!(0)));
+    });
+}
+
+#[test]
+fn a_corrupt_replica_fails_a_flush() {
+    with_store_on(1, 1, |t| async move {
+        t.alter("t", "local.retention.ms=-2").await.unwrap();
+        t.write(0..600).await;
+        let disk = t.nodes.machine(0).world();
+        let segment = disk
+            .files()
+            .into_iter()
+            .find(|(path, len)| path.to_string_lossy().contains("/t/") && *len > 100_000);
+        disk.corrupt(segment.unwrap().0, 20_000, 1).unwrap();
+        let _: Option<FetchResponse> = t.nodes.call_node(0, Api::Fetch, 12, &fetch("t", 0, 0)).await;
+        t.wait(3).await;
+        assert!(t.run(Task::Flush).await["problem"].to_string().contains("flumen repair"));
+    });
+}
+
+#[test]
+fn a_leader_keeps_its_records_while_the_other_nodes_write_to_another_store() {
+    with_store(1, |t| async move {
+        t.write(0..20).await;
+        t.store.fork_for(Some(t.nodes.machine(t.leader().await).ip()));
+        assert!(
+            t.nodes
+                .tiering(Operation::Set(URL.into()))
+                .await
+                .unwrap_err()
+                .message
+                .contains("the same bucket")
+        );
+        t.wait(3).await;
+        t.write(20..40).await;
+        assert!(t.report().await.problem.unwrap().contains("a copy of the store"));
+        t.store.fork_for(None);
+        t.wait(20).await;
+        assert_eq!((t.tiers().await, t.read().await), ((40, 40), all(0..40)));
     });
 }
