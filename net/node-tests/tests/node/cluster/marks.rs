@@ -34,3 +34,39 @@ fn a_batch_gets_its_mark_at_once_only_while_a_replica_lacks_it() {
         assert!(marks.iter().all(|marks| *marks >= RECORDS), "{marks:?}");
     });
 }
+
+#[test]
+fn a_corrupt_last_write_loses_no_acknowledged_record() {
+    const VALUE: &str = "the last record";
+    for is_on_all in [false, true] {
+        each(2, move |nodes| async move {
+            nodes.within.set(ms(30_000));
+            nodes.create("t", 1, 3).await;
+            nodes.backend.sleep(ms(3_000)).await;
+            let first = nodes.partition_leaders("t").await[0].0;
+            let [leader, corrupt, third] = [0, 1, 2].map(|step| (first + step) % 3);
+            if !is_on_all {
+                nodes.kill(third);
+                nodes.backend.sleep(ms(8_000)).await;
+            }
+            nodes.produce("t", 0, VALUE).await;
+            nodes.backend.sleep(ms(50)).await;
+            [leader, corrupt].into_iter().for_each(|node| nodes.kill(node));
+            let disk = nodes.machine(corrupt).world();
+            let place = disk.written().into_iter().find_map(|(path, range)| {
+                let bytes = disk.read_range(&path, range.clone()).ok()?;
+                Some((
+                    path,
+                    range.start + bytes.windows(VALUE.len()).position(|at| at == VALUE.as_bytes())? as u64,
+                ))
+            });
+            place.map(|(path, at)| disk.corrupt(path, at, 1)).unwrap().unwrap();
+            [corrupt, third].into_iter().filter(|node| !nodes.runs(*node)).for_each(|node| nodes.start(node));
+            nodes.backend.sleep(ms(8_000)).await;
+            nodes.start(leader);
+            nodes.produce("t", 0, "v").await;
+            nodes.backend.sleep(ms(1_000)).await;
+            assert_eq!(Vec::from_iter(nodes.ends(third).await.into_values().map(|end| end.0)), [2]);
+        });
+    }
+}
