@@ -21,7 +21,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const RECORD_BYTES: usize = 20_000;
-const JOIN_TIME: Duration = Duration::from_secs(8);
+/// The cluster gives an empty node its id back after ten seconds.
+const JOIN_TIME: Duration = Duration::from_secs(14);
 const ATTEMPTS: usize = 9;
 const SLOW_BYTES_PER_SECOND: u64 = 20_000;
 
@@ -224,8 +225,16 @@ impl Site {
             return Ok(());
         }
         machine.cut_power();
+        let empty = machine.world().copy();
         machine.world().copy_disk_from(&shelved);
         self.start(node);
+        self.backend.sleep(JOIN_TIME).await;
+        // The cluster may have accepted the empty drives in the last moment.
+        if !self.is_online(node, ShardId(0)).await {
+            machine.cut_power();
+            machine.world().copy_disk_from(&empty);
+            self.start(node);
+        }
         Err("the cluster does not accept the empty node".to_owned())
     }
 
