@@ -2,7 +2,7 @@
 //! because each move lowers the sum of squared counts, or keeps that sum and lowers the sum of squared loads.
 
 use super::for_each_partition;
-use super::layout::{Count, Layout};
+use super::layout::{Count, Layout, misaligned};
 use flumen_engine::metadata::{Places, ShardAddress};
 use flumen_model::node::limits::FAILOVER_REPLICAS;
 use flumen_model::{NodeId, ShardId};
@@ -155,7 +155,7 @@ impl Balancer<'_, '_> {
         self.level_off(|bin| bin.parts.len() as i64, |high, low| high - low > 1, Self::move_one, pause).await
     }
 
-    /// Moves the partition that needs the least copying and best evens out cores, load and its topic.
+    /// Moves the partition that needs the least copying and best evens out cores, shard numbers, load and its topic.
     fn move_one(&mut self, from: usize, to: usize) -> bool {
         let (high, low, layout) = (&self.bins[from], &self.bins[to], &*self.layout);
         let fitting = (high.load - low.load) / (high.parts.len() - low.parts.len()) as i64;
@@ -172,6 +172,7 @@ impl Balancer<'_, '_> {
             Some((
                 copies,
                 core,
+                misaligned(&places, new) - misaligned(&part.places, old),
                 (self.load_of(number) - fitting).abs() / grain,
                 topic,
                 part.weight?.bytes,

@@ -35,6 +35,11 @@ impl PlannedPartition<'_> {
     }
 }
 
+/// The number of replicas on other nodes that have another shard number. Each such pair of shards needs connections.
+pub(super) fn misaligned(places: &[ShardAddress], (node, shard): ShardAddress) -> i64 {
+    places.iter().filter(|other| other.0 != node && other.1 != shard).count() as i64
+}
+
 /// The number of replicas, and of leaders among them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Count {
@@ -139,20 +144,22 @@ impl<'a> Layout<'a> {
     ) -> Option<ShardAddress> {
         match part.partition.on(node.id) {
             Some(replica) => Some(replica.place()).filter(|place| has_space(*place)),
-            None => self.emptiest_shard(node, has_space),
+            None => self.emptiest_shard(part, node, has_space),
         }
     }
 
-    /// The shard with the fewest replicas among those with space. `None` if it has the maximum.
+    /// The shard with the fewest replicas among those with space, preferably with the number that the partition has on
+    /// other nodes. `None` if it has the maximum.
     pub(super) fn emptiest_shard(
         &self,
+        part: &PlannedPartition<'_>,
         node: &Node,
         has_space: impl Fn(ShardAddress) -> bool,
     ) -> Option<ShardAddress> {
-        let (held, place) = (0..node.shards)
+        let (held, _, place) = (0..node.shards)
             .map(|shard| (node.id, ShardId(shard)))
             .filter(|place| !self.view.is_low_on_space(*place) && has_space(*place))
-            .map(|place| (self.by_core.of(place).replicas, place))
+            .map(|place| (self.by_core.of(place).replicas, misaligned(&part.places, place), place))
             .min()?;
         ((held as usize) < self.input.per_shard_max).then_some(place)
     }

@@ -52,7 +52,7 @@ impl Layout<'_> {
                 }
             };
             let is_on_target = |shard| self.drives.of(shard).is_some_and(|drive| drive.shard == target.shard);
-            is_suitable.then(|| self.emptiest_shard(node, is_on_target))?
+            is_suitable.then(|| self.emptiest_shard(part, node, is_on_target))?
         })
     }
 

@@ -101,7 +101,7 @@ impl Layout<'_> {
     fn other_drive(&self, part: &PlannedPartition<'_>, place: ShardAddress) -> Option<ShardAddress> {
         let node = Some(self.node(place.0))
             .filter(|node| self.input.is_eligible(node) && self.input.dead_shards.contains(&place))?;
-        self.emptiest_shard(node, |to| self.drives.has_spare(part.bytes(), to))
+        self.emptiest_shard(part, node, |to| self.drives.has_spare(part.bytes(), to))
     }
 
     /// Moves replicas into the preferred racks, as far as they stay spread as widely. An ack needs a majority, so a leader

@@ -191,6 +191,20 @@ fn nodes_that_join_together_get_their_share_and_nothing_else_moves_even_when_the
 }
 
 #[test]
+fn replicas_that_move_to_new_nodes_mostly_keep_their_shard_number() {
+    let mut group = Cluster::with_moves(3, 4);
+    group.fill(1, 240);
+    (4..=5).for_each(|node| group.let_join(node, 4));
+    assert_eq!(group.carry_out(&group.input(true, None)), 288);
+    let view = group.machine.view();
+    let mixed = view
+        .partitions()
+        .filter(|one| one.replicas.iter().any(|other| other.shard != one.replicas[0].shard))
+        .count();
+    assert!(mixed <= 24, "{mixed} of 240");
+}
+
+#[test]
 fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
     let mut group = Cluster::with_moves(3, 1);
     group.fill(1, 60);
