@@ -12,6 +12,8 @@ pub struct DeviceLoad {
     /// Until when acks count as waiting, and the background bytes that may be in flight until then.
     pub(crate) acks_wait_until: AtomicU64,
     pub(crate) background_bytes_max: AtomicU64,
+    /// Until when only the shard that has set this limit may raise it.
+    pub(crate) limit_holds_until: AtomicU64,
     /// How far reads back off, and when a journal write was last slow.
     pub(crate) read_backoff: AtomicU64,
     pub(crate) slow_write_at: AtomicU64,

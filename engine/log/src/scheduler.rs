@@ -22,6 +22,8 @@ const BYTES_MAX: u64 = 4 << 20;
 const BYTES_PER_WRITTEN_BYTE: u64 = 4;
 /// Another append is expected for this long after the last one.
 const ACKS_WAIT: Duration = Duration::from_millis(200);
+/// The lowest limit of any shard applies for up to this long after its append.
+const LOWEST_LIMIT_HOLDS: Duration = Duration::from_millis(50);
 /// A transfer polls for its turn, since those before it may end on other cores. It polls less often while none ends.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(100);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(5);
@@ -69,11 +71,16 @@ impl IoScheduler {
         let for_rate = self.rate_min.get().saturating_mul(took.as_micros() as u64) / 1_000_000;
         let allowed =
             (7 * self.allowed.get() + (BYTES_PER_WRITTEN_BYTE * bytes + for_rate).min(BYTES_MAX)) / 8;
-        self.allowed.set(allowed);
-        let (device, limit) = (self.device.borrow(), allowed.max(BYTES_MIN).next_power_of_two());
+        let [own_before, limit] =
+            [self.allowed.replace(allowed), allowed].map(|bytes| bytes.max(BYTES_MIN).next_power_of_two());
+        let device = self.device.borrow();
         self.backoff.on_write(&device, bytes, took, now);
-        if device.background_bytes_max.load(Relaxed) != limit {
+        let (shared, holds_until) =
+            (device.background_bytes_max.load(Relaxed), device.limit_holds_until.load(Relaxed));
+        let applies = limit <= shared || own_before == shared || holds_until <= now.0;
+        if applies && (limit != shared || holds_until < now.plus(LOWEST_LIMIT_HOLDS / 2).0) {
             device.background_bytes_max.store(limit, Relaxed);
+            device.limit_holds_until.store(now.plus(LOWEST_LIMIT_HOLDS).0, Relaxed);
         }
         if device.acks_wait_until.load(Relaxed) < now.plus(ACKS_WAIT / 2).0 {
             device.acks_wait_until.store(now.plus(ACKS_WAIT).0, Relaxed);
@@ -85,6 +92,11 @@ impl IoScheduler {
         let device = self.device.borrow();
         let acks_wait = now.0 < device.acks_wait_until.load(Relaxed) && self.rate_min.get() > 0;
         acks_wait.then(|| device.background_bytes_max.load(Relaxed).max(BYTES_MIN) as usize)
+    }
+
+    /// Whether producers write small batches to the device.
+    pub(crate) fn has_small_appends(&self, now: Mono) -> bool {
+        self.limit(now) as u64 <= 2 * BYTES_MIN
     }
 
     /// The background bytes that may be in flight.
@@ -148,6 +160,18 @@ mod tests {
             let (writer, reader) = (on(&device, rate_min), on(&device, rate_min));
             (0..50).for_each(|_| writer.on_append(bytes, Duration::from_micros(took_us), now));
             assert_eq!([now, now.plus(ACKS_WAIT)].map(|at| reader.limit(at)), [limit, 4 << 20]);
+        }
+    }
+
+    #[test]
+    fn a_bulk_producer_raises_the_limit_only_after_the_small_appends_of_another_shard() {
+        let (device, now, took) = (Arc::default(), Mono(5), Duration::from_micros(200));
+        let (small, bulk) = (on(&device, 1), on(&device, 1));
+        (0..50).for_each(|_| bulk.on_append(1 << 20, took, now));
+        small.on_append(300, took, now);
+        for (at, limit) in [(now, 128 << 10), (now.plus(LOWEST_LIMIT_HOLDS), 4 << 20)] {
+            bulk.on_append(1 << 20, took, at);
+            assert_eq!(bulk.limit(at), limit);
         }
     }
 

@@ -23,6 +23,9 @@ use std::time::Duration;
 const BATCH_MIN_DIVISOR: usize = 4;
 /// The referenced partitions are checkpointed each time 1/n of the journal's size has bypassed it.
 const CHECKPOINT_INTERVAL_DIVISOR: u64 = 4;
+/// With more than this waiting for bypass writes, slices would limit the throughput, so the writes are whole.
+const SLICED_BACKLOG_BYTES_MAX: usize = 2 << 20;
+const SLICE_BYTES: usize = 128 << 10;
 /// How often a deletion polls for the checkpoint that it is waiting for.
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,6 +50,8 @@ pub(super) struct Bypass {
     device: Semaphore,
     /// The submission times of the bypass writes in flight.
     writing_since: RefCell<BTreeMap<u64, Mono>>,
+    /// The Raft groups of the writes that are made in slices.
+    sliced: RefCell<BTreeMap<u64, RaftGroupId>>,
     /// The Raft groups that may have referenced batches.
     referenced: RefCell<BTreeSet<RaftGroupId>>,
     bytes_since_checkpoints: Cell<u64>,
@@ -62,6 +67,7 @@ impl Bypass {
             next_number: Cell::new(0),
             device: Semaphore::new(BYPASS_BYTES_IN_FLIGHT_MAX),
             writing_since: RefCell::default(),
+            sliced: RefCell::default(),
             referenced: RefCell::new(referenced),
             bytes_since_checkpoints: Cell::new(0),
         }
@@ -174,11 +180,17 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Starts a bypass write, and holds its append until the write completes.
-    pub(super) fn begin_bypass(&self, run: BypassWrite<B>, append: Append) {
+    pub(super) fn begin_bypass(&self, mut run: BypassWrite<B>, append: Append) {
         let (raft_group, bypass) = (append.purpose.raft_group(), &self.bypass);
         let log = self.raft_group(raft_group).expect("a Raft group that is written to exists");
         let this = self.this.upgrade().expect("the log is alive while it is borrowed");
         let number = bypass.hold(append, true);
+        if self.open_files.scheduler.has_small_appends(self.backend.recent())
+            && bypass.held_bytes.get() <= SLICED_BACKLOG_BYTES_MAX
+        {
+            run.slice_bytes = Some((run.bytes() / 2).next_multiple_of(BLOCK_BYTES).min(SLICE_BYTES));
+            bypass.sliced.borrow_mut().insert(number, raft_group);
+        }
         bypass.referenced.borrow_mut().insert(raft_group);
         bypass.bytes_since_checkpoints.set(bypass.bytes_since_checkpoints.get() + run.bytes() as u64);
         if bypass.bytes_since_checkpoints.get() >= self.journal_bytes() / CHECKPOINT_INTERVAL_DIVISOR {
@@ -196,6 +208,7 @@ impl<B: IoBackend> ShardLog<B> {
         bypass.writing_since.borrow_mut().insert(number, self.backend.now());
         let written = segments.write_bypass(&self.backend, run).await;
         bypass.writing_since.borrow_mut().remove(&number);
+        bypass.sliced.borrow_mut().remove(&number);
         drop(permit);
         match written {
             Ok(buffer) => {
@@ -234,6 +247,16 @@ impl<B: IoBackend> ShardLog<B> {
         while waits() && !self.closing.get() {
             self.capacity_freed.notified().await;
         }
+    }
+
+    /// Whether appends of a partition wait for a bypass write.
+    pub fn is_bypassing(&self, log: &RaftGroupLog<B>) -> bool {
+        self.bypass.holds(log.raft_group())
+    }
+
+    /// Whether that write gives way to small appends, so that its duration says nothing about the drive.
+    pub fn is_writing_slices(&self, log: &RaftGroupLog<B>) -> bool {
+        self.bypass.sliced.borrow().values().any(|raft_group| *raft_group == log.raft_group())
     }
 
     /// How long the oldest write that acks are waiting for has been in flight.

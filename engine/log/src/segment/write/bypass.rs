@@ -11,12 +11,14 @@ use crate::segment::repair::verify::SegmentCorruption;
 use crate::segment::segments::{BatchRef, Inner, Segments};
 use crate::segment::write::batch_stream::BatchStream;
 use crate::segment::write::bypass_state::ReferencedBatch;
+use crate::segment::write::sync::sync_failed;
 use bytes::Bytes;
 use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::slice::Chunks;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -27,6 +29,8 @@ pub(crate) struct BypassWrite<B: IoBackend> {
     stream: BatchStream,
     /// The Raft index and location of each batch that a frame will reference.
     pub(crate) locations: Vec<(u64, BatchLocation)>,
+    /// The size of its slices, between which other writes reach the device.
+    pub(crate) slice_bytes: Option<usize>,
 }
 
 impl<B: IoBackend> BypassWrite<B> {
@@ -79,7 +83,7 @@ impl<B: IoBackend> Segments<B> {
         let locations = referenced.iter().map(|one| (one.index, one.location)).collect();
         referenced.into_iter().for_each(|one| inner.bypass.add_reference(one));
         inner.bypass.writing += 1;
-        Some(BypassWrite { file, blocks, stream, locations })
+        Some(BypassWrite { file, blocks, stream, locations, slice_bytes: None })
     }
 
     /// Performs a bypass write durably. Returns its buffer, from the start of the first batch to the end of the last.
@@ -91,10 +95,16 @@ impl<B: IoBackend> Segments<B> {
         let mut buf = backend.buf_unzeroed(bypass_write.bytes() + BLOCK_BYTES);
         buf.truncate(bypass_write.bytes());
         bypass_write.stream.fill(buf.bytes_mut());
-        let (written, buf) =
-            bypass_write.file.write_at(buf, bypass_write.blocks.start, Durability::Durable).await;
+        let (file, position) = (&bypass_write.file, bypass_write.blocks.start);
         let path = || self.path(bypass_write.locations[0].1.segment, FileKind::Log);
-        let written = written.map_err(|error| write_failed(&path(), "write to", &error));
+        let (written, buf) = match bypass_write.slice_bytes {
+            None => file.write_at(buf, position, Durability::Durable).await,
+            Some(bytes) => (self.write_slices(backend, file, position, buf.bytes().chunks(bytes)).await, buf),
+        };
+        let mut written = written.map_err(|error| write_failed(&path(), "write to", &error));
+        if written.is_ok() && bypass_write.slice_bytes.is_some() {
+            written = file.sync_data().await.map_err(|error| sync_failed(&path(), &error));
+        }
         let inner = &mut *self.inner_mut();
         if let Err(error) = &written {
             bypass_write.locations.iter().for_each(|(_, location)| inner.bypass.withdraw(*location));
@@ -108,6 +118,23 @@ impl<B: IoBackend> Segments<B> {
         let tail = &mut [0; BLOCK_BYTES][..(last.end() % BLOCK) as usize];
         stream.fill(tail);
         Ok(buf.freeze(tail).slice((first.position % BLOCK) as usize..))
+    }
+
+    async fn write_slices(
+        &self,
+        backend: &B,
+        file: &B::File,
+        mut position: u64,
+        slices: Chunks<'_, u8>,
+    ) -> io::Result<()> {
+        for slice in slices {
+            let _turn = self.spec.open_files.scheduler.turn_now(slice.len());
+            let mut buf = backend.buf_unzeroed(slice.len());
+            buf.bytes_mut().copy_from_slice(slice);
+            file.write_at(buf, position, Durability::Volatile).await.0?;
+            position += slice.len() as u64;
+        }
+        Ok(())
     }
 
     /// Waits until no bypass write is in flight. The caller ensures that no new one starts.

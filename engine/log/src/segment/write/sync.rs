@@ -10,6 +10,10 @@ use flumen_model::{Code, Error, Result};
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub(super) fn sync_failed(path: &Path, error: &io::Error) -> Error {
+    Error::new(Code::LogFailed, format!("failed to fsync {}: {error}; restart the node", path.display()))
+}
+
 impl<B: IoBackend> Segments<B> {
     /// Records that a directory has a new entry that must be made durable.
     pub(in crate::segment) fn note_dirty_dir(&self, dir: &Path) {
@@ -59,12 +63,6 @@ impl<B: IoBackend> Segments<B> {
         dirty: &[(u64, FileKind)],
         dirs: &[(PathBuf, SyncEpoch)],
     ) -> Result<()> {
-        let failed = |path: &Path, error: &io::Error| {
-            Error::new(
-                Code::LogFailed,
-                format!("failed to fsync {}: {error}; restart the node", path.display()),
-            )
-        };
         for &(base_offset, kind) in dirty {
             let path = self.path(base_offset, kind);
             let file = match self.spec.open_files.get(self.owner, self.id(base_offset), kind) {
@@ -75,16 +73,16 @@ impl<B: IoBackend> Segments<B> {
                         .open_files
                         .with_descriptor(backend, open)
                         .await
-                        .map_err(|error| failed(&path, &error))?
+                        .map_err(|error| sync_failed(&path, &error))?
                 }
             };
             let _busy = self.spec.open_files.filesystem_work.enter(backend);
-            file.sync_data().await.map_err(|error| failed(&path, &error))?;
+            file.sync_data().await.map_err(|error| sync_failed(&path, &error))?;
         }
         let files = &self.spec.open_files;
         for (dir, created) in dirs {
             if !files.dir_syncs.covers(dir, *created) {
-                files.sync_dir(backend, dir).await.map_err(|error| failed(dir, &error))?;
+                files.sync_dir(backend, dir).await.map_err(|error| sync_failed(dir, &error))?;
             }
         }
         Ok(())

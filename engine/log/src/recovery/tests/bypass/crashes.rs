@@ -192,3 +192,23 @@ fn a_failed_bypass_write_stops_all_acks() {
     });
     comes_back(&world, 0, &bytes_of(1, 0..2));
 }
+
+#[test]
+fn beside_small_appends_a_large_batch_is_written_in_slices_and_survives_a_power_cut() {
+    for seed in 0..4 {
+        let world = MemWorld::new();
+        run(&world, 1, |backend| async move {
+            let fixture = Fixture::warm(&backend, initial_point()).await;
+            fixture.shard.share_device(&Default::default());
+            fixture.shard.open_files.scheduler.on_append(300, Duration::from_micros(200), backend.now());
+            fixture.append(1, 2..22).await;
+            assert!(fixture.bypassed() > 15 * VALUE_BYTES as u64);
+        });
+        let writes = world.written().into_iter().filter(|(path, _)| *path == file_of(0));
+        assert_eq!(writes.map(|(_, at)| at.end - at.start).max(), Some(128 << 10));
+        world.crash(seed);
+        run(&world, 2, |backend| async move {
+            assert!(Fixture::again(&backend).await.stored(0).await == bytes_of(1, 0..22));
+        });
+    }
+}
