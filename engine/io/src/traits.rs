@@ -192,6 +192,9 @@ pub trait IoBackend: Clone + 'static {
     /// reach the disk.
     fn buf_unzeroed(&self, len: usize) -> Self::Buf;
 
+    /// Takes this much more memory for buffers from the kernel, in the background, if the backend keeps such memory.
+    fn prefault(&self, _bytes: usize) {}
+
     /// Opens a file for direct I/O.
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<Self::File>> + 'static;
 

@@ -9,6 +9,7 @@
 mod appends;
 mod backfill;
 mod bypass;
+mod cache_size;
 mod checkpointer;
 mod copy;
 mod install;
@@ -27,6 +28,7 @@ use crate::recovery::LostState;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use crate::{BusyPeriods, DeviceLoad, PartitionLabel};
 use bytes::Bytes;
+use cache_size::CacheSize;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::limits::{CHUNK_BYTES, Limits};
@@ -183,6 +185,7 @@ pub struct ShardLog<B: IoBackend> {
     flush_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,
     cache_order: RefCell<VecDeque<(Rc<RaftGroupLog<B>>, usize)>>,
     cached_bytes: Cell<usize>,
+    cache_size: CacheSize,
     /// These wake the segment flusher, the checkpointer, and tasks that wait for journal capacity.
     flush_wake: Notify,
     checkpoint_wake: Notify,
@@ -224,6 +227,7 @@ impl<B: IoBackend> ShardLog<B> {
         let referenced = raft_groups.values().filter(is_referenced).map(|log| log.raft_group()).collect();
         Rc::new_cyclic(|this| ShardLog {
             this: this.clone(),
+            cache_size: CacheSize::new(&spec.limits, segment_flusher::postponed_bytes_max(&spec) as usize),
             backend,
             spec,
             journal,
@@ -459,9 +463,15 @@ impl<B: IoBackend> ShardLog<B> {
         if !log.flush_queued.get() && self.is_worth_flushing(unflushed as usize) {
             self.queue_flush(log);
         }
-        if total > self.spec.limits.cache_bytes {
+        if total > self.cache_size.get() {
+            self.cache_size.on_overflow(bytes);
             self.flush_wake.notify_one();
         }
+    }
+
+    /// Lets the cache grow to its full size, because a consumer or a replica needed records that it had evicted.
+    pub fn note_cache_miss(&self) {
+        self.cache_size.on_miss();
     }
 
     pub(crate) fn queue_flush(&self, log: &Rc<RaftGroupLog<B>>) {

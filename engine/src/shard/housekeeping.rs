@@ -39,6 +39,9 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move { shard.watch_space().await }));
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.watch_core().await }));
+        if self.limits.prefaults_cache {
+            self.backend.prefault(self.limits.cache_bytes);
+        }
         self.jobs.retention.start();
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_clock().await }));

@@ -88,6 +88,7 @@ impl<B: IoBackend> Shard<B> {
                 sink(&mut vec![read?]).await;
                 return Ok(());
             }
+            self.log.note_cache_miss();
             let end = partition.high_watermark();
             let read =
                 segments.read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink).await;

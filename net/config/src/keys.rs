@@ -330,6 +330,9 @@ fn machine() -> Vec<Key> {
         key!("" "cache_bytes", Size, limits.cache_bytes,
             "Size of each shard's cache of recent records, which serves consumers near the end of the \
              log. If unset, all caches together grow to a fifth of the memory, or to a quarter on a small machine."),
+        key!("" "cache_prefault", Switch, limits.prefaults_cache,
+            "Whether the caches take all their memory in the background after startup, so that later bursts are \
+             cached whole at no extra CPU cost. For dedicated machines. The glommio backend still takes it on demand."),
         key!("" "segment_bytes", Size, limits.segment_bytes,
             "Default size at which a segment is rolled (the topic setting segment.bytes). Retention \
              deletes whole segments."),

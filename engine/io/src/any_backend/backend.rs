@@ -118,6 +118,12 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         }
     }
 
+    fn prefault(&self, bytes: usize) {
+        if let Any::Own(backend) = self {
+            backend.prefault(bytes);
+        }
+    }
+
     fn buf_unzeroed(&self, len: usize) -> Self::Buf {
         match self {
             Any::Own(backend) => Any::Own(backend.buf_unzeroed(len)),

@@ -74,6 +74,8 @@ struct Arena {
     /// The rest of the newest region, which has never been in `free`.
     unused: Range<usize>,
     used_bytes: usize,
+    /// The size to which it grows without demand.
+    reserved_bytes: usize,
     /// The addresses to fault in next. It is empty once they are taken.
     ahead: Range<usize>,
 }
@@ -88,6 +90,14 @@ impl Arena {
                 Some(range) => return Extent { range, shared: self.shared.clone() },
                 None => self.grow(len.next_multiple_of(HUGE_PAGE_BYTES)),
             }
+        }
+    }
+
+    fn fault_in(&self, range: Range<usize>) -> impl FnOnce() + Send + use<> {
+        let mapped = self.shared.clone();
+        move || {
+            advise(&range, Advice::FaultIn);
+            drop(mapped);
         }
     }
 
@@ -115,10 +125,21 @@ pub(super) fn take_prefault() -> Option<impl FnOnce() + Send> {
     ARENA.with_borrow_mut(|arena| {
         let range = Some(arena.ahead.clone()).filter(|range| !range.is_empty())?;
         arena.ahead.start = range.end;
-        let mapped = arena.shared.clone();
-        Some(move || {
-            advise(&range, Advice::FaultIn);
-            drop(mapped);
+        Some(arena.fault_in(range))
+    })
+}
+
+/// Adds to the size that [`take_reserved`] gives this thread's arena.
+pub(super) fn reserve(bytes: usize) {
+    ARENA.with_borrow_mut(|arena| arena.reserved_bytes += bytes);
+}
+
+/// Grows this thread's arena by a page toward its reserved size. Returns the job that faults it in.
+pub(super) fn take_reserved() -> Option<impl FnOnce() + Send> {
+    ARENA.with_borrow_mut(|arena| {
+        (arena.used_bytes < arena.reserved_bytes).then(|| {
+            arena.grow(HUGE_PAGE_BYTES);
+            arena.fault_in(arena.unused.start - HUGE_PAGE_BYTES..arena.unused.start)
         })
     })
 }
@@ -174,6 +195,15 @@ mod tests {
         first.bytes_mut()[9] = 1;
         std::thread::spawn(move || drop(first)).join().unwrap();
         assert_eq!(Extent::allocate(4096).bytes()[9], 1);
+    }
+
+    #[test]
+    fn reserved_memory_includes_the_used_and_serves_later_extents() {
+        let _used = Extent::allocate(HUGE_PAGE_BYTES);
+        reserve(3 * HUGE_PAGE_BYTES);
+        assert_eq!(std::iter::from_fn(take_reserved).count(), 2);
+        let _later = Extent::allocate(2 * HUGE_PAGE_BYTES);
+        assert_eq!(ARENA.with_borrow(|arena| arena.used_bytes), 3 * HUGE_PAGE_BYTES);
     }
 
     #[test]

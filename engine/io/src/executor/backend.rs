@@ -1,6 +1,7 @@
 //! The `IoBackend` implementation for the shared executor. It delegates to the core, its reactor and its
 //! helper threads.
 
+use super::arena;
 use super::buf::CoreBuf;
 use super::channel::{CoreReceiver, CoreRxHalf, CoreSender, CoreTxHalf};
 use super::core::Core;
@@ -141,6 +142,19 @@ impl IoBackend for CoreBackend {
     #[inline]
     fn buf_unzeroed(&self, len: usize) -> CoreBuf {
         self.running.buf(len)
+    }
+
+    fn prefault(&self, bytes: usize) {
+        let this = self.clone();
+        arena::reserve(bytes);
+        drop(self.spawn(async move {
+            while let Some(fault_in) = arena::take_reserved() {
+                let began = this.now();
+                this.running.helper.call(fault_in).await;
+                // An idle priority would let the helper keep the kernel's lock of the address space while it waits for a CPU.
+                this.sleep(3 * this.now().since(began)).await;
+            }
+        }));
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<CoreFile>> + 'static {

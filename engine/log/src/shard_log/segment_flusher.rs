@@ -2,7 +2,7 @@
 //! partition has enough for a large write or the cache is over its size. It never blocks an append, and
 //! evicts only batches that are placed in a segment.
 
-use super::{LogEvents, ShardLog};
+use super::{LogEvents, ShardLog, ShardLogSpec};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
@@ -16,6 +16,11 @@ const BULK_BYTES: usize = WRITE_GROUP_BYTES_MAX / 2;
 const POSTPONE_INTERVAL: Duration = Duration::from_millis(5);
 /// A burst is over if it has needed no flush for this long.
 const BURST_GAP: Duration = Duration::from_millis(500);
+
+/// A burst must fit in the cache, and in the journal before checkpoints need its flushes.
+pub(super) fn postponed_bytes_max(spec: &ShardLogSpec) -> u64 {
+    (spec.limits.cache_bytes as u64 / 2).min(spec.journal_file_bytes * spec.journal_files as u64 * 3 / 8)
+}
 
 impl<B: IoBackend> ShardLog<B> {
     /// Runs the segment flusher until [`ShardLog::close`]. An error is a failed write other than a full disk,
@@ -63,10 +68,10 @@ impl<B: IoBackend> ShardLog<B> {
         self.open_files.scheduler.limit_beside_acks(self.backend.recent()) >= Some(BULK_BYTES)
     }
 
-    /// Whether a burst of this size may still have the device to itself. It must fit in the cache, and in the journal
-    /// before checkpoints need the flushes. The journal bypass needs them at once, to extend its segments.
+    /// Whether a burst of this size may still have the device to itself. The journal bypass needs the flushes at once,
+    /// to extend its segments.
     fn may_postpone(&self, burst_bytes: u64) -> bool {
-        burst_bytes < (self.spec.limits.cache_bytes as u64 / 2).min(self.journal_bytes() * 3 / 8)
+        burst_bytes < postponed_bytes_max(&self.spec)
             && self.stats.get().record_bytes - burst_bytes > self.bypass.wanted_at.get()
     }
 
@@ -79,7 +84,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     fn is_cache_over(&self) -> bool {
-        self.cached_bytes.get() > self.spec.limits.cache_bytes
+        self.cached_bytes.get() > self.cache_size.get()
     }
 
     pub(super) async fn flush_to_segments(

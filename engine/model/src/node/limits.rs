@@ -74,6 +74,8 @@ pub struct Limits {
     /// The size of each shard's tail cache in bytes. Consumers near the end of a partition are served from it
     /// without disk reads.
     pub cache_bytes: usize,
+    /// Whether the cache takes all its memory after startup.
+    pub prefaults_cache: bool,
     /// A partition's batches are flushed to its segment once this many bytes have accumulated. A flush delays
     /// concurrent acks: in measurements, 64 KiB raised the p99 latency with one append in flight, and 256 KiB
     /// raised it with many.
@@ -222,6 +224,7 @@ impl Limits {
         Limits {
             journal_bytes: 1 << 30,
             cache_bytes: 256 << 20,
+            prefaults_cache: false,
             segment_flush_bytes: 128 * 1024,
             journal_bypass_bytes_min: 192 * 1024,
             recycled_segments_bytes_max: 2 << 30,
