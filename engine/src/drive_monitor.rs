@@ -82,6 +82,12 @@ impl DriveMonitor {
         }
     }
 
+    /// Stops timing an entry of this Raft group.
+    pub(crate) fn cancel(&self, raft_group: RaftGroupId) {
+        self.probe.set(self.probe.get().filter(|(probed, _)| *probed != raft_group));
+        self.follower.cancel(raft_group);
+    }
+
     /// Returns the probe unless it has ended.
     fn advance(&self, mut probe: Probe, driver: &Driver, now: Mono) -> Option<Probe> {
         let ((term, index), took) = (probe.entry, now.since(probe.began));

@@ -35,6 +35,8 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn sends_receipts(&self) -> bool {
         false
     }
+    /// Whether its leader applies committed entries before its own write is durable.
+    fn applies_early(&self) -> bool;
     /// Called before these entries are written to the journal.
     fn appending(&self, _: &[Entry]) {}
     /// Called when the log of a leader with followers has become durable up to an index.

@@ -388,11 +388,13 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Waits until reads see every record that was acknowledged as durable before this call. A request that reads records
-    /// or end offsets starts with this.
-    pub async fn wait_for_acked(&self) {
+    /// Waits until reads of some partitions see every record that was acknowledged as durable before this call. A request that
+    /// reads records or end offsets starts with this.
+    pub async fn wait_for_acked(&self, is_read: impl Fn(RaftGroupId) -> bool) {
         // Boxed, because few requests wait.
-        if let Some(applied) = self.early_acks.applied(&self.progress, || self.closing.get()).map(Box::pin) {
+        if let Some(applied) =
+            self.early_acks.applied(is_read, &self.progress, || self.closing.get()).map(Box::pin)
+        {
             applied.await;
         }
     }

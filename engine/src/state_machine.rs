@@ -13,7 +13,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_log::{Pieces, RaftGroupLog};
 use flumen_model::node::limits::{Limits, STATE_COMMAND_BYTES_MAX};
-use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -229,6 +229,11 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
 
     fn announced(&self) -> &Cell<(ReplicaId, Term)> {
         &self.announced
+    }
+
+    /// The metadata is not applied early, because a node acts on it with other journals and files.
+    fn applies_early(&self) -> bool {
+        self.log.raft_group() == RaftGroupId::OFFSETS
     }
 
     fn committed(&self, entry: &Entry, _: Option<&PartitionCommand>) -> Result<()> {

@@ -2,6 +2,7 @@
 //! outputs. Only its own methods may change the underlying `RawNode`.
 
 mod conf;
+mod early_apply;
 mod hints;
 mod input;
 mod lost_tail;
@@ -102,6 +103,8 @@ pub struct Driver {
     committed: Vec<Entry>,
     /// The caller's applied index.
     applied: Index,
+    /// The last entry that the caller took before it was durable here.
+    taken_early: Index,
     /// The number of Raft's newest Ready, and of the newest one given to the caller.
     number: u64,
     given: u64,
@@ -159,6 +162,7 @@ impl Driver {
             in_flight: InFlightWrites::default(),
             committed: Vec::new(),
             applied,
+            taken_early: applied,
             number: 0,
             given: 0,
             backlog: Write::default(),

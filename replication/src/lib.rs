@@ -14,7 +14,7 @@
 //! - Several Readys may be in flight. Messages that depend on pending writes are held back, and appear in a
 //!   later [`Ready`], after [`Driver::persisted`].
 //! - [`Driver::commit`] may be ahead of this replica's own fsync; [`Driver::take_committed`] returns entries
-//!   that are committed and durable here.
+//!   that are committed and durable here, and [`Driver::take_committed_early`] the others.
 //! - After any input, call [`Driver::take_ready`] until it returns `None`.
 //!
 //! # Safety of the protocol

@@ -65,6 +65,10 @@ impl FollowerProbe {
         None
     }
 
+    pub(super) fn cancel(&self, raft_group: RaftGroupId) {
+        self.entry.set(self.entry.get().filter(|entry| entry.raft_group != raft_group));
+    }
+
     /// Allows the next probe, and ends one that takes too long.
     pub(super) fn tick(&self, now: Mono) -> Option<Sample> {
         self.is_armed.set(true);

@@ -66,15 +66,17 @@ impl<B: IoBackend> EarlyAcks<B> {
         partition.wake_watchers();
     }
 
-    /// Waits for the acks that were sent before this call; `None` if all are applied.
+    /// Waits for the acks that some partitions sent before this call; `None` if all are applied.
     pub(crate) fn applied<'a>(
         &self,
+        is_read: impl Fn(RaftGroupId) -> bool,
         progress: &'a Notify,
         is_closing: impl Fn() -> bool + 'a,
     ) -> Option<impl Future<Output = ()> + 'a> {
         let mut all = self.0.borrow_mut();
         all.retain(|(_, ack)| ack.is_pending());
-        (!all.is_empty()).then(|| all.clone()).map(|pending| async move {
+        let pending = Vec::from_iter(all.iter().filter(|(id, _)| is_read(*id)).cloned());
+        (!pending.is_empty()).then_some(async move {
             for (_, ack) in pending {
                 while ack.is_pending() && !is_closing() {
                     progress.notified().await;

@@ -110,6 +110,11 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.settings.borrow().is_replicated_memory()
     }
 
+    /// Workers need the effect of their acknowledgements. Other partitions use early acks, which spare the cache a copy.
+    fn applies_early(&self) -> bool {
+        self.shares.has_workers()
+    }
+
     fn appending(&self, entries: &[Entry]) {
         self.track_producers(entries);
     }

@@ -48,6 +48,11 @@ impl ShareState {
         self.drop_acquisitions();
     }
 
+    /// Whether a share group has been active under this leader.
+    pub(super) fn has_workers(&self) -> bool {
+        !self.acquisitions.borrow().is_empty()
+    }
+
     /// Drops the leader-only state, after a leader change or a snapshot.
     pub(super) fn drop_acquisitions(&self) {
         drop((self.acquisitions.take(), self.terms.take(), self.changing.take(), self.deleted.take()));

@@ -208,6 +208,7 @@ impl<B: IoBackend> Shard<B> {
                 let entries = replica.entries((fetch.first, fetch.last), fetch.bytes_max);
                 let kept = replica.cached_after();
                 if entries.is_empty() && fetch.first <= kept {
+                    self.log.note_cache_miss();
                     driver.point_at(kept).into_iter().for_each(|point| driver.compact(point));
                 }
                 driver.fetched(fetch, entries);
@@ -240,20 +241,41 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
+    fn take_committed(
+        &self,
+        replica: &dyn RaftReplica<B>,
+        driver: &mut Driver,
+        number: Option<u64>,
+        entries: &mut Vec<Entry>,
+    ) {
+        let log = replica.log();
+        if let Some(number) = number {
+            driver.persisted(number);
+            if driver.is_leader() && !is_sole_replica(log) {
+                replica.persisted(driver.persisted_index(), self.backend.recent());
+            }
+        }
+        self.take_readys(replica, driver);
+        driver.take_committed(entries);
+        // The journal writes in order, so no checkpoint can overtake the entries. A segment flush could overtake a bypass write.
+        if driver.commit() > driver.persisted_index()
+            && replica.applies_early()
+            && !self.log.is_bypassing(log)
+        {
+            driver.take_committed_early(entries);
+        }
+        match self.log.is_writing_slices(log) {
+            true => self.drive.cancel(log.raft_group()),
+            false => self.drive.observe(log.raft_group(), driver, || self.backend.now()),
+        }
+    }
+
     fn apply_committed(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) -> Result<()> {
         let log = replica.log();
         let mut entries = self.committed.take();
         let mut driver = replica.driver().borrow_mut();
         if let Some(driver) = driver.as_mut() {
-            if let Some(number) = number {
-                driver.persisted(number);
-                if driver.is_leader() && !is_sole_replica(log) {
-                    replica.persisted(driver.persisted_index(), self.backend.recent());
-                }
-            }
-            self.take_readys(replica, driver);
-            driver.take_committed(&mut entries);
-            self.drive.observe(log.raft_group(), driver, || self.backend.now());
+            self.take_committed(replica, driver, number, &mut entries);
         }
         let (mut log_start, mut commands) = (None, SmallVec::<[_; 2]>::new());
         for entry in &entries {

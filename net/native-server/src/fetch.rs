@@ -32,7 +32,7 @@ impl<B: IoBackend> Connection<B> {
             let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
             return self.fetch_reply(correlation, request.group, head, batches);
         }
-        self.context.shard.wait_for_acked().await;
+        self.context.shard.wait_for_acked(|id| id == request.group).await;
         let partition = self.context.shard.partition(request.group)?;
         let backend = self.context.shard.backend();
         let until = backend.now().plus(wait);

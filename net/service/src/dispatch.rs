@@ -21,7 +21,7 @@ macro_rules! dispatch {
                 AnyRequest::Append(request) => service.append(request),
                 $(AnyRequest::$read_kind(request) => {
                     let (shard, response) = (service.shard.clone(), Box::pin(service.$read_handler(request)));
-                    PendingResponse::boxed(async move { shard.wait_for_acked().await; response.await }, AnyResponse::$read_kind)
+                    PendingResponse::boxed(async move { shard.wait_for_acked(|_| true).await; response.await }, AnyResponse::$read_kind)
                 })*
                 $(AnyRequest::$kind(request) => PendingResponse::boxed(service.$handler(request), AnyResponse::$kind),)*
                 $($(AnyRequest::$role_kind(request) => match service.$role.clone() {
@@ -43,10 +43,8 @@ dispatch! {
         Producers => producers,
         DescribePartitions => describe,
         FetchSnapshot => fetch_snapshot,
-        Acquire => acquire,
         CountQueues => count_queues,
         CountJobs => count_jobs,
-        AcquireShared => acquire_shared,
         CountShared => count_shared,
         ResetShared => reset_shared,
         Compact => compact,
@@ -63,6 +61,8 @@ dispatch! {
         MissingRecords => missing_records,
         CompactedRecords => compacted_records,
         HoldRecords => hold_records,
+        Acquire => acquire,
+        AcquireShared => acquire_shared,
         Acknowledge => acknowledge,
         LeaveQueue => leave_queue,
         AcknowledgeShared => acknowledge_shared,

@@ -105,7 +105,7 @@ impl<B: IoBackend> ShardService<B> {
             self.watches.begin(fetch_id);
         }
         async move {
-            self.shard.wait_for_acked().await;
+            self.shard.wait_for_acked(|_| true).await;
             let all = 0..request.parts.len();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
             let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0 };

@@ -54,6 +54,7 @@ impl<B: IoBackend> ShardService<B> {
         let waiter = Rc::new(FetchWaiter::default());
         self.fetches.borrow_mut().insert(request.fetch_id, waiter.clone());
         async move {
+            self.shard.wait_for_acked(|id| request.raft_groups.contains(&id)).await;
             let watcher: Rc<dyn Watcher> = waiter.clone();
             let partitions =
                 request.raft_groups.iter().filter_map(|raft_group| self.partition(*raft_group, None).ok());

@@ -273,16 +273,14 @@ impl Driver {
     /// If `index` was not handed out.
     #[inline]
     pub fn applied(&mut self, index: Index) {
-        let handed_out =
-            self.committed.first().map_or(self.raw.raft.raft_log.applied, |next| next.index.0 - 1);
-        assert!(index.0 <= handed_out, "only what was handed out can be applied");
+        assert!(index <= self.handed_out(), "only what was handed out can be applied");
         self.applied = self.applied.max(index);
         self.trim();
     }
 
     /// Drops applied entries that no follower needs from memory.
     pub(super) fn trim(&mut self) {
-        let applied = self.applied;
+        let applied = self.applied_durably();
         if !self.is_leader() || self.is_alone() {
             return self.raw.mut_store().evict(applied, 0);
         }

@@ -130,7 +130,8 @@ impl Driver {
     fn apply(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(last) = entries.last().map(|entry| entry.index) else { return };
         let log_end = self.last_index();
-        for entry in entries {
+        let taken = self.taken_early;
+        for entry in entries.into_iter().filter(|entry| entry.index > taken.0) {
             let entry = Entry::from_raft(entry);
             if entry.kind == EntryKind::Conf {
                 self.apply_conf(&entry);
@@ -189,13 +190,13 @@ impl Driver {
     }
 
     /// Moves the log start to `to`, which must be durable as the start. The entries up to it are never
-    /// requested again. Does nothing if the log already starts there or later.
+    /// requested again. Does nothing if the log already starts there or later, or if `to` is so far only applied early.
     ///
     /// # Panics
     /// If `to` is not applied, or differs from what [`Driver::point_at`] returns.
     pub fn compact(&mut self, to: SnapshotPoint) {
         assert!(to.index <= self.applied, "only what is applied can be cut off");
-        if to.index > self.start().index {
+        if to.index > self.start().index && to.index <= self.applied_durably() {
             let known = self.raw.mut_store().compact(to.index);
             assert_eq!(known, to, "a start has the term and configuration that were in force there");
         }

@@ -1,11 +1,15 @@
 //! Tests of a leader whose drive is slow, pauses or hangs, and of maintenance mode.
 
+use super::client::committed;
 use super::each;
-use super::nodes::{Nodes, ms};
+use super::nodes::{NATIVE, Nodes, ms};
+use crate::common::NativeClient;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
+use flumen_kafka::Api;
+use flumen_kafka::messages::OffsetFetchResponse;
 use flumen_model::Offset;
-use flumen_wire::AlterTopicRequest;
+use flumen_wire::{AlterTopicRequest, SettleRequest, Settlement, TakeRequest, Verdict};
 use std::time::Duration;
 
 impl Nodes {
@@ -45,6 +49,53 @@ fn an_ack_does_not_wait_for_the_leaders_disk_and_the_next_read_has_its_record() 
                 1 => assert_eq!(nodes.count("t").await, 2),
                 _ => assert_eq!(client.read_all(partition, 0).await.unwrap().len(), 3),
             }
+        }
+    });
+}
+
+#[test]
+fn an_offset_commit_does_not_wait_for_the_coordinators_disk_and_survives_its_crash() {
+    each(2, |nodes| async move {
+        nodes.create_spread().await;
+        let offset = async || {
+            let first = |response: OffsetFetchResponse| {
+                (response.error_code == 0).then(|| response.topics[0].partitions[0].committed_offset)
+            };
+            nodes.call((Api::OffsetFetch, 7), &committed("billing", "t"), first).await
+        };
+        let (coordinator, began) = (nodes.leaders().await.1.unwrap(), nodes.backend.now());
+        nodes.machine(coordinator).world().hang_disk(ms(2_000));
+        nodes.commit("t", 7, ("", -1)).await;
+        assert_eq!(offset().await, 7);
+        assert!(nodes.backend.now().since(began) < ms(300), "{:?}", nodes.backend.now().since(began));
+        nodes.kill(coordinator);
+        nodes.start(coordinator);
+        assert_eq!(offset().await, 7);
+    });
+}
+
+#[test]
+fn a_worker_does_not_wait_for_the_leaders_disk() {
+    each(2, |nodes| async move {
+        let (leader, _, group) = nodes.leader_with("quorum-durable").await;
+        let settings = vec![("queue".to_owned(), "true".to_owned())];
+        nodes.call_with_retry(&AlterTopicRequest { name: "t".to_owned(), settings }).await.unwrap();
+        nodes.backend.sleep(ms(500)).await;
+        let client =
+            NativeClient::connect_newest_to(&nodes.backend, nodes.machine(leader).address(NATIVE), 0).await;
+        let work = async |offset| {
+            let take =
+                TakeRequest { groups: vec![group], worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 0 };
+            assert_eq!(client.call(&take).await.unwrap().lent[0].first, Offset(offset));
+            let settlements =
+                vec![Settlement { first: Offset(offset), end: Offset(offset + 1), verdict: Verdict::Accept }];
+            client.call(&SettleRequest { group, worker: 1, settlements }).await.unwrap();
+            client.produce(group, &["next"]).await.unwrap();
+        };
+        work(0).await;
+        nodes.machine(leader).world().hang_disk(ms(150));
+        for offset in 1..4 {
+            assert!(timeout(&nodes.backend, ms(40), work(offset)).await.is_ok(), "job {offset}");
         }
     });
 }
