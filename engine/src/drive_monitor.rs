@@ -71,8 +71,8 @@ impl DriveMonitor {
                 self.probe.set(self.advance(probe, driver, now()).map(|probe| (probed, probe)));
             }
             None if self.is_armed.get()
-                && driver.holding(last).next().is_none()
-                && are_majority(driver, |id| driver.may_lead(id)) =>
+                && driver.members().holding(last).next().is_none()
+                && are_majority(driver, |id| driver.members().may_lead(id)) =>
             {
                 let probe = Probe { entry: (driver.term(), last), began: now(), own: None, peers: None };
                 self.probe.set(Some((raft_group, probe)));

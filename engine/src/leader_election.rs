@@ -81,7 +81,7 @@ impl<B: IoBackend> LeaderElection<B> {
         let mut visit = |replica: &dyn RaftReplica<B>| {
             let mut driver = replica.driver().borrow_mut();
             let Some(driver) = driver.as_mut() else { return };
-            driver.set_slow(self.shard.is_drive_slow());
+            driver.hints_mut().set_slow(self.shard.is_drive_slow());
             let lacks_store = tiering.lacks_store_for(replica.log().raft_group());
             driver.set_lacks_store(lacks_store);
             if lacks_store {

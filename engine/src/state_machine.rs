@@ -147,7 +147,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     pub(crate) fn check_serving(&self) -> Result<Term> {
         let driver = self.driver.borrow();
         let driver = driver.as_ref().ok_or_else(corrupt_error::<M>)?;
-        self.serving_term().filter(|_| driver.has_lease()).ok_or_else(|| not_serving::<M>(driver))
+        self.serving_term().filter(|_| driver.members().has_lease()).ok_or_else(|| not_serving::<M>(driver))
     }
 
     /// Whether the state is at least as new as before the last restart. A restarted replica may know a lower
@@ -161,7 +161,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     pub(crate) fn responsive(&self) -> Vec<(NodeId, bool)> {
         let driver = self.driver.borrow();
         let Some(driver) = driver.as_ref() else { return Vec::new() };
-        let responsive: Vec<_> = driver.responsive().collect();
+        let responsive: Vec<_> = driver.members().responsive().collect();
         let mut nodes = BTreeMap::new();
         for id in driver.conf().members() {
             // A lost replica may still be a member alongside its replacement.

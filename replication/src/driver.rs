@@ -21,9 +21,9 @@ use crate::in_flight::InFlightWrites;
 use crate::log_view::LogView;
 use crate::ready::Write;
 use crate::state::{Restored, SnapshotPoint};
-use hints::Hints;
-pub use members::Candidacy;
+pub use hints::Hints;
 use members::Responses;
+pub use members::{Candidacy, Members};
 pub use quiesce::Liveness;
 use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
@@ -157,6 +157,7 @@ impl Driver {
             .expect("the settings are valid, and the in-memory log view cannot fail at startup");
         raw.raft.maybe_free_inflight_buffers();
         Driver {
+            hints: Hints::new(config.id),
             config,
             raw,
             in_flight: InFlightWrites::default(),
@@ -175,7 +176,6 @@ impl Driver {
             candidacy: Candidacy::default(),
             snapshots: Vec::new(),
             responses: Responses::default(),
-            hints: Hints::default(),
             sends_receipts: false,
             receipts: Receipts::default(),
             quiesce: None,

@@ -40,8 +40,8 @@ impl<'a> Ranking<'a> {
         Penalty {
             is_in_maintenance: self.policy.is_in_maintenance(node),
             // Followers do not know each other's drives, and must agree on the campaign order.
-            is_slow: driver.is_leader() && driver.is_slow(id),
-            lacks_store: driver.is_leader() && driver.lacks_store(id),
+            is_slow: driver.is_leader() && driver.hints().is_slow(id),
+            lacks_store: driver.is_leader() && driver.hints().lacks_store(id),
             is_draining: self.view.node(node).is_none_or(|node| node.state != NodeState::Active),
             rack: self.policy.rack_rank(self.policy.racks(replica.log().raft_group()), node),
         }
@@ -73,7 +73,10 @@ impl<'a> Ranking<'a> {
             Some(placed) => placed.voters().iter().any(|voter| voter.id == id),
             None => self.view.nodes().iter().any(|node| node.votes && node.state_replica() == id),
         };
-        let able = driver.in_sync().filter(|id| *id != driver.id() && driver.may_lead(*id) && stays(*id));
+        let able = driver
+            .members()
+            .in_sync()
+            .filter(|id| *id != driver.id() && driver.members().may_lead(*id) && stays(*id));
         let ranks = able.map(|id| (self.penalty(replica, driver, id), Some(id) != preferred, lag(id), id));
         let (theirs, _, lag, next) = ranks.filter(|(.., lag, _)| *lag <= LAG_ENTRIES_MAX).min()?;
         let own = self.penalty(replica, driver, driver.id());

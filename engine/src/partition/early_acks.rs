@@ -49,7 +49,7 @@ impl<B: IoBackend> EarlyAcks<B> {
             index <= driver.commit()
                 && !(requirement.needs_min_insync()
                     && partition.wants_more_than_majority()
-                    && partition.nodes_among(driver.holding(index)) < partition.min_insync())
+                    && partition.nodes_among(driver.members().holding(index)) < partition.min_insync())
         };
         partition.waiters.durable_elsewhere(is_durable);
         // Recorded without an ack too, because a consumer may get the record from a follower.

@@ -39,7 +39,7 @@ impl FollowerReads {
 }
 
 fn is_impaired(driver: &Driver, id: ReplicaId) -> bool {
-    driver.is_slow(id) || driver.lacks_store(id)
+    driver.hints().is_slow(id) || driver.hints().lacks_store(id)
 }
 
 impl<B: IoBackend> Partition<B> {
@@ -56,7 +56,7 @@ impl<B: IoBackend> Partition<B> {
     /// # Errors
     /// `NotLeader` if only the leader can tell whether the offset exists.
     pub fn admit_reader(&self, from: Offset, now: Mono) -> Result<()> {
-        self.driver.borrow_mut().iter_mut().for_each(|driver| driver.note_reader());
+        self.driver.borrow_mut().iter_mut().for_each(|driver| driver.hints_mut().note_reader());
         let end = self.high_watermark();
         match self.is_follower() && from > end && self.follower_reads.is_overdue(from, end, now) {
             true => Err(self.not_leader()),

@@ -23,8 +23,9 @@ impl<B: IoBackend> Partition<B> {
         let target = placed.target_replicas().len();
         let replicas = placed.reassignment.as_ref().map_or(target, |one| one.original.len().min(target));
         let driver = self.driver.borrow();
-        let count =
-            |driver: &Driver| (self.nodes_among(driver.in_sync()), self.nodes_among(driver.caught_up()));
+        let count = |driver: &Driver| {
+            (self.nodes_among(driver.members().in_sync()), self.nodes_among(driver.members().caught_up()))
+        };
         // A follower that is backfilling is outside the ISR, but stores new batches for `min.insync.replicas`.
         let (storing, isr) = driver.as_ref().map(count).unwrap_or_default();
         let conditions = [
@@ -45,7 +46,7 @@ impl<B: IoBackend> Partition<B> {
     /// The status with the ISR. `node` is this replica's node.
     pub fn health(&self, placed: &metadata::Partition, is_disk_full: bool, node: NodeId) -> HealthReport {
         let driver = self.driver.borrow();
-        let caught_up = driver.iter().flat_map(|driver| driver.caught_up());
+        let caught_up = driver.iter().flat_map(|driver| driver.members().caught_up());
         let isr = BTreeSet::from_iter(caught_up.filter_map(|id| Some(self.location_of(id)?.0)).chain([node]));
         HealthReport { status: self.status(placed, is_disk_full).into(), isr: Vec::from_iter(isr) }
     }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Code, Error, Offset, Result};
-use flumen_replication::Driver;
 use std::ops::Range;
 
 /// The result of a read from memory.
@@ -122,7 +121,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     fn has_lease(&self) -> bool {
-        self.driver.borrow().as_ref().is_some_and(Driver::has_lease)
+        self.driver.borrow().as_ref().is_some_and(|driver| driver.members().has_lease())
     }
 
     /// Whether another replica may be the leader. A corrupt sole replica still serves its intact records.

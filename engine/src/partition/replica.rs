@@ -49,7 +49,7 @@ impl<B: IoBackend> Partition<B> {
         if replicas_min <= 1 {
             return Ok(());
         }
-        let in_sync = self.nodes_among(driver.in_sync());
+        let in_sync = self.nodes_among(driver.members().in_sync());
         if in_sync < replicas_min {
             let message = format!(
                 "min.insync.replicas is {replicas_min} but the ISR has {in_sync}; start the other \
@@ -66,12 +66,13 @@ impl<B: IoBackend> Partition<B> {
         self.waiters.release(|index| {
             let (driver, wanted) = (self.driver.borrow(), self.min_insync());
             let driver = driver.as_ref()?;
-            if self.nodes_among(driver.holding(index)) >= wanted {
+            if self.nodes_among(driver.members().holding(index)) >= wanted {
                 return Some(Ok(()));
             }
             let message = "the batch is stored on fewer replicas than min.insync.replicas; start the other \
                  replicas and retry";
-            (self.nodes_among(driver.in_sync()) < wanted).then(|| Err(self.error(Code::Timeout, message)))
+            (self.nodes_among(driver.members().in_sync()) < wanted)
+                .then(|| Err(self.error(Code::Timeout, message)))
         });
     }
 }

@@ -304,7 +304,7 @@ impl<B: IoBackend> Shard<B> {
         (timer.next_at, timer.ticked_at) = (now_ticks + BATCH_TICKS, now_ticks);
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
-            driver.set_slow(self.drive.is_slow());
+            driver.hints_mut().set_slow(self.drive.is_slow());
             driver.set_candidacy(candidacy);
             timer.note_changes(driver, now_ticks);
             match self.quiescence(replica, now_ticks).apply(driver, timer, ticks) {

@@ -64,14 +64,15 @@ impl<B: IoBackend> Shard<B> {
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
         let is_up_to_date = |id| driver.matched(id) >= Some(driver.commit());
-        let is_candidate =
-            |id: &ReplicaId| *id != driver.id() && driver.may_lead(*id) && (is_urgent || is_up_to_date(*id));
+        let is_candidate = |id: &ReplicaId| {
+            *id != driver.id() && driver.members().may_lead(*id) && (is_urgent || is_up_to_date(*id))
+        };
         let view = self.view.borrow();
         let ranking = Ranking::of(&view);
         let merit = |id: &ReplicaId| {
             (is_up_to_date(*id), Reverse(ranking.penalty(replica, driver, *id)), driver.matched(*id))
         };
-        let Some(next) = driver.responsive().filter(is_candidate).max_by_key(merit) else {
+        let Some(next) = driver.members().responsive().filter(is_candidate).max_by_key(merit) else {
             return false;
         };
         driver.transfer_leader_for(next, cause);

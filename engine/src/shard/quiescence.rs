@@ -112,7 +112,9 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
     fn lead_on_heartbeats(&self, driver: &mut Driver, is_announced: bool, ticks: u64) -> Option<Action> {
         let silent = others(driver).filter(|id| !self.has_heartbeats(*id)).count();
         let may_wait = is_announced && (2 * silent < driver.conf().voters.len() || self.was_paused);
-        if (silent > 0 && !may_wait) || !driver.is_quiet() || !driver.are_followers_bound(ticks + BATCH_TICKS)
+        if (silent > 0 && !may_wait)
+            || !driver.is_quiet()
+            || !driver.members().are_followers_bound(ticks + BATCH_TICKS)
         {
             return None;
         } else if !is_announced {
@@ -151,7 +153,7 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         let QuiescenceRules { replica, liveness, now_ticks, .. } = *self;
         let has_sentinel = |id: ReplicaId, place: ShardAddress| {
             let raft_group = replica.log().raft_group();
-            if driver.responsive().any(|responsive| responsive == id) {
+            if driver.members().responsive().any(|responsive| responsive == id) {
                 liveness.claim_sentinel(place, raft_group, now_ticks);
             }
             liveness.is_alive(place, now_ticks) && liveness.has_other_sentinel(place, raft_group, now_ticks)

@@ -114,7 +114,8 @@ impl<B: IoBackend> Shard<B> {
                 let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { continue };
                 let node_of = |id| partition.location_of(id).map(|(node, _)| node);
                 // A replica that moves between two shards of one node appears twice.
-                let is_out = |node: &NodeId| !driver.caught_up().any(|id| node_of(id) == Some(*node));
+                let is_out =
+                    |node: &NodeId| !driver.members().caught_up().any(|id| node_of(id) == Some(*node));
                 let nodes = followers(driver).filter_map(node_of).filter(is_out);
                 found.extend(nodes.map(|node| (partition.raft_group(), node)));
             }
@@ -155,7 +156,7 @@ impl ShardStatus {
             let serves = matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
             self.leaderless += usize::from(driver.leader().is_none() || blocks_partition(replica));
             self.leads += usize::from(driver.is_leader());
-            self.available += usize::from(serves && driver.has_lease());
+            self.available += usize::from(serves && driver.members().has_lease());
         }
         self.add_followers(replica);
     }
@@ -167,7 +168,7 @@ impl ShardStatus {
             let matched = driver.matched(id).map_or(0, |matched| matched.0);
             let lag_entries = driver.commit().0.saturating_sub(matched);
             // A replica that installed a snapshot has every entry, but is still missing the older records.
-            let is_out = !driver.caught_up().any(|member| member == id);
+            let is_out = !driver.members().caught_up().any(|member| member == id);
             if let Some((node, _)) = replica.location_of(id).filter(|_| lag_entries > 0 || is_out) {
                 let behind = self.behind.entry(node).or_default();
                 behind.replicas += 1;

@@ -82,7 +82,7 @@ impl Driver {
     }
 
     fn can_take_over(&self, id: ReplicaId) -> bool {
-        self.may_lead(id) && self.health(id).caught_up
+        self.members().may_lead(id) && self.health(id).caught_up
     }
 
     /// The promotions and removals of voters; none while a new voter is not ready.

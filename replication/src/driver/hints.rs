@@ -8,8 +8,10 @@ use raft::eraftpb::{self, MessageType};
 /// A follower has readers until this many ticks after the last read.
 const READER_TICKS: u32 = 6_000;
 
+/// A replica's own hints, and those that it has received.
 #[derive(Debug, Default)]
-pub(super) struct Hints {
+pub struct Hints {
+    id: ReplicaId,
     is_slow: bool,
     lacks_store: bool,
     reader_ticks_left: u32,
@@ -22,6 +24,37 @@ pub(super) struct Hints {
 }
 
 impl Hints {
+    pub(super) fn new(id: ReplicaId) -> Hints {
+        Hints { id, ..Hints::default() }
+    }
+
+    /// Reports that a consumer reads from this follower.
+    pub fn note_reader(&mut self) {
+        self.reader_ticks_left = READER_TICKS;
+    }
+
+    /// Sets whether this replica's drive is slower than its peers.
+    pub fn set_slow(&mut self, is_slow: bool) {
+        self.is_slow = is_slow;
+    }
+
+    /// Whether this replica, or a follower by its last response, has a slow drive.
+    pub fn is_slow(&self, id: ReplicaId) -> bool {
+        self.has_hint(id, HINT_SLOW)
+    }
+
+    /// Whether this replica, or a follower by its last response, fails to reach the object store.
+    pub fn lacks_store(&self, id: ReplicaId) -> bool {
+        self.has_hint(id, HINT_NO_STORE)
+    }
+
+    fn has_hint(&self, id: ReplicaId, hint: u64) -> bool {
+        match id == self.id {
+            true => self.own() & hint != 0,
+            false => self.received.iter().any(|(from, hints)| *from == id && hints & hint != 0),
+        }
+    }
+
     pub(super) fn own(&self) -> u64 {
         (u64::from(self.is_slow) * HINT_SLOW)
             | (u64::from(self.lacks_store) * HINT_NO_STORE)
@@ -41,9 +74,14 @@ impl Hints {
 }
 
 impl Driver {
-    /// Reports that a consumer reads from this follower.
-    pub fn note_reader(&mut self) {
-        self.hints.reader_ticks_left = READER_TICKS;
+    /// The hints of this replica, and those of its followers.
+    pub fn hints(&self) -> &Hints {
+        &self.hints
+    }
+
+    /// Changes this replica's hints.
+    pub fn hints_mut(&mut self) -> &mut Hints {
+        &mut self.hints
     }
 
     pub(super) fn own_state(&self) -> (bool, u64) {
@@ -77,34 +115,12 @@ impl Driver {
         }
     }
 
-    /// Sets whether this replica's drive is slower than its peers.
-    pub fn set_slow(&mut self, is_slow: bool) {
-        self.hints.is_slow = is_slow;
-    }
-
-    /// Whether this replica, or a follower by its last response, has a slow drive.
-    pub fn is_slow(&self, id: ReplicaId) -> bool {
-        self.has_hint(id, HINT_SLOW)
-    }
-
     /// Sets whether this replica fails to reach the object store. Such a leader stays awake, to learn whether its
     /// followers do.
     pub fn set_lacks_store(&mut self, lacks_store: bool) {
         self.hints.lacks_store = lacks_store;
         if lacks_store && self.is_leader() {
             self.wake();
-        }
-    }
-
-    /// Whether this replica, or a follower by its last response, fails to reach the object store.
-    pub fn lacks_store(&self, id: ReplicaId) -> bool {
-        self.has_hint(id, HINT_NO_STORE)
-    }
-
-    fn has_hint(&self, id: ReplicaId, hint: u64) -> bool {
-        match id == self.id() {
-            true => self.hints.own() & hint != 0,
-            false => self.hints.received.iter().any(|(from, hints)| *from == id && hints & hint != 0),
         }
     }
 }

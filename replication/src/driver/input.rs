@@ -128,7 +128,7 @@ impl Driver {
             || m.from == m.to
             || u32::try_from(m.term).is_err()
             || self.is_installing()
-            || self.handle_lost_tail(m)
+            || super::lost_tail::handle(self, m)
         {
             self.counters.messages_dropped += 1;
             return;

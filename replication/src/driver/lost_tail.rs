@@ -15,41 +15,41 @@ impl Driver {
             && m.term >= self.raw.raft.term
             && m.commit > self.last_index().0
     }
+}
 
-    /// Returns whether the message concerned a lost tail, and must not reach Raft.
-    pub(super) fn handle_lost_tail(&mut self, m: &Message) -> bool {
-        match m.msg_type {
-            MessageType::MsgHeartbeat if m.commit > self.last_index().0 => self.report_lost_tail(m),
-            MessageType::MsgAppendResponse if m.reject && m.index == LOST_TAIL => self.resend_tail(m),
-            _ => return false,
-        }
-        true
+/// Returns whether the message concerned a lost tail, and must not reach Raft.
+pub(super) fn handle(driver: &mut Driver, m: &Message) -> bool {
+    match m.msg_type {
+        MessageType::MsgHeartbeat if m.commit > driver.last_index().0 => report(driver, m),
+        MessageType::MsgAppendResponse if m.reject && m.index == LOST_TAIL => resend(driver, m),
+        _ => return false,
     }
+    true
+}
 
-    #[cold]
-    fn report_lost_tail(&mut self, heartbeat: &Message) {
-        let report = Message {
-            msg_type: MessageType::MsgAppendResponse,
-            from: heartbeat.to,
-            to: heartbeat.from,
-            term: self.raw.raft.term,
-            reject: true,
-            index: LOST_TAIL,
-            commit: self.commit().0,
-            ..Message::default()
-        };
-        self.raw.raft.msgs.extend((report.term == heartbeat.term).then_some(report));
-    }
+#[cold]
+fn report(driver: &mut Driver, heartbeat: &Message) {
+    let report = Message {
+        msg_type: MessageType::MsgAppendResponse,
+        from: heartbeat.to,
+        to: heartbeat.from,
+        term: driver.raw.raft.term,
+        reject: true,
+        index: LOST_TAIL,
+        commit: driver.commit().0,
+        ..Message::default()
+    };
+    driver.raw.raft.msgs.extend((report.term == heartbeat.term).then_some(report));
+}
 
-    #[cold]
-    fn resend_tail(&mut self, report: &Message) {
-        if self.is_leader()
-            && report.term == self.raw.raft.term
-            && let Some(progress) = self.raw.raft.mut_prs().get_mut(report.from)
-        {
-            progress.matched = progress.matched.min(report.commit);
-            progress.become_probe();
-            self.quiesce = None;
-        }
+#[cold]
+fn resend(driver: &mut Driver, report: &Message) {
+    if driver.is_leader()
+        && report.term == driver.raw.raft.term
+        && let Some(progress) = driver.raw.raft.mut_prs().get_mut(report.from)
+    {
+        progress.matched = progress.matched.min(report.commit);
+        progress.become_probe();
+        driver.quiesce = None;
     }
 }

@@ -95,58 +95,72 @@ impl Driver {
         self.responses.advance(ticks, self.config.election_ticks, self.commit());
     }
 
+    /// What this replica knows of the members.
+    #[inline]
+    pub fn members(&self) -> Members<'_> {
+        Members(self)
+    }
+}
+
+/// The liveness and the progress of a Raft group's members, as one replica sees them.
+#[derive(Clone, Copy)]
+pub struct Members<'a>(&'a Driver);
+
+impl Members<'_> {
     /// Whether no follower's election timeout can end within so many ticks, by its last response.
-    pub fn are_followers_bound(&self, ticks: u64) -> bool {
-        let age_max = (self.config.election_ticks as u64).saturating_sub(ticks);
-        self.conf().members().all(|id| id == self.config.id || self.responses.is_within(id, age_max))
+    pub fn are_followers_bound(self, ticks: u64) -> bool {
+        let age_max = (self.0.config.election_ticks as u64).saturating_sub(ticks);
+        self.0.conf().members().all(|id| id == self.0.config.id || self.0.responses.is_within(id, age_max))
     }
 
     /// Whether this replica leads, and a majority has responded so recently that no other replica can have
     /// been elected. The caller must account for all elapsed time, with [`Driver::tick`] or
     /// [`Driver::miss_ticks`].
-    pub fn has_lease(&self) -> bool {
+    pub fn has_lease(self) -> bool {
         // A follower's election timer starts before its response arrives: the last fifth is the margin for
         // that.
-        let lease_ticks = self.config.election_ticks as u64 * 4 / 5;
+        let lease_ticks = self.0.config.election_ticks as u64 * 4 / 5;
         let is_recent =
-            |id: &&ReplicaId| **id == self.config.id || self.responses.is_within(**id, lease_ticks);
+            |id: &&ReplicaId| **id == self.0.config.id || self.0.responses.is_within(**id, lease_ticks);
         // The target of a leadership transfer campaigns as soon as it has caught up, without an election
         // timeout.
-        let transferee = self.raw.raft.lead_transferee.map(ReplicaId);
-        let is_transferred = transferee.is_some_and(|to| self.matched(to) == Some(self.last_index()));
+        let transferee = self.0.raw.raft.lead_transferee.map(ReplicaId);
+        let is_transferred = transferee.is_some_and(|to| self.0.matched(to) == Some(self.0.last_index()));
         let has_majority =
             |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_recent).count() > voters.len();
-        self.is_leader() && !is_transferred && self.conf().electorates().all(has_majority)
+        self.0.is_leader() && !is_transferred && self.0.conf().electorates().all(has_majority)
     }
 
     /// The members that have responded within an election timeout, including learners and this replica,
     /// sorted. Empty unless it leads.
-    pub fn responsive(&self) -> impl Iterator<Item = ReplicaId> {
-        let members = self.conf().members().filter(|_| self.is_leader());
-        members.filter(|id| *id == self.config.id || self.responses.has(*id))
+    pub fn responsive(self) -> impl Iterator<Item = ReplicaId> {
+        let members = self.0.conf().members().filter(move |_| self.0.is_leader());
+        members.filter(move |id| *id == self.0.config.id || self.0.responses.has(*id))
     }
 
     /// Whether leadership can be transferred to a member: it is a voter, responsive and willing.
-    pub fn may_lead(&self, id: ReplicaId) -> bool {
-        self.conf().is_voter(id) && self.responses.abstains(id) == Some(false)
+    pub fn may_lead(self, id: ReplicaId) -> bool {
+        self.0.conf().is_voter(id) && self.0.responses.abstains(id) == Some(false)
     }
 
-    /// The members of [`Driver::responsive`] that durably have what was committed two election timeouts ago.
+    /// The members of [`Members::responsive`] that durably have what was committed two election timeouts ago.
     /// One that responds but has no capacity for new entries drops out.
-    pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
-        let keeps_up =
-            |id: &ReplicaId| self.matched(*id).is_some_and(|matched| matched >= self.responses.marks.0);
-        self.responsive().filter(move |id| *id == self.config.id || keeps_up(id))
+    pub fn in_sync(self) -> impl Iterator<Item = ReplicaId> {
+        let keeps_up = move |id: &ReplicaId| {
+            self.0.matched(*id).is_some_and(|matched| matched >= self.0.responses.marks.0)
+        };
+        self.responsive().filter(move |id| *id == self.0.config.id || keeps_up(id))
     }
 
-    /// The members of [`Driver::in_sync`] that could take over: they report neither missing records nor a
+    /// The members of [`Members::in_sync`] that could take over: they report neither missing records nor a
     /// full or slow disk.
-    pub fn caught_up(&self) -> impl Iterator<Item = ReplicaId> {
-        self.in_sync().filter(|id| *id == self.config.id || self.responses.abstains(*id) == Some(false))
+    pub fn caught_up(self) -> impl Iterator<Item = ReplicaId> {
+        self.in_sync()
+            .filter(move |id| *id == self.0.config.id || self.0.responses.abstains(*id) == Some(false))
     }
 
     /// The members known to durably have the log up to `index`, sorted. Empty unless this replica leads.
-    pub fn holding(&self, index: Index) -> impl Iterator<Item = ReplicaId> {
-        self.conf().members().filter(move |id| self.matched(*id).is_some_and(|matched| matched >= index))
+    pub fn holding(self, index: Index) -> impl Iterator<Item = ReplicaId> {
+        self.0.conf().members().filter(move |id| self.0.matched(*id).is_some_and(|matched| matched >= index))
     }
 }

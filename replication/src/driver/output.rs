@@ -63,7 +63,7 @@ impl Driver {
         let write = Write {
             point: point_of(ready.snapshot()),
             hard_state: ready.hs().map(HardState::from_raft),
-            entries: if ready.entries().is_empty() { Vec::new() } else { self.convert(ready.take_entries()) },
+            entries: convert(ready.take_entries(), &mut self.spare),
             must_sync: ready.must_sync(),
         };
         let at_once = !ready.messages().is_empty();
@@ -80,13 +80,6 @@ impl Driver {
         self.post(messages, at_once);
         self.backlog.merge(write);
         self.apply(committed);
-    }
-
-    fn convert(&mut self, appended: Vec<eraftpb::Entry>) -> Vec<Entry> {
-        let mut entries = std::mem::take(&mut self.spare);
-        entries.reserve_exact(appended.len());
-        entries.extend(appended.into_iter().map(Entry::from_raft));
-        entries
     }
 
     fn begin_write(&mut self, write: &Write) {
@@ -207,6 +200,13 @@ impl Driver {
     pub fn point_at(&self, index: Index) -> Option<SnapshotPoint> {
         self.raw.store().point_at(index)
     }
+}
+
+fn convert(appended: Vec<eraftpb::Entry>, spare: &mut Vec<Entry>) -> Vec<Entry> {
+    let mut entries = if appended.is_empty() { Vec::new() } else { std::mem::take(spare) };
+    entries.reserve_exact(appended.len());
+    entries.extend(appended.into_iter().map(Entry::from_raft));
+    entries
 }
 
 /// Detects a bug of the `raft` crate. It batches new entries into a pending message to the same follower. If

@@ -25,12 +25,18 @@ pub(super) struct Quiescence {
     confirmed: u64,
 }
 
+impl Quiescence {
+    fn of(driver: &Driver, basis: Liveness) -> Quiescence {
+        Quiescence { term: driver.term(), end: driver.last_index(), basis, confirmed: 0 }
+    }
+}
+
 impl Driver {
     /// Quiesces an idle Raft group: this replica leads, and every member has responded recently and is up to
     /// date. Returns whether it is quiesced.
     pub fn quiesce(&mut self, basis: Liveness) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
-            self.quiesce = Some(self.current_state(basis));
+            self.quiesce = Some(Quiescence::of(self, basis));
             self.is_commit_due |= !self.backlog.is_empty();
             self.trim();
             self.raw.ping();
@@ -93,7 +99,7 @@ impl Driver {
         let has_all = |id| {
             id == self.config.id
                 || (self.responses.abstains(id) == Some(false)
-                    && !self.is_slow(id)
+                    && !self.hints.is_slow(id)
                     && self.matched(id) == Some(end))
         };
         self.is_leader()
@@ -103,11 +109,7 @@ impl Driver {
             && self.raw.raft.lead_transferee.is_none()
             && !self.raw.raft.has_pending_conf()
             && !self.conf().is_joint()
-            && self.conf().members().all(|id| has_all(id) && !self.lacks_store(id))
-    }
-
-    fn current_state(&self, basis: Liveness) -> Quiescence {
-        Quiescence { term: self.term(), end: self.last_index(), basis, confirmed: 0 }
+            && self.conf().members().all(|id| has_all(id) && !self.hints.lacks_store(id))
     }
 
     /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
@@ -131,7 +133,7 @@ impl Driver {
                 }
             }
             (_, Some(mark)) if !self.is_leader() && self.leader() == Some(mark.from) => {
-                self.quiesce = (mark.commit == self.last_index()).then(|| self.current_state(mark.basis));
+                self.quiesce = (mark.commit == self.last_index()).then(|| Quiescence::of(self, mark.basis));
             }
             _ => self.quiesce = None,
         }

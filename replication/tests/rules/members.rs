@@ -4,7 +4,7 @@ use crate::common::{Simulator, id, ids};
 use flumen_replication::{ConfChange, ReplicaId, Restored, Role};
 
 fn answering(sim: &mut Simulator, n: u64) -> Vec<ReplicaId> {
-    sim.driver(n).responsive().collect()
+    sim.driver(n).members().responsive().collect()
 }
 
 #[test]
@@ -121,13 +121,13 @@ fn a_member_holds_an_entry_only_once_it_is_durable_there() {
     sim.elect_this(1);
     let before = sim.write();
     let index = sim.propose(id(1)).expect("it leads");
-    let holding = |sim: &mut Simulator, index| sim.driver(1).holding(index).collect::<Vec<_>>();
+    let holding = |sim: &mut Simulator, index| sim.driver(1).members().holding(index).collect::<Vec<_>>();
     assert_eq!((holding(&mut sim, before), holding(&mut sim, index)), (ids([1, 2, 3]), vec![]));
     sim.sync(id(1), 9);
     assert_eq!(holding(&mut sim, index), ids([1]));
     sim.settle_without(&[3]);
     assert_eq!(holding(&mut sim, index), ids([1, 2]));
-    assert_eq!(sim.driver(2).holding(before).count(), 0, "only a leader knows");
+    assert_eq!(sim.driver(2).members().holding(before).count(), 0, "only a leader knows");
 }
 
 #[test]
@@ -148,11 +148,11 @@ fn a_lease_ends_before_an_election_can_start_however_the_time_passes() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.run(10);
-    assert!(sim.driver(1).has_lease() && !sim.driver(2).has_lease());
+    assert!(sim.driver(1).members().has_lease() && !sim.driver(2).members().has_lease());
     (0..3).for_each(|_| sim.driver(1).miss_ticks(3));
-    assert!(!sim.driver(1).has_lease());
+    assert!(!sim.driver(1).members().has_lease());
     sim.run(10);
-    assert!(sim.driver(1).has_lease());
+    assert!(sim.driver(1).members().has_lease());
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_lease_ends_with_the_start_of_a_leadership_transfer() {
     sim.elect_this(1);
     sim.run(10);
     sim.driver(1).transfer_leader(id(2));
-    assert!(sim.driver(1).is_leader() && !sim.driver(1).has_lease());
+    assert!(sim.driver(1).is_leader() && !sim.driver(1).members().has_lease());
 }
 
 #[test]

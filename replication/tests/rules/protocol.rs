@@ -70,7 +70,10 @@ fn a_replica_that_abstains_votes_but_neither_campaigns_nor_accepts_a_transfer() 
     sim.driver(1).transfer_leader(id(3));
     sim.run(30);
     assert_eq!(sim.leader(), Some(id(1)), "the transfer has no effect");
-    assert!(sim.driver(1).may_lead(id(2)) && !sim.driver(1).may_lead(id(3)), "the leader knows");
+    assert!(
+        sim.driver(1).members().may_lead(id(2)) && !sim.driver(1).members().may_lead(id(3)),
+        "the leader knows"
+    );
     sim.driver(1).transfer_leader(id(3));
     sim.propose(id(1)).expect("a transfer that cannot succeed does not block proposals");
     sim.settle();
@@ -95,7 +98,7 @@ fn a_replica_that_leads_if_needed_declines_transfers_but_campaigns() {
     sim.write();
     sim.driver(3).set_candidacy(Candidacy::IfNeeded);
     sim.run(30);
-    assert!(!sim.driver(1).may_lead(id(3)));
+    assert!(!sim.driver(1).members().may_lead(id(3)));
     sim.driver(1).transfer_leader(id(3));
     sim.run(30);
     assert_eq!(sim.leader(), Some(id(1)));
@@ -114,7 +117,7 @@ fn a_member_that_responds_but_accepts_no_entries_leaves_the_isr() {
     sim.elect_this(1);
     sim.write();
     sim.run(60);
-    assert_eq!(sim.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
+    assert_eq!(sim.driver(1).members().in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
     for _ in 0..60 {
         sim.propose(id(1)).expect("it leads");
         sim.now += 1;
@@ -126,10 +129,10 @@ fn a_member_that_responds_but_accepts_no_entries_leaves_the_isr() {
             taken.for_each(|message| sim.deliver(message));
         }
     }
-    assert_eq!(sim.driver(1).responsive().collect::<Vec<_>>(), ids([1, 2, 3]));
-    assert_eq!(sim.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2]));
+    assert_eq!(sim.driver(1).members().responsive().collect::<Vec<_>>(), ids([1, 2, 3]));
+    assert_eq!(sim.driver(1).members().in_sync().collect::<Vec<_>>(), ids([1, 2]));
     sim.run(60);
-    assert_eq!(sim.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
+    assert_eq!(sim.driver(1).members().in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
 }
 
 // 12. Messages go by replica id; an id is never used again.

@@ -122,7 +122,7 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
             assert!(logs.iter().all(|log| log[..shortest] == logs[0][..shortest]));
             let leaders = nodes.iter().filter(|(replica, ..)| replica.driver.borrow().is_leader());
             let answering: Vec<_> =
-                leaders.map(|(replica, ..)| replica.driver.borrow().responsive().count()).collect();
+                leaders.map(|(replica, ..)| replica.driver.borrow().members().responsive().count()).collect();
             assert_eq!(answering, [3], "there is one leader, and all replicas respond");
         });
     }
