@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 
-from brokers import TARGET, Bare, Flumen, Kafka, built, compiled, kafka_jars
+from brokers import HERE, TARGET, Bare, Flumen, Kafka, built, compiled, kafka_jars
 from parts import Load
 from secured import SecuredFlumen, SecuredKafka
 from table import CACHED, FLUMEN, FLUSHED
@@ -18,6 +18,12 @@ MEMORY = "Flumen, `quorum-memory`"
 NAMES = {"flumen": FLUMEN, "flumen-memory": MEMORY, "kafka-fsync": FLUSHED, "kafka": CACHED}
 EARLIER = "Flumen, earlier"
 DISK_BYTES = 20 * 10**9
+
+
+def clients(options: argparse.Namespace) -> dict[str, list[str]]:
+    """The program of each client library that has the subcommands `probe` and `follow`."""
+    java = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{kafka_jars()}/*"]
+    return {"Java": [*java, f"{HERE}/JavaProbe.java"], "librdkafka": [options.load]}
 
 
 def parse(parser: argparse.ArgumentParser, brokers: list[str], nodes: list[int]) -> argparse.Namespace:
@@ -65,6 +71,9 @@ def cluster(
             broker.start(software, f"{data}/brokers", nodes, settings)
             yield Load([options.load], broker, nodes, None), data
         finally:
+            # The data is discarded, and the last Kafka broker would wait for a controller that is gone.
+            for process in broker.processes if isinstance(broker, Kafka) else ():
+                process.kill()
             broker.stop()
 
 

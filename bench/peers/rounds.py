@@ -1,13 +1,13 @@
 """Interleaved rounds: the brokers take turns, in an order that alternates."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from parts import Figures
 from table import Results
 
 
-def measure(results: Results, turns: dict[str, Callable[[], Figures]], rounds: int) -> None:
+def measure(results: Results, turns: Mapping[str, Callable[[], Figures]], rounds: int) -> None:
     names = list(turns)
     for number in range(1, rounds + 1):
         for name in names if number % 2 else reversed(names):
