@@ -1,4 +1,4 @@
-//! The failover benchmark: kills the leader of many partitions under load, and measures how long each takes
+//! The failover benchmark: kills the leader of several partitions under load, and measures how long each takes
 //! to accept writes again. Every round starts its own cluster, so that no nodes run while other parts are
 //! measured.
 
@@ -14,13 +14,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const PARTITIONS: i32 = 100;
-/// A few hundred batches per second, so that the machine is not saturated.
+const PARTITIONS: i32 = 12;
+/// A few hundred batches per second, so that the machine is not saturated. The interval is the resolution of the result.
 const WORKLOAD: Workload = Workload {
     topics: &[("failover", PARTITIONS)],
     writers: 1,
     native_writers: 0,
-    burst_every: Duration::from_millis(500),
+    burst_every: Duration::from_millis(25),
 };
 
 /// The part that measures failover time.
