@@ -173,9 +173,9 @@ impl<B: IoBackend> PeerLinks<B> {
                     }
                     (true, own) => vec![own],
                     (false, _) => {
-                        // The current configuration is newer than the address that the peer announced at its
-                        // last start.
-                        let known = cluster.members.get(&node).or(address.as_ref());
+                        // The current configuration may be newer than the address that the peer announced at its
+                        // last start, or older.
+                        let known = cluster.members.get(&node).into_iter().chain(&address);
                         let candidates = discovered.get(node).into_iter().chain(known);
                         let mut all = Vec::new();
                         for address in

@@ -2,6 +2,7 @@
 
 use crate::cluster::each_unstarted;
 use crate::cluster::nodes::{MACHINES, Nodes, PEERS, ms};
+use flumen_io::IoBackend;
 use flumen_io::mem::Link;
 use flumen_model::cluster::AdminOperation;
 use flumen_node::{Address, Advertised, NodeConfig};
@@ -108,5 +109,17 @@ fn a_node_on_an_old_copy_of_its_directory_exits() {
         nodes.machine(node).world().copy_disk_from(&copy);
         nodes.start(node);
         assert!(nodes.final_error(node).await.contains("an old copy"));
+    });
+}
+
+#[test]
+fn a_node_returns_at_a_new_address_while_the_others_are_configured_with_its_old_one() {
+    super::each(1, |nodes| async move {
+        nodes.create("orders", 1, -1).await;
+        nodes.kill(2);
+        nodes.backend.sleep(ms(10_000)).await;
+        nodes.start_joining(2, PEERS + 1, &[]);
+        nodes.backend.sleep(ms(10_000)).await;
+        nodes.assert_healthy().await;
     });
 }
