@@ -4,6 +4,7 @@
 
 use crate::core_message::{Channels, CoreMessage};
 use crate::core_shards::CoreShards;
+use crate::directory::start_counts::keep_counting;
 use crate::directory::{DataDirectory, claim_directory, open_claimed};
 use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, forward_proposals};
@@ -187,6 +188,7 @@ async fn serve<B: IoBackend>(
     ShardReporter::start(context, &superblock, &first_shard, router).await;
     context.observer.ready(listening);
     let shards = core_shards.shards();
+    let last_count = keep_counting(backend, context.config.data.all());
     while !context.handle.is_stopped() {
         context.handle.beat(router.core());
         shards.iter().for_each(|shard| context.handle.exchange_settings(shard));
@@ -205,6 +207,7 @@ async fn serve<B: IoBackend>(
     channels.broadcast(|| CoreMessage::Stop);
     core_shards.close().await;
     channels.wait_for_others_to_close().await;
+    last_count.await;
     drop(directory.locks);
     Ok(())
 }

@@ -6,7 +6,7 @@ pub(crate) mod drives;
 mod expand;
 mod paths;
 mod replace_drive;
-mod start_counts;
+pub(crate) mod start_counts;
 
 pub use drive_records::DriveRecords;
 pub use expand::{Expansion, expand};

@@ -1,16 +1,23 @@
-//! The check that a node's drives are from the same start. An outdated copy of one has forgotten records and votes.
+//! The check that a node's drives are from the same time. An outdated copy of one has forgotten records and votes.
 //!
 //! Each further drive and the first one have an empty file `drive-starts.POSITION.GENERATION.COUNT`. A start makes the
-//! first drive's count odd, and then raises both to the next even number, so a crash never looks like an old copy.
+//! first drive's count odd, and then raises both to the next even number, so a crash never looks like an old copy. A
+//! running node repeats that, and so does one that stops.
 
 use super::drive_records::{DriveRecords, record_failure, record_name};
 use super::{failed, list, sync_dir};
+use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{Access, IoBackend};
 use flumen_model::{Code, Error, Result};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const KIND: &str = "drive-starts";
+/// After a crash, a copy from this long before it passes for the current drive.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A drive that hangs must not prevent the stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One of the two files; 0 if it is missing.
 struct StartCount<'a> {
@@ -44,35 +51,84 @@ impl<'a> StartCount<'a> {
     }
 }
 
+/// Compares a drive's count with the first drive's, and raises both. The inner error is a failed write to that drive.
+async fn raise<B: IoBackend>(
+    backend: &B,
+    paths: &[PathBuf],
+    index: usize,
+    prefix: &str,
+) -> Result<Result<()>> {
+    let mut first = StartCount::read(backend, &paths[0], prefix).await?;
+    let mut drive = StartCount::read(backend, &paths[index], prefix).await?;
+    if first.count.abs_diff(drive.count) > first.count % 2 {
+        return Err(if drive.count < first.count {
+            outdated(drive.dir, first.dir)
+        } else {
+            outdated(first.dir, drive.dir)
+        });
+    }
+    // An interrupted attempt may have left the drive's count without its fsync.
+    if drive.count > first.count
+        && let Err(error) = sync_dir(backend, drive.dir).await
+    {
+        return Ok(Err(error));
+    }
+    let odd = drive.count | 1;
+    if first.set(backend, odd).await? {
+        match drive.set(backend, odd.saturating_add(1)).await {
+            Ok(true) => _ = first.set(backend, drive.count).await?,
+            result => return Ok(result.map(drop)),
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// The position of each further working drive, and the prefix of its files.
+async fn counted_drives<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<Vec<(usize, String)>> {
+    let records = DriveRecords::read(backend, paths).await?;
+    let working = (1..paths.len()).filter(|index| !records.state(*index).has_failed);
+    Ok(working
+        .map(|index| (index, record_name(KIND, index, records.state(index).generation) + "."))
+        .collect())
+}
+
 /// Compares the counts of each working drive, and raises them.
 pub(super) async fn count_start<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<()> {
-    let records = DriveRecords::read(backend, paths).await?;
-    for index in (1..paths.len()).filter(|index| !records.state(*index).has_failed) {
-        let prefix = record_name(KIND, index, records.state(index).generation) + ".";
-        let mut first = StartCount::read(backend, &paths[0], &prefix).await?;
-        let mut drive = StartCount::read(backend, &paths[index], &prefix).await?;
-        if first.count.abs_diff(drive.count) > first.count % 2 {
-            return Err(if drive.count < first.count {
-                outdated(drive.dir, first.dir)
-            } else {
-                outdated(first.dir, drive.dir)
-            });
-        }
-        let odd = drive.count | 1;
-        if first.set(backend, odd).await? {
-            match drive.set(backend, odd.saturating_add(1)).await {
-                Ok(true) => _ = first.set(backend, drive.count).await?,
-                Ok(false) => {}
-                Err(error) => return Err(record_failure(backend, paths, index, error).await),
-            }
+    for (index, prefix) in counted_drives(backend, paths).await? {
+        if let Err(error) = raise(backend, paths, index, &prefix).await? {
+            return Err(record_failure(backend, paths, index, error).await);
         }
     }
     Ok(())
 }
 
+/// Keeps raising the counts in the background. Awaiting the result raises them for the last time.
+pub(crate) fn keep_counting<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> impl Future<Output = ()> {
+    let stop = LocalQueue::<()>::unbounded();
+    let task =
+        (paths.len() > 1).then(|| backend.spawn(count_until(backend.clone(), paths.to_vec(), stop.clone())));
+    async move {
+        stop.close();
+        if let Some(task) = task {
+            let _ = timeout(backend, STOP_TIMEOUT, task).await;
+        }
+    }
+}
+
+async fn count_until<B: IoBackend>(backend: B, paths: Vec<PathBuf>, stop: LocalQueue<()>) {
+    let mut is_last = false;
+    while !is_last {
+        is_last = timeout(&backend, INTERVAL, stop.pop()).await.is_ok();
+        // A drive's shards report its failure.
+        for (index, prefix) in counted_drives(&backend, &paths).await.unwrap_or_default() {
+            let _ = raise(&backend, &paths, index, &prefix).await;
+        }
+    }
+}
+
 fn outdated(old: &Path, new: &Path) -> Error {
     let message = format!(
-        "{} is older than {}: the node has started since that copy was made, so it may lack acknowledged records; mount \
+        "{} is older than {}: the node has run since that copy was made, so it may lack acknowledged records; mount \
          the current drive. If that is lost, see \"Only an outdated copy of a drive is left\" in docs/hardware.md",
         old.display(),
         new.display()

@@ -251,11 +251,12 @@ fn a_node_starts_without_a_drive_that_is_gone_at_boot_and_can_take_it_back() {
 }
 
 #[test]
-fn a_node_refuses_a_copy_of_either_drive_from_before_its_last_start() {
-    for (outdated, current) in [("/more", "/data"), ("/data", "/more")] {
+fn a_node_refuses_a_copy_of_either_drive_from_an_earlier_time() {
+    for (outdated, current, restarts) in
+        [("/more", "/data", true), ("/data", "/more", true), ("/more", "/data", false)]
+    {
         each_unstarted(1, move |nodes| async move {
             nodes.restart_and_settle().await;
-            nodes.kill(0);
             let disk = nodes.machine(0).world();
             let counter = |drive| {
                 let mut files = disk.files().into_iter().map(|(path, _)| path);
@@ -264,7 +265,12 @@ fn a_node_refuses_a_copy_of_either_drive_from_before_its_last_start() {
                     .unwrap()
             };
             let old = counter(outdated);
-            nodes.restart_and_settle().await;
+            if restarts {
+                nodes.kill(0);
+                nodes.restart_and_settle().await;
+            } else {
+                nodes.backend.sleep(ms(6_000)).await;
+            }
             nodes.kill(0);
             disk.remount(counter(outdated), old).unwrap();
             nodes.start_on_two_drives();
