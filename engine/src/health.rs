@@ -13,6 +13,8 @@ pub enum PartitionStatus {
     Reassigning,
     /// It is served by a node of another release, which reports no status that this release knows.
     Unknown,
+    /// Records in the object store cannot be read. It allows restarts, so it must hide none of the following.
+    Unreadable,
     /// A replica is outside the ISR.
     UnderReplicated,
     /// It rejects writes, because the queue has reached `retention.bytes`.
@@ -31,9 +33,10 @@ pub enum PartitionStatus {
 
 impl PartitionStatus {
     /// The values that a serving leader reports.
-    pub const SERVED: [Self; 8] = [
+    pub const SERVED: [Self; 9] = [
         Self::Healthy,
         Self::Reassigning,
+        Self::Unreadable,
         Self::UnderReplicated,
         Self::QueueFull,
         Self::UnderMinIsr,
@@ -48,6 +51,7 @@ impl PartitionStatus {
             Self::Healthy => "healthy",
             Self::Reassigning => "reassigning",
             Self::Unknown => "unknown",
+            Self::Unreadable => "unreadable",
             Self::UnderReplicated => "under_replicated",
             Self::QueueFull => "queue_full",
             Self::UnderMinIsr => "under_min_isr",

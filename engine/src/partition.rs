@@ -95,6 +95,8 @@ pub struct Partition<B: IoBackend> {
     pub(crate) orders: RefCell<Option<Box<CompactionOrders>>>,
     /// It has values whose tombstones other replicas may have removed.
     pub(crate) is_behind_horizon: Cell<bool>,
+    /// Its leader cannot read all its records in the object store.
+    pub(crate) lacks_remote_records: Cell<bool>,
     /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<Box<PartitionState>>>,
     settings: RefCell<Rc<TopicSettings>>,
@@ -154,6 +156,7 @@ impl<B: IoBackend> Partition<B> {
             orders: RefCell::new(machine.orders),
             tiered: RefCell::new(machine.tiered),
             is_behind_horizon: Cell::new(false),
+            lacks_remote_records: Cell::new(false),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
             next_offset,

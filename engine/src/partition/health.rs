@@ -35,6 +35,10 @@ impl<B: IoBackend> Partition<B> {
             (storing.max(1) < self.min_insync(), PartitionStatus::UnderMinIsr),
             (self.is_full_queue(), PartitionStatus::QueueFull),
             (isr.max(1) < replicas, PartitionStatus::UnderReplicated),
+            (
+                self.lacks_remote_records.get() && self.settings.borrow().is_tiered(),
+                PartitionStatus::Unreadable,
+            ),
             (placed.reassignment.is_some(), PartitionStatus::Reassigning),
         ];
         conditions

@@ -179,6 +179,7 @@ impl<B: IoBackend> TieredReplica<B> {
         // Followers sample too, so that a failover resets no age.
         self.backlog.borrow_mut().record(self.now(), partition.remote().end(), partition.high_watermark());
         self.local.sample();
+        partition.lacks_remote_records.set(partition.is_serving() && self.is_unreadable());
         if !partition.is_serving() {
             return;
         }

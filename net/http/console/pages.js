@@ -24,6 +24,7 @@ const STATUSES = {
   healthy: ["good", "healthy"],
   reassigning: ["warn", "reassigning"],
   unknown: ["warn", "unknown"],
+  unreadable: ["bad", "unreadable"],
   under_replicated: ["warn", "under-replicated"],
   queue_full: ["bad", "queue full"],
   under_min_isr: ["bad", "under min ISR"],
