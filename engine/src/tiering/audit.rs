@@ -21,7 +21,12 @@ const OBJECTS_PER_YIELD: usize = 256;
 pub(super) enum Depth {
     Name,
     Index,
-    Records,
+    /// Also the blocks with the records from one offset up to another.
+    Records(Offset, Offset),
+}
+
+impl Depth {
+    pub(super) const ALL_RECORDS: Depth = Depth::Records(Offset(0), Offset(u64::MAX));
 }
 
 /// Whether the store has a complete copy of an object's records: its index is intact, and at its end.
@@ -36,7 +41,10 @@ pub(super) async fn is_complete<B: IoBackend>(
     else {
         return Ok(false);
     };
-    for blocks in index.blocks.chunks(BLOCKS_PER_REQUEST).filter(|_| depth == Depth::Records) {
+    let Depth::Records(from, to) = depth else { return Ok(true) };
+    let rest = &index.blocks[index.blocks.partition_point(|block| block.end <= from)..];
+    let count = rest.len().min(rest.partition_point(|block| block.end < to) + 1);
+    for blocks in rest[..count].chunks(BLOCKS_PER_REQUEST) {
         if client.intact_blocks(&key, blocks).await?.is_none() {
             return Ok(false);
         }
@@ -135,7 +143,7 @@ impl<B: IoBackend> Audit<'_, B> {
             for object in some {
                 let has_note = inventory.has_note(object);
                 let depth = if has_note || self.suspects.contains(&object.name) {
-                    Depth::Records
+                    Depth::ALL_RECORDS
                 } else {
                     self.depth
                 };

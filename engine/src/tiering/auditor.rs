@@ -74,8 +74,8 @@ impl<B: IoBackend> Auditor<B> {
             (findings.bad_in(lost.clone()).next()?, self.context.client_for(&self.partition).ok()?);
         let key = if object.is_hole() { format!("an object in {}", keys.data) } else { keys.extent(&object) };
         let message = format!(
-            "offsets {} to {} cannot be read, because {key} is missing or corrupt; put it back, or delete all records before \
-             offset {} with `flumen topic trim`",
+            "offsets {} to {} cannot be read, because {key} is missing or corrupt; put it back, or save what consumers \
+             can still read, and delete all records before offset {} with `flumen topic trim`",
             lost.start,
             lost.end.0 - 1,
             lost.end
@@ -163,9 +163,9 @@ impl<B: IoBackend> Auditor<B> {
     }
 
     /// Audits any store, with or without a marker, and keeps no result.
-    pub(super) async fn compare(&self, url: &str) -> Result<Findings> {
+    pub(super) async fn compare(&self, url: &str, depth: Depth) -> Result<Findings> {
         let (context, partition) = (&self.context, &self.partition);
         let (client, keys) = (context.client_of(url, 0), context.client_for(partition)?.1);
-        Audit { context, partition, client, keys, depth: Depth::Name, suspects: BTreeSet::new() }.run().await
+        Audit { context, partition, client, keys, depth, suspects: BTreeSet::new() }.run().await
     }
 }

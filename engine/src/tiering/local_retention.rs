@@ -6,33 +6,26 @@ use super::auditor::Auditor;
 use super::catalog::Catalog;
 use crate::Partition;
 use crate::retention::AppendTimes;
-use crate::tiered::ObjectName;
 use flumen_io::IoBackend;
 use flumen_log::segment::Segments;
 use flumen_model::{Offset, Result, UnixMillis};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// One deletion covers at most this many objects, so that their checks are recent.
+/// One deletion covers at most about this many objects and bytes, so that their checks are recent.
 const OBJECTS_MAX: usize = 64;
+const BYTES_MAX: u64 = 64 << 20;
 
 pub(super) struct LocalRetention<B: IoBackend> {
     context: Rc<Context<B>>,
     partition: Rc<Partition<B>>,
     appends: RefCell<AppendTimes>,
-    /// The last object whose records were read back.
-    verified: Cell<ObjectName>,
 }
 
 impl<B: IoBackend> LocalRetention<B> {
     pub(super) fn new(context: &Rc<Context<B>>, partition: &Rc<Partition<B>>) -> Self {
-        LocalRetention {
-            context: context.clone(),
-            partition: partition.clone(),
-            appends: RefCell::default(),
-            verified: Cell::default(),
-        }
+        LocalRetention { context: context.clone(), partition: partition.clone(), appends: RefCell::default() }
     }
 
     fn segments(&self) -> &Segments<B> {
@@ -93,24 +86,17 @@ impl<B: IoBackend> LocalRetention<B> {
         ((has_loss && to > from) || self.frees_space(from, to)).then_some(to)
     }
 
-    /// Checks the objects of the next records that are due, and returns the offset below which they may go.
+    /// Reads the next records that are due back from the store, and returns the offset below which they may go.
     pub(super) async fn confirm(&self, auditor: &Auditor<B>) -> Result<Offset> {
         let ((client, keys), catalog) =
             (self.context.client_for(&self.partition)?, Catalog::of(&self.context, &self.partition));
         let mut from = self.partition.remote().local_start();
         let to = self.due(auditor).unwrap_or(from);
+        let mut bytes_left = BYTES_MAX;
         for _ in 0..OBJECTS_MAX {
             let next = self.context.wait(|| catalog.find(from, |_| true)).await?;
-            let Some(object) = next.filter(|_| from < to) else { break };
-            // An earlier leader may have found it corrupt, and failed to note that in a full store.
-            let depth = if object.name.stamp.term == self.partition.leader_epoch().0
-                || self.verified.get() == object.name
-            {
-                Depth::Index
-            } else {
-                Depth::Records
-            };
-            if !is_complete(&client, &keys, &object, depth).await? {
+            let Some(object) = next.filter(|_| from < to && bytes_left > 0) else { break };
+            if !is_complete(&client, &keys, &object, Depth::Records(from, to)).await? {
                 auditor.suspect(object.name);
                 return Err(client.error(
                     "verify",
@@ -119,10 +105,7 @@ impl<B: IoBackend> LocalRetention<B> {
                 ));
             }
             from = object.end;
-            if depth == Depth::Records {
-                self.verified.set(object.name);
-                break;
-            }
+            bytes_left = bytes_left.saturating_sub(object.index_range().end);
         }
         Ok(from.min(to))
     }

@@ -3,6 +3,7 @@
 use super::Context;
 use super::api::{Task, TaskResult};
 use super::audit::{Depth, Findings};
+use super::auditor::Auditor;
 use super::replica::TieredReplica;
 use super::retries::Work;
 use flumen_io::IoBackend;
@@ -20,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A task that the operator has not polled for this long is cancelled.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// An index shows a truncated object. A store with more of them than can be read in this time is compared by names.
+const COMPARE_INDEXES_TIMEOUT: Duration = Duration::from_secs(300);
 const RANGES_MAX: usize = 100;
 
 struct Running {
@@ -97,7 +100,7 @@ impl<B: IoBackend> Tasks<B> {
                 self.wait(|| !partition.remote().awaits_adoption(), || replica.problem(|_| true)).await?;
                 let permit = self.audits.acquire().await;
                 let findings = auditor
-                    .audit(if checksums { Depth::Records } else { Depth::Index })
+                    .audit(if checksums { Depth::ALL_RECORDS } else { Depth::Index })
                     .await
                     .map_err(|error| error.message)?;
                 drop(permit);
@@ -112,8 +115,7 @@ impl<B: IoBackend> Tasks<B> {
                 })
             }
             Task::Compare(url) => {
-                let _permit = self.audits.acquire().await;
-                let findings = auditor.compare(&url).await.map_err(|error| error.message)?;
+                let findings = self.compare(auditor, &url).await.map_err(|error| error.message)?;
                 let (mut lost, known) = (findings.lost(partition), auditor.findings().lost(partition));
                 lost.retain(|range| {
                     !known.iter().any(|known| known.start <= range.start && range.end <= known.end)
@@ -140,6 +142,17 @@ impl<B: IoBackend> Tasks<B> {
                 };
                 self.wait(|| replica.flush(end), obstacle).await.map(|()| TaskResult::default())
             }
+        }
+    }
+
+    async fn compare(&self, auditor: &Auditor<B>, url: &str) -> flumen_model::Result<Findings> {
+        let at = async |depth| {
+            let _permit = self.audits.acquire().await;
+            Box::pin(auditor.compare(url, depth)).await
+        };
+        match timeout(&self.context.shard.backend, COMPARE_INDEXES_TIMEOUT, at(Depth::Index)).await {
+            Ok(findings) => findings,
+            Err(_) => at(Depth::Name).await,
         }
     }
 

@@ -16,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The leaders list all their objects within this time, and respond at all within the second.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(540);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn set<B: IoBackend>(
@@ -64,7 +65,24 @@ pub(super) async fn set<B: IoBackend>(
         // Beside a node of release 0.1.2, the claim comes with `flumen cluster finalize`, and the status says so.
         let _ = change_claim(context, StoreClaim::clone).await;
     }
+    if used.is_some() {
+        Box::pin(update_status(context)).await;
+    }
     Ok(())
+}
+
+/// Has the leaders verify the store, so that the status in the response shows a loss. A large store takes longer.
+async fn update_status<B: IoBackend>(context: &RequestContext<B>) {
+    let backend = context.shard.backend();
+    let (number, until) = (backend.entropy(), backend.now().plus(STATUS_TIMEOUT));
+    while backend.now() < until {
+        // The first pause lets them apply the new URL.
+        backend.sleep(POLL_INTERVAL).await;
+        if leaders::run(context, number, &Task::Verify(false), &[]).await.iter().flatten().all(|one| one.done)
+        {
+            break;
+        }
+    }
 }
 
 async fn check_access<B: IoBackend>(context: &RequestContext<B>, url: &str, marker: u64) -> Result<()> {

@@ -246,3 +246,41 @@ fn a_leader_keeps_its_records_while_the_other_nodes_write_to_another_store() {
         assert_eq!((t.tiers().await, t.read().await), ((40, 40), all(0..40)));
     });
 }
+
+#[test]
+fn local_records_stay_until_an_object_with_unnoticed_corruption_is_uploaded_again() {
+    with_store_on(1, 1, |t| async move {
+        t.alter("t", "local.retention.ms=-2").await.unwrap();
+        t.write(0..40).await;
+        let (key, intact) = t.lose_offsets(0..1).remove(0);
+        t.store.objects.borrow_mut().insert(key, [b"x", &intact[1..]].concat().into());
+        t.alter("t", TIERED).await.unwrap();
+        t.wait(10).await;
+        assert_eq!((t.tiers().await, t.verify(true).await["bad"].take()), ((40, 40), json!(0)));
+    });
+}
+
+#[test]
+fn a_store_with_a_truncated_object_is_refused_and_an_accepted_loss_shows_at_once() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..40).await;
+        t.lose(t.keys("/marker-"));
+        let (key, intact) = t.lose_offsets(0..1).remove(0);
+        t.store.objects.borrow_mut().insert(key, intact.slice(..100));
+        let refusal = t.nodes.tiering(Operation::Set(URL.into())).await.unwrap_err().message;
+        assert!(refusal.contains("lacks offsets 0 to"), "{refusal}");
+        let status = t.nodes.tiering(Operation::SetAcceptingLoss(URL.into())).await.unwrap().to_string();
+        assert!(status.contains("offsets 0 to"), "{status}");
+        t.wait(2).await;
+        let request = flumen_wire::node::DescribeHealthRequest {
+            raft_groups: vec![t.nodes.partition_of("t").await.group],
+        };
+        let client = crate::common::NativeClient::connect_newest_to(
+            &t.nodes.backend,
+            t.nodes.machine(0).address(NATIVE),
+            0,
+        )
+        .await;
+        assert_eq!(client.call_node(&request).await.unwrap().partitions[0].status, "unreadable");
+    });
+}
