@@ -167,7 +167,8 @@ fn fault_tolerance(cluster: &Cluster, is_healthy: bool) -> String {
         lines.push(format!("{stopped} cannot be written to; {remedy}, or wait for replicas to catch up"));
     }
     let mut stop = cluster.unavailable_if_node_fails.iter().filter(|(_, count)| **count > 0).peekable();
-    if stop.peek().is_none() && online.len() > majority {
+    // The counts come from the metadata, which does not know of replicas outside the ISR.
+    if (stop.peek().is_none() || !is_healthy) && online.len() > majority {
         lines.push(match is_healthy {
             true => "the cluster can tolerate the failure of any one node".to_owned(),
             false => "another node failure may stop writes until these problems are resolved".to_owned(),
@@ -240,6 +241,14 @@ mod tests {
         cluster.nodes[1].full = true;
         let output = text(cluster, &[0, 1, 2]);
         assert!(output.contains("node 2 has a full disk") && !output.contains("can tolerate"), "{output}");
+    }
+
+    #[test]
+    fn a_sole_replica_does_not_hide_the_risk_of_an_unhealthy_cluster() {
+        let mut cluster = Cluster::of(&view(0, json!({ "1": 1 })));
+        cluster.nodes[1].full = true;
+        let output = text(cluster, &[0, 1, 2]);
+        assert!(output.contains("another node failure may stop writes"), "{output}");
     }
 
     #[test]
