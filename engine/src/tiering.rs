@@ -231,6 +231,13 @@ impl<B: IoBackend> TieredStorage<B> {
         partitions.len() as u32
     }
 
+    /// Reports that this node has found the marker of `flumen tiering set`. A first store is set only if all nodes do.
+    pub fn note_probe(&self) {
+        if !self.context.may_have_objects() {
+            self.context.node.borrow().sharing.confirm();
+        }
+    }
+
     fn replica(&self, partition: &Partition<B>) -> Option<Rc<TieredReplica<B>>> {
         self.replicas.borrow().get(&partition.raft_group()).cloned()
     }

@@ -26,13 +26,15 @@ pub(super) struct Auditor<B: IoBackend> {
     tasks: Rc<()>,
     due_at: Cell<Mono>,
     recheck_at: Cell<Mono>,
+    /// The node's lost heartbeats at the last visit.
+    losses: Cell<u64>,
 }
 
 impl<B: IoBackend> Auditor<B> {
     pub(super) fn new(context: &Rc<Context<B>>, partition: &Rc<Partition<B>>) -> Rc<Self> {
-        let (findings, suspects, tasks, due_at, recheck_at) = Default::default();
+        let (findings, suspects, tasks, due_at, recheck_at, losses) = Default::default();
         let (context, partition, turn) = (context.clone(), partition.clone(), Semaphore::new(1));
-        Rc::new(Auditor { context, partition, findings, suspects, turn, tasks, due_at, recheck_at })
+        Rc::new(Auditor { context, partition, findings, suspects, turn, tasks, due_at, recheck_at, losses })
     }
 
     pub(super) fn findings(&self) -> Rc<Findings> {
@@ -92,6 +94,10 @@ impl<B: IoBackend> Auditor<B> {
             cache.insert((raft_group, findings.audited, None), findings.manifest.clone(), bytes, now);
         }
         cache.failure(raft_group).inspect(|(name, _)| self.suspect(*name));
+        let losses = self.context.node.borrow().heartbeats.losses();
+        if self.losses.replace(losses) != losses {
+            self.request();
+        }
         let is_in_doubt = !findings.bad.is_empty() || !self.suspects.borrow().is_empty();
         if self.is_busy() || (now < self.due_at.get() && !(is_in_doubt && now >= self.recheck_at.get())) {
             return;

@@ -8,7 +8,7 @@ use crate::tiered::{ClaimState, ObjectName, Stamp};
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The size of a heartbeat. Its deletion frees enough of a full store for a claim.
 const BYTES: usize = 512;
@@ -22,14 +22,14 @@ pub(super) struct Heartbeats {
     written: AtomicU64,
     /// The tag that another process uses too; 0 if there is none.
     shared_tag: AtomicU64,
-    /// The other nodes' heartbeats do not appear.
-    is_alone: AtomicBool,
+    /// How often its last one has vanished.
+    losses: AtomicU64,
 }
 
 impl Heartbeats {
-    /// Whether the node may be using another store than the others.
-    pub(super) fn is_alone(&self) -> bool {
-        self.is_alone.load(Relaxed)
+    /// A number that changes when the store may have returned to an older state.
+    pub(super) fn losses(&self) -> u64 {
+        self.losses.load(Relaxed)
     }
 
     /// Whether another process acts as this node under a tag.
@@ -76,6 +76,8 @@ pub(super) async fn delete<B: IoBackend>(
 pub(super) struct HeartbeatWriter<B: IoBackend> {
     context: Rc<Context<B>>,
     last_seen: u64,
+    /// The heartbeat that the store has accepted since the last listing.
+    accepted: Option<ObjectName>,
     /// The checks since the newest heartbeat has changed.
     silent_checks: u32,
     shared: SharedStoreCheck,
@@ -86,6 +88,7 @@ impl<B: IoBackend> HeartbeatWriter<B> {
         let mut writer = HeartbeatWriter {
             context: context.clone(),
             last_seen: 0,
+            accepted: None,
             silent_checks: 0,
             shared: SharedStoreCheck::default(),
         };
@@ -104,6 +107,9 @@ impl<B: IoBackend> HeartbeatWriter<B> {
         let mut names = check(context, &client).await?;
         let (claim, own) = (context.claim(), &node.heartbeats);
         let Some(tag) = claim.tag() else { return Ok(()) };
+        if self.accepted.take().is_some_and(|name| !names.contains(&name)) {
+            own.losses.fetch_add(1, Relaxed);
+        }
         let stored = newest(&names, tag);
         self.silent_checks = if stored == self.last_seen { self.silent_checks.saturating_add(1) } else { 0 };
         self.last_seen = stored;
@@ -131,7 +137,7 @@ impl<B: IoBackend> HeartbeatWriter<B> {
         let name = ObjectName { stamp: Stamp { term: 0, sequence }, random: 0 }.with_tag(tag);
         let key = format!("{}/{name}", keys::heartbeats(client.cluster, context.shard.node));
         client.put(&key, vec![vec![0; BYTES].into()]).await?;
-        self.shared.run(context, &client).await?.inspect(|is_alone| own.is_alone.store(*is_alone, Relaxed));
-        Ok(())
+        self.accepted = Some(name);
+        self.shared.run(context, &client).await
     }
 }

@@ -94,7 +94,7 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     fn is_alone(&self) -> bool {
-        self.context.node.borrow().heartbeats.is_alone()
+        self.context.node.borrow().sharing.is_alone()
     }
 
     fn now(&self) -> Mono {
@@ -269,7 +269,9 @@ impl<B: IoBackend> TieredReplica<B> {
             (Work::DeleteReplaced, leadership.collected.0 != state.stamp),
             (
                 Work::DeleteLocal,
-                topic.settings.uploads() && !self.is_alone() && self.local.due(&self.auditor).is_some(),
+                topic.settings.uploads()
+                    && shared_store::is_trusted(&self.context)
+                    && self.local.due(&self.auditor).is_some(),
             ),
             (Work::Upload, topic.settings.uploads() && self.is_upload_due(leadership.empty_to)),
             (Work::Describe, is_used && !is_current),

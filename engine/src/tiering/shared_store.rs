@@ -6,6 +6,7 @@ use crate::tiered::ObjectName;
 use flumen_io::IoBackend;
 use flumen_model::{NodeId, Result};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The check runs after this many of the node's own heartbeats.
 const HEARTBEATS_PER_CHECK: u64 = 3;
@@ -20,27 +21,72 @@ pub(super) struct SharedStoreCheck {
     seen: BTreeMap<NodeId, Vec<ObjectName>>,
 }
 
+/// What the shards of a node know of the check.
+#[derive(Debug, Default)]
+pub(super) struct Sharing {
+    /// This process has seen another node write to its store.
+    is_confirmed: AtomicBool,
+    /// More than half of the other online voters were silent at the last check.
+    is_alone: AtomicBool,
+}
+
+impl Sharing {
+    pub(super) fn confirm(&self) {
+        self.is_confirmed.store(true, Relaxed);
+    }
+
+    /// Whether the node may be using another store than the others.
+    pub(super) fn is_alone(&self) -> bool {
+        self.is_alone.load(Relaxed)
+    }
+}
+
+fn other_voters<B: IoBackend>(context: &Context<B>) -> Vec<NodeId> {
+    let view = context.shard.view();
+    let others =
+        view.nodes().iter().filter(|node| node.votes && !node.offline && node.id != context.shard.node);
+    others.map(|node| node.id).collect()
+}
+
+/// Whether local records may be given up for this node's objects. A cluster without a claim has no heartbeats.
+pub(super) fn is_trusted<B: IoBackend>(context: &Context<B>) -> bool {
+    let sharing = &context.node.borrow().sharing;
+    !sharing.is_alone()
+        && (sharing.is_confirmed.load(Relaxed)
+            || context.claim().tag().is_none()
+            || other_voters(context).is_empty())
+}
+
 impl SharedStoreCheck {
-    /// Call it after each successful heartbeat. A check returns whether half of the online voters are silent.
+    /// Call it after each successful heartbeat.
     pub(super) async fn run<B: IoBackend>(
         &mut self,
         context: &Context<B>,
         client: &StoreClient<B>,
-    ) -> Result<Option<bool>> {
+    ) -> Result<()> {
         self.heartbeats += 1;
-        if !self.heartbeats.is_multiple_of(HEARTBEATS_PER_CHECK) {
-            return Ok(None);
+        let (node, is_due) =
+            (context.node.borrow().clone(), self.heartbeats.is_multiple_of(HEARTBEATS_PER_CHECK));
+        if !is_due && node.sharing.is_confirmed.load(Relaxed) {
+            return Ok(());
         }
-        let (view, before) = (context.shard.view(), std::mem::take(&mut self.seen));
-        for node in
-            view.nodes().iter().filter(|node| node.votes && !node.offline && node.id != context.shard.node)
-        {
-            self.seen.insert(
-                node.id,
-                client.list_all(&keys::heartbeats(client.cluster, node.id), ObjectName::parse).await?,
+        let mut now = BTreeMap::new();
+        for other in other_voters(context) {
+            now.insert(
+                other,
+                client.list_all(&keys::heartbeats(client.cluster, other), ObjectName::parse).await?,
             );
         }
-        let silent = self.seen.iter().filter(|(node, names)| before.get(node) == Some(names)).count();
-        Ok((!before.is_empty() || self.seen.is_empty()).then_some(2 * silent > self.seen.len()))
+        if now.iter().any(|(other, names)| self.seen.get(other).is_some_and(|before| before != names)) {
+            node.sharing.confirm();
+        }
+        if is_due && (!self.seen.is_empty() || now.is_empty()) {
+            let silent = now.iter().filter(|(other, names)| self.seen.get(other) == Some(names)).count();
+            node.sharing.is_alone.store(2 * silent > now.len(), Relaxed);
+        }
+        if is_due || self.seen.is_empty() {
+            self.seen = now;
+        }
+        Ok(())
     }
 }

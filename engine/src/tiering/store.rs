@@ -3,6 +3,7 @@
 use super::heartbeat::Heartbeats;
 use super::memory::MemoryPool;
 use super::reachability::Reachability;
+use super::shared_store::Sharing;
 use super::traffic::{Request, Traffic};
 use crate::tiered::{Block, Document, ObjectName};
 use bytes::Bytes;
@@ -67,6 +68,7 @@ pub struct NodeStore {
     pub(super) traffic: Traffic,
     pub(super) reachability: Reachability,
     pub(super) heartbeats: Heartbeats,
+    pub(super) sharing: Sharing,
     /// The changes of the first claim that this process has seen a running controller confirm; 0 before that.
     pub(super) confirmed_claim: AtomicU64,
 }

@@ -11,7 +11,11 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn check_store(self: Rc<Self>, request: CheckStore) -> Result<()> {
         let client = self.shard.jobs().tiering.client(&request.url, request.marker);
         client.check_marker().await?;
-        if request.checks_rights { client.check_rights().await } else { Ok(()) }
+        if request.checks_rights {
+            client.check_rights().await?;
+            self.shard.jobs().tiering.note_probe();
+        }
+        Ok(())
     }
 
     pub(crate) async fn run_tier_task(

@@ -284,3 +284,30 @@ fn a_store_with_a_truncated_object_is_refused_and_an_accepted_loss_shows_at_once
         assert_eq!(client.call_node(&request).await.unwrap().partitions[0].status, "unreadable");
     });
 }
+
+#[test]
+fn a_store_that_returns_to_an_older_state_is_audited() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..20).await;
+        t.wait(PROBATION).await;
+        t.lose_offsets(0..1);
+        t.lose(t.keys("/heartbeats/"));
+        t.wait(3).await;
+        assert_eq!(t.unreadable().await, 1);
+    });
+}
+
+#[test]
+fn a_node_that_starts_on_a_copy_of_the_store_deletes_no_local_record() {
+    with_store(1, |t| async move {
+        t.write(0..20).await;
+        let leader = t.leader().await;
+        t.nodes.kill(leader);
+        t.store.fork_for(Some(t.nodes.machine(leader).ip()));
+        t.nodes.start_with(leader, |config| config.limits.tiering_check_ms = 60_000);
+        t.wait(25).await;
+        assert_eq!(t.leader().await, leader);
+        t.write(20..40).await;
+        assert_eq!(t.report().await.local_start, 20);
+    });
+}
