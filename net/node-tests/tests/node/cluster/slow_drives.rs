@@ -64,10 +64,10 @@ fn an_offset_commit_does_not_wait_for_the_coordinators_disk_and_survives_its_cra
             nodes.call((Api::OffsetFetch, 7), &committed("billing", "t"), first).await
         };
         let (coordinator, began) = (nodes.leaders().await.1.unwrap(), nodes.backend.now());
-        nodes.machine(coordinator).world().hang_disk(ms(2_000));
+        nodes.machine(coordinator).world().hang_disk(ms(150));
         nodes.commit("t", 7, ("", -1)).await;
         assert_eq!(offset().await, 7);
-        assert!(nodes.backend.now().since(began) < ms(300), "{:?}", nodes.backend.now().since(began));
+        assert!(nodes.backend.now().since(began) < ms(100), "{:?}", nodes.backend.now().since(began));
         nodes.kill(coordinator);
         nodes.start(coordinator);
         assert_eq!(offset().await, 7);

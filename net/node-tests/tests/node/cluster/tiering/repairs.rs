@@ -289,6 +289,9 @@ fn a_store_with_a_truncated_object_is_refused_and_an_accepted_loss_shows_at_once
 fn a_store_that_returns_to_an_older_state_is_audited() {
     with_store_on(1, 1, |t| async move {
         t.write(0..20).await;
+        t.nodes.kill(0);
+        // The periodic audit would find the loss too.
+        t.nodes.start_with(0, |config| (config.cluster, config.limits.tiering_upload_ms) = (None, 3_600_000));
         t.wait(PROBATION).await;
         t.lose_offsets(0..1);
         t.lose(t.keys("/heartbeats/"));
