@@ -19,6 +19,7 @@ const OBJECTS_PER_YIELD: usize = 256;
 /// How much of each object an audit reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Depth {
+    /// Only its name and its size, which a listing has.
     Name,
     Index,
     /// Also the blocks with the records from one offset up to another.

@@ -126,7 +126,7 @@ impl<B: IoBackend> HeartbeatWriter<B> {
             true => old.stamp.sequence < stored,
             false => claim.state == ClaimState::Owner,
         });
-        delete(context, &client, &names).await?;
+        let _ = delete(context, &client, &names).await;
         // The previous process may have one more write in flight.
         let last =
             Some(own.written.load(Relaxed)).filter(|last| *last > 0).unwrap_or(stored.saturating_add(STEP));
@@ -136,8 +136,8 @@ impl<B: IoBackend> HeartbeatWriter<B> {
         own.written.store(sequence, Relaxed);
         let name = ObjectName { stamp: Stamp { term: 0, sequence }, random: 0 }.with_tag(tag);
         let key = format!("{}/{name}", keys::heartbeats(client.cluster, context.shard.node));
-        client.put(&key, vec![vec![0; BYTES].into()]).await?;
-        self.accepted = Some(name);
+        // The check reports a store that takes no heartbeats, because local retention then waits.
+        self.accepted = client.put(&key, vec![vec![0; BYTES].into()]).await.ok().map(|()| name);
         self.shared.run(context, &client).await
     }
 }

@@ -19,7 +19,7 @@ const TRAILER_BYTES: u64 = 8;
 pub(super) struct Inventory<'a, B: IoBackend> {
     client: &'a StoreClient<B>,
     keys: &'a PartitionKeys,
-    names: Vec<(Offset, ObjectName)>,
+    sizes: BTreeMap<(Offset, ObjectName), u64>,
     noted: Vec<(Offset, ObjectName)>,
 }
 
@@ -28,13 +28,12 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         let parse = |name: &str| {
             Some((keys::parse_extent(name).filter(|_| !name.contains('#'))?, name.ends_with(keys::CORRUPT)))
         };
-        let (mut names, mut noted) = (Vec::new(), Vec::new());
-        for (name, is_note) in client.list_all(&keys.data, parse).await? {
-            if is_note { noted.push(name) } else { names.push(name) }
+        let (mut sizes, mut noted) = (BTreeMap::new(), Vec::new());
+        for ((name, is_note), bytes) in client.list_all_sized(&keys.data, parse).await? {
+            if is_note { noted.push(name) } else { _ = sizes.insert(name, bytes) }
         }
-        names.sort_unstable();
         noted.sort_unstable();
-        Ok(Inventory { client, keys, names, noted })
+        Ok(Inventory { client, keys, sizes, noted })
     }
 
     /// Whether an audit, possibly of an earlier leader, has found an object corrupt.
@@ -42,8 +41,9 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         self.noted.binary_search(&(object.base, object.name)).is_ok()
     }
 
+    /// Whether an object is listed, and not truncated.
     pub(super) fn has(&self, object: &Extent) -> bool {
-        self.names.binary_search(&(object.base, object.name)).is_ok()
+        self.sizes.get(&(object.base, object.name)).is_some_and(|bytes| *bytes >= object.index_range().end)
     }
 
     /// The unexpired data objects of a manifest, with a hole for each lost page, and whether there is such a page.
@@ -128,7 +128,7 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
     ) -> Result<Vec<Extent>> {
         let mut by_base = BTreeMap::<Offset, Vec<ObjectName>>::new();
         for (base, name) in
-            self.names.iter().filter(|(base, name)| offsets.contains(base) && stamps.contains(&name.stamp))
+            self.sizes.keys().filter(|(base, name)| offsets.contains(base) && stamps.contains(&name.stamp))
         {
             if history.origin(*name) >= origin_min {
                 by_base.entry(*base).or_default().push(*name);

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const HEARTBEATS_PER_CHECK: u64 = 3;
 
 pub(super) const PROBLEM: &str = "its leader sees no new heartbeats of the other nodes in the object store, so local \
-     records stay; check that no node uses a copy of the store, and that all may write to it";
+     records stay; check that no node uses a copy of the store, that all may write to it, and that it is not full";
 
 #[derive(Default)]
 pub(super) struct SharedStoreCheck {
@@ -58,7 +58,7 @@ pub(super) fn is_trusted<B: IoBackend>(context: &Context<B>) -> bool {
 }
 
 impl SharedStoreCheck {
-    /// Call it after each successful heartbeat.
+    /// Call it after each attempt to write a heartbeat.
     pub(super) async fn run<B: IoBackend>(
         &mut self,
         context: &Context<B>,

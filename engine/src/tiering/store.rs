@@ -51,8 +51,8 @@ pub trait ObjectStore: Debug + Send + Sync {
     fn get(&self, url: &str, key: &str, range: Option<Range<u64>>, progress: Progress) -> StoreFuture<Bytes>;
     /// The size of an object; `None` if it does not exist.
     fn size(&self, url: &str, key: &str) -> StoreFuture<Option<u64>>;
-    /// The first [`LIST_NAMES_MAX`] names of objects in a folder that sort after `after`, in order.
-    fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>>;
+    /// The first [`LIST_NAMES_MAX`] names of objects in a folder that sort after `after`, in order, with their sizes.
+    fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<(String, u64)>>;
     /// The names of the folders in a folder.
     fn folders(&self, url: &str, folder: &str) -> StoreFuture<Vec<String>>;
     /// Deletes objects. A missing one is no error.
@@ -155,6 +155,10 @@ impl<B: IoBackend> StoreClient<B> {
     }
 
     pub(super) async fn list(&self, folder: &str, after: &str) -> Result<Vec<String>> {
+        Ok(self.list_sized(folder, after).await?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    async fn list_sized(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>> {
         self.call(Request::List, folder, BULK_BYTES, |store, _| store.list(&self.url, folder, after)).await
     }
 
@@ -215,14 +219,23 @@ impl<B: IoBackend> StoreClient<B> {
 
     /// All names in a folder that parse, in order.
     pub(super) async fn list_all<T>(&self, folder: &str, parse: fn(&str) -> Option<T>) -> Result<Vec<T>> {
+        Ok(self.list_all_sized(folder, parse).await?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// The same, with the objects' sizes.
+    pub(super) async fn list_all_sized<T>(
+        &self,
+        folder: &str,
+        parse: fn(&str) -> Option<T>,
+    ) -> Result<Vec<(T, u64)>> {
         let (mut all, mut after) = (Vec::new(), String::new());
         loop {
-            let mut names = self.list(folder, &after).await?;
-            all.extend(names.iter().filter_map(|name| parse(name)));
+            let mut names = self.list_sized(folder, &after).await?;
+            all.extend(names.iter().filter_map(|(name, bytes)| Some((parse(name)?, *bytes))));
             if names.len() < LIST_NAMES_MAX {
                 return Ok(all);
             }
-            after = names.pop().unwrap_or_default();
+            after = names.pop().unwrap_or_default().0;
         }
     }
 

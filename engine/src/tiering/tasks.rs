@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A task that the operator has not polled for this long is cancelled.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// An index shows a truncated object. A store with more of them than can be read in this time is compared by names.
+/// A store with more indexes than can be read in this time is compared by the objects' names and sizes.
 const COMPARE_INDEXES_TIMEOUT: Duration = Duration::from_secs(300);
 const RANGES_MAX: usize = 100;
 

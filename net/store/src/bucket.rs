@@ -246,7 +246,7 @@ impl Bucket {
         }
     }
 
-    pub(crate) async fn list(self, folder: String, after: String) -> Result<Vec<String>> {
+    pub(crate) async fn list(self, folder: String, after: String) -> Result<Vec<(String, u64)>> {
         if let Some(root) = self.root {
             return blocking(move || directory::list(&root.join(folder), &after)).await;
         }
@@ -256,11 +256,11 @@ impl Bucket {
                 .store
                 .list_with_offset(Some(&self.path(&folder)), &self.path(&format!("{folder}/{after}"))),
         };
-        let names = objects
-            .take(LIST_NAMES_MAX)
-            .map(|object| object.map(|object| object.location.filename().unwrap_or_default().to_owned()));
-        let names: Vec<String> = names.try_collect().await.map_err(cause)?;
-        Ok(names.into_iter().filter(|name| *name > after).collect())
+        let names = objects.take(LIST_NAMES_MAX).map(|object| {
+            object.map(|object| (object.location.filename().unwrap_or_default().to_owned(), object.size))
+        });
+        let names: Vec<_> = names.try_collect().await.map_err(cause)?;
+        Ok(names.into_iter().filter(|(name, _)| *name > after).collect())
     }
 
     pub(crate) async fn folders(self, folder: String) -> Result<Vec<String>> {

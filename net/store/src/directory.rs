@@ -1,4 +1,4 @@
-//! Listings and deletions in a directory. The library's listing is unordered, reads every file's size, and hides the
+//! Listings and deletions in a directory. The library's listing is unordered, has no pages, and hides the
 //! temporary files that a crash leaves.
 
 use flumen_engine::tiering::LIST_NAMES_MAX;
@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use std::io::{ErrorKind, Result};
 use std::path::Path;
 
-pub(crate) fn list(folder: &Path, after: &str) -> Result<Vec<String>> {
+pub(crate) fn list(folder: &Path, after: &str) -> Result<Vec<(String, u64)>> {
     let entries = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -18,7 +18,12 @@ pub(crate) fn list(folder: &Path, after: &str) -> Result<Vec<String>> {
             first.pop();
         }
     }
-    Ok(first.into_sorted_vec())
+    let with_size = |name| match std::fs::metadata(folder.join(&name)) {
+        // A shorter page would end the listing.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok((name, 0)),
+        found => Ok((name, found?.len())),
+    };
+    first.into_sorted_vec().into_iter().map(with_size).collect()
 }
 
 /// Deletes a file, and the folders of a topic that this leaves empty.
@@ -36,10 +41,12 @@ mod tests {
 
     #[test]
     fn a_listing_comes_in_ordered_pages() {
-        let (root, names) =
-            (tempfile::tempdir().unwrap(), Vec::from_iter((0..1200).map(|number| format!("{number:04}#1"))));
-        names.iter().for_each(|name| std::fs::write(root.path().join(name), "").unwrap());
+        let (root, names) = (
+            tempfile::tempdir().unwrap(),
+            Vec::from_iter((0..1200).map(|number| (format!("{number:04}#1"), 2))),
+        );
+        names.iter().for_each(|(name, _)| std::fs::write(root.path().join(name), "ab").unwrap());
         assert_eq!(list(root.path(), "").unwrap(), names[..1000]);
-        assert_eq!(list(root.path(), &names[999]).unwrap(), names[1000..]);
+        assert_eq!(list(root.path(), &names[999].0).unwrap(), names[1000..]);
     }
 }

@@ -101,7 +101,7 @@ impl ObjectStore for Stores {
         self.send(url, move |bucket| bucket.size(key))
     }
 
-    fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>> {
+    fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<(String, u64)>> {
         let (folder, after) = (folder.to_owned(), after.to_owned());
         self.send(url, move |bucket| bucket.list(folder, after))
     }

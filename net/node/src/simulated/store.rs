@@ -165,14 +165,14 @@ impl ObjectStore for StoreAccess {
         request(self.0, move |objects, _, _| Some(objects.get(&key).map(|bytes| bytes.len() as u64)))
     }
 
-    fn list(&self, _: &str, folder: &str, after: &str) -> StoreFuture<Vec<String>> {
+    fn list(&self, _: &str, folder: &str, after: &str) -> StoreFuture<Vec<(String, u64)>> {
         let (folder, after) = (folder.to_owned(), after.to_owned());
         request(self.0, move |objects, _, _| {
             Some(
                 names_in(objects, &folder)
                     .filter(|name| **name > *after)
                     .take(LIST_NAMES_MAX)
-                    .map(str::to_owned)
+                    .map(|name| (name.to_owned(), objects[&format!("{folder}/{name}")].len() as u64))
                     .collect(),
             )
         })

@@ -314,3 +314,27 @@ fn a_node_that_starts_on_a_copy_of_the_store_deletes_no_local_record() {
         assert_eq!(t.report().await.local_start, 20);
     });
 }
+
+#[test]
+fn the_background_audit_finds_a_truncated_object() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..40).await;
+        let (key, intact) = t.lose_offsets(0..1).remove(0);
+        t.store.objects.borrow_mut().insert(key, intact.slice(..100));
+        t.lose(t.keys("/heartbeats/"));
+        t.wait(10).await;
+        assert!(t.report().await.problem.unwrap().contains("offsets 0 to"));
+    });
+}
+
+#[test]
+fn local_retention_says_that_it_waits_for_a_store_that_takes_no_heartbeats() {
+    with_store(1, |t| async move {
+        t.store.refused_writes.set(Some("/heartbeats/"));
+        t.wait(2).await;
+        t.restart().await;
+        t.write(0..20).await;
+        t.wait(10).await;
+        assert!(t.report().await.problem.unwrap().contains("local records stay"));
+    });
+}
