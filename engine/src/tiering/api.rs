@@ -190,6 +190,8 @@ pub struct RestoreRequest {
     pub from: String,
     /// The topic's id, if the store has several of that name.
     pub id: Option<String>,
+    /// The tag of the start whose uploads count, if a copy of the cluster has used the store.
+    pub history: Option<String>,
     /// Changes of the stored settings.
     pub settings: Vec<(String, String)>,
     /// Objects that cannot be read are skipped.

@@ -37,6 +37,8 @@ pub(super) struct ArchivedTopic {
     pub(super) folder: String,
     /// The partitions that have a folder.
     pub(super) partitions: Vec<u32>,
+    /// The tag of the start whose history counts, instead of the owner's.
+    pub(super) history: Option<u32>,
 }
 
 /// A partition's objects.
@@ -59,12 +61,18 @@ impl ArchivedTopic {
             let folder = keys::topic(cluster, name, id);
             let partitions =
                 Vec::from_iter(client.folders(&folder).await?.iter().filter_map(|name| name.parse().ok()));
-            all.extend((!partitions.is_empty()).then_some(ArchivedTopic { cluster, id, folder, partitions }));
+            all.extend((!partitions.is_empty()).then_some(ArchivedTopic {
+                cluster,
+                id,
+                folder,
+                partitions,
+                history: None,
+            }));
         }
         Ok(all)
     }
 
-    /// The newest manifest of the history that owns the folder, if it is intact.
+    /// The newest manifest of its history, if it is intact.
     pub(super) async fn manifest<B: IoBackend>(
         &self,
         client: &StoreClient<B>,
@@ -74,7 +82,7 @@ impl ArchivedTopic {
         let mut unreadable = None;
         loop {
             let names = client.list_all(&keys.manifests, ObjectName::parse).await?;
-            let history = History::of_owner(client, self.cluster).await?;
+            let history = History::of_start(client, self.cluster, self.history).await?;
             // A running cluster may replace the manifest between the two requests.
             let Some(name) = history.newest(names).filter(|name| unreadable.replace(*name) != Some(*name))
             else {

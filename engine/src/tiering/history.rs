@@ -87,11 +87,15 @@ impl History {
         }
     }
 
-    /// The history with the highest rank in any cluster's folder.
-    pub(super) async fn of_owner<B: IoBackend>(client: &StoreClient<B>, cluster: Uuid) -> Result<History> {
+    /// The history up to the start with a tag, or else that with the highest rank, in any cluster's folder.
+    pub(super) async fn of_start<B: IoBackend>(
+        client: &StoreClient<B>,
+        cluster: Uuid,
+        tag: Option<u32>,
+    ) -> Result<History> {
         let folder = keys::claims(cluster);
         let claims = client.list_all(&folder, ObjectName::parse).await?;
-        let lineage = match claims.last() {
+        let lineage = match claims.iter().rfind(|claim| tag.is_none_or(|tag| claim.tag() == tag)) {
             Some(name) => client.document(&format!("{folder}/{name}"), *name, None).await?.0,
             None => Lineage::default(),
         };

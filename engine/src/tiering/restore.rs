@@ -2,6 +2,7 @@
 //! then created as if it had lost all its data, so that each leader adopts the copied manifest.
 
 mod copier;
+mod histories;
 
 use super::api::{RestoreProgress, RestoreRequest, RestoredPartition};
 use super::archive::{ArchivedPartition, ArchivedTopic, uuids};
@@ -110,7 +111,9 @@ struct Restore<B: IoBackend> {
 impl<B: IoBackend> Restore<B> {
     async fn run(self: &Rc<Self>) -> Result<RestoredTopic> {
         self.target.check_marker().await?;
-        let source = self.find_topic().await?;
+        let mut source = self.find_topic().await?;
+        let choose = async || histories::choose(&self.source, &source, self.request.history.as_deref()).await;
+        source.history = self.retry(choose).await?.map_err(refusal)?;
         let (mut partitions, described) = self.read_partitions(&source).await?;
         let settings = self.settings(described)?;
         self.progress.borrow_mut().retention_ms = settings.retention_ms();

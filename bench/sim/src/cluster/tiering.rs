@@ -172,9 +172,8 @@ impl Tiering {
             name: TOPIC.to_owned(),
             new_name: OUTPUT.to_owned(),
             from: URL.to_owned(),
-            id: None,
-            accept_loss: false,
             settings,
+            ..RestoreRequest::default()
         };
         self.retry(async || match self.call(Operation::Restore(request.clone())).await {
             Ok(progress) if progress["done"] == true => Ok(()),

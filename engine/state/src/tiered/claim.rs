@@ -21,7 +21,13 @@ pub struct Rank {
 }
 
 impl Rank {
-    fn of(claim: &ObjectName) -> Rank {
+    /// Whether only further starts separate it from a lower rank, and no objection or takeover.
+    pub fn follows(self, lower: Rank) -> bool {
+        self.starts > lower.starts && Rank { starts: lower.starts, ..self } == lower
+    }
+
+    /// That of a claim in the store. A copy has the default.
+    pub fn of(claim: &ObjectName) -> Rank {
         let Stamp { term, sequence } = claim.stamp;
         Rank { takeovers: term, objections: (sequence >> 32) as u32, starts: sequence as u32 }
     }
@@ -187,8 +193,6 @@ impl StoreClaim {
         let rival = self.rival(claims);
         let (top, mut next) = (rival.unwrap_or(self.rank), self.in_state(ClaimState::Announcing));
         next.rank = Rank { starts: top.starts.saturating_add(1), ..top };
-        let is_newcomer =
-            top.starts > self.rank.starts && Rank { starts: self.rank.starts, ..top } == self.rank;
         match (self.state, rival) {
             (ClaimState::Outranked | ClaimState::Detached, _) => return None,
             (ClaimState::Starting, None) => {}
@@ -198,7 +202,7 @@ impl StoreClaim {
                     claims.iter().filter(|one| Rank::of(one) > self.rank && !self.lineage.has(one.tag()));
                 next.lineage.own.splice(..0, forgotten.map(ObjectName::tag));
             }
-            (state, Some(_)) if state.writes() && is_newcomer => {
+            (state, Some(_)) if state.writes() && top.follows(self.rank) => {
                 (next.state, next.rank.objections) = (state, top.objections.saturating_add(1));
             }
             (_, Some(_)) => next = self.in_state(ClaimState::Outranked),

@@ -66,6 +66,9 @@ pub struct RestoreTopic {
     /// The old topic's id, if the store has several topics of that name.
     #[arg(long)]
     pub id: Option<String>,
+    /// The start of the old cluster whose uploads count, if a copy of it has used the store. The refusal lists them.
+    #[arg(long, value_name = "TAG")]
+    pub history: Option<String>,
     /// Change one of the topic's settings. It may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<KeyValue>,

@@ -191,6 +191,7 @@ pub(super) fn restore(args: &RestoreTopic, servers: &Servers, output: OutputForm
         new_name: name.clone(),
         from,
         id: args.id.clone(),
+        history: args.history.clone(),
         settings,
         accept_loss: args.accept_loss,
     });

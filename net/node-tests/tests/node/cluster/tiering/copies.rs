@@ -182,3 +182,26 @@ fn the_objects_of_a_copy_stay_when_the_store_loses_its_claim() {
         assert_eq!(t.stored_records(), 20);
     });
 }
+
+#[test]
+fn a_restore_asks_whether_a_detached_copy_has_made_the_last_uploads() {
+    with_store_on(1, 1, |t| async move {
+        t.write(0..60).await;
+        t.nodes.kill(ORIGINAL);
+        for disk in [ORIGINAL, COPY] {
+            t.start_on(COPY, &t.snapshot(disk)).await;
+            t.trim(60).await;
+            t.wait(3).await;
+        }
+        t.nodes.tiering(Operation::Detach).await.unwrap();
+        t.wait(2).await;
+        t.start_on(ORIGINAL, &MemWorld::new()).await;
+        t.nodes.tiering(Operation::Set(URL.into())).await.unwrap();
+        let request = |history| RestoreRequest { new_name: "t".into(), history, ..RestoreRequest::default() };
+        let refusal = t.restore_with(request(None)).await.unwrap_err().message;
+        let tag = refusal.split_once(" (starts at offset 0,").unwrap().0.rsplit(' ').next();
+        t.restore_with(request(Some("typo".into()))).await.unwrap_err();
+        let restored = t.restore_with(request(tag.map(str::to_owned))).await.unwrap();
+        assert_eq!(restored, json!([{"partition": 0, "log_start": 0, "end": 60}]));
+    });
+}
