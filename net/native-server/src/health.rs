@@ -49,6 +49,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
     if view.is_cluster() {
         status["cluster"] = cluster_status(shard, &view);
         status["cluster"]["degraded"] = degraded(shard, &view);
+        status["cluster"]["essential_nodes"] = essential_nodes(shard);
         if shard.controller().is_some() {
             status["cluster"]["whole"]["without_leader"] = without_leader(router, &view);
         }
@@ -84,6 +85,18 @@ fn degraded<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
         .into_iter()
         .map(|(status, (count, names))| (status, json!({ "count": count, "partitions": names })))
         .collect()
+}
+
+/// By node: the partitions led here that would stop with it. Only a leader knows which replicas are in sync.
+fn essential_nodes<B: IoBackend>(shard: &Shard<B>) -> Value {
+    let mut counts = BTreeMap::<NodeId, usize>::new();
+    for partition in shard.partitions().iter().filter(|one| one.is_serving()) {
+        partition
+            .essential_nodes(shard.node())
+            .into_iter()
+            .for_each(|node| *counts.entry(node).or_default() += 1);
+    }
+    counts.into_iter().map(|(node, count)| (node.to_string(), count)).collect()
 }
 
 /// The first partitions for which this node knows no online leader.

@@ -154,3 +154,12 @@ fn a_fault_of_the_store_fails_the_check_only_for_unreadable_records_and_allows_r
         );
     }
 }
+
+#[test]
+fn the_effect_of_a_failure_includes_what_only_the_leaders_know() {
+    let cluster = cluster(|all| {
+        all[0]["cluster"]["whole"]["stop_with"] = json!({ "1": 0, "2": 1 });
+        all[1..].iter_mut().for_each(|one| one["cluster"]["essential_nodes"] = json!({ "1": 1 }));
+    });
+    assert_eq!(json!(cluster.unavailable_if_node_fails), json!({ "1": 2, "2": 1 }));
+}

@@ -167,7 +167,7 @@ fn fault_tolerance(cluster: &Cluster, is_healthy: bool) -> String {
         lines.push(format!("{stopped} cannot be written to; {remedy}, or wait for replicas to catch up"));
     }
     let mut stop = cluster.unavailable_if_node_fails.iter().filter(|(_, count)| **count > 0).peekable();
-    // The counts come from the metadata, which does not know of replicas outside the ISR.
+    // The counts do not cover every problem, such as a full disk of an idle follower.
     if (stop.peek().is_none() || !is_healthy) && online.len() > majority {
         lines.push(match is_healthy {
             true => "the cluster can tolerate the failure of any one node".to_owned(),
