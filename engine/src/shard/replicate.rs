@@ -12,14 +12,22 @@ use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
 use flumen_log::journal::frame_bytes;
 use flumen_model::batch::BatchView;
-use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Message, Ready, ReplicaId, Term};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
-/// Such a node has also forgotten votes, and the records of its sole replicas.
-const OLD_COPY: &str = "this node lacks metadata that it has acknowledged, so its data directory is an old copy, or its \
-     drive has lost writes; run only the current directory. If that is lost, see \"Replace a lost disk\" in docs/cluster.md";
+#[cold]
+fn report_divergence<B: IoBackend>(shard: &Shard<B>, raft_group: RaftGroupId) {
+    summarize!(
+        shard.events,
+        Error,
+        shard.partition_name(raft_group),
+        "this replica has committed records that its leader lacks, and stays outside the ISR; see \"An old copy of a \
+         node\" in docs/operate.md",
+        node = shard.node.0
+    );
+}
 
 impl<B: IoBackend> Shard<B> {
     /// Connects the transport for Raft messages. Messages sent before this are dropped.
@@ -52,8 +60,8 @@ impl<B: IoBackend> Shard<B> {
             }
             let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
-                if raft_group == RaftGroupId::METADATA && driver.proves_lost_tail(&message) {
-                    return self.log.journal().fail(Error::new(Code::Corrupt, OLD_COPY));
+                if driver.conflicts_with_committed(&message) {
+                    return report_divergence(self, raft_group);
                 }
                 if bytes > 0 {
                     driver.set_sends_receipts(replica.sends_receipts());

@@ -7,6 +7,7 @@ use crate::directory::drive_records::{DriveRecords, record_failure};
 use crate::directory::shard_spec;
 use crate::heartbeats::NodeHeartbeats;
 use crate::kafka::KafkaFrontend;
+use crate::old_copies::OldCopyCheck;
 use crate::peers::PeerLinks;
 use flumen_controller::{ControllerService, ReassignmentManager};
 use flumen_engine::controller::MetadataUpdate;
@@ -41,6 +42,8 @@ pub(crate) struct CoreShards<B: IoBackend> {
     kafka: Option<KafkaFrontend<B>>,
     /// The links to other nodes; `None` on a standalone node.
     peers: Option<Rc<PeerLinks<B>>>,
+    /// On the first core of a member.
+    old_copies: Option<Rc<OldCopyCheck<B>>>,
 }
 
 impl<B: IoBackend> CoreShards<B> {
@@ -53,15 +56,23 @@ impl<B: IoBackend> CoreShards<B> {
         channels: &Channels<B>,
         peers: Option<Rc<PeerLinks<B>>>,
     ) -> Result<CoreShards<B>> {
-        let mut opened = CoreShards { shards: BTreeMap::new(), router: router.clone(), kafka: None, peers };
+        let mut opened = CoreShards {
+            shards: BTreeMap::new(),
+            router: router.clone(),
+            kafka: None,
+            peers,
+            old_copies: None,
+        };
         let here = opened.router.core();
         opened.peers.iter().for_each(|peers| peers.connect_core(backend, &opened.router));
         let mine = (0..superblock.shards).map(ShardId).filter(|id| opened.router.core_of(*id) == here);
         for id in mine.collect::<Vec<_>>() {
             let running = open_shard(backend, context, superblock, id, &opened.router, channels).await?;
             if let Some(peers) = &opened.peers {
-                let heartbeats =
-                    (id == CONTROLLER).then(|| NodeHeartbeats::new(backend, channels, context.cores));
+                let heartbeats = (id == CONTROLLER).then(|| {
+                    let check = opened.old_copies.insert(OldCopyCheck::start(backend, context, superblock));
+                    NodeHeartbeats::new(backend, channels, context.cores, check.clone())
+                });
                 peers.connect(backend, &opened.router, &running.shard, heartbeats);
                 running.shard.jobs().leaders.start();
                 let router = opened.router.clone();
@@ -88,6 +99,14 @@ impl<B: IoBackend> CoreShards<B> {
     /// Shard 0, which has the metadata and offsets Raft groups. First core only.
     pub(crate) fn first_shard(&self) -> &Rc<Shard<B>> {
         &self.shards[&CONTROLLER].shard
+    }
+
+    /// Gives the other nodes a moment to show that this one runs on an old copy. First core only.
+    pub(crate) async fn wait_for_confirmation(&self) {
+        if let Some(check) = self.old_copies.as_ref().filter(|_| self.first_shard().view().nodes().len() > 1)
+        {
+            check.wait_for_confirmation().await;
+        }
     }
 
     pub(crate) fn shards(&self) -> Vec<Rc<Shard<B>>> {
@@ -148,6 +167,9 @@ impl<B: IoBackend> CoreShards<B> {
         }
         self.peers.iter().for_each(|peers| peers.close());
         self.router.shut_down();
+        if let Some(check) = &self.old_copies {
+            check.finish().await;
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The data directory: locking it, and formatting it when it is new. Only one node can use it at a time. A
 //! directory with a newer format or with foreign files is rejected and never modified.
 
+pub(crate) mod drive_ids;
 pub(crate) mod drive_records;
 pub(crate) mod drives;
 mod expand;
@@ -169,6 +170,7 @@ pub(crate) async fn open_claimed<B: IoBackend>(
     };
     let mut locks = drives::open(backend, data.all(), &superblock).await?;
     locks.push(lock);
+    drive_ids::refuse_old(backend, data.all()).await?;
     start_counts::count_start(backend, data.all()).await?;
     label::restore(backend, config, &mut superblock, progress).await?;
     Ok(DataDirectory { superblock, is_new, locks })

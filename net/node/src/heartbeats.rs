@@ -2,6 +2,7 @@
 //! results to all cores. It sends none while a core is stalled; the shards then monitor each other.
 
 use crate::core_message::{Channels, CoreMessage};
+use crate::old_copies::{JournalProgress, OldCopyCheck};
 use flumen_engine::{NodeContact, Shard};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::NodeId;
@@ -23,7 +24,11 @@ const SILENCE_MAX: Duration = Duration::from_millis(400);
 /// What the first core has learned about other nodes.
 #[derive(Clone)]
 pub(crate) enum LivenessUpdate {
-    Alive { nodes: Arc<[(NodeId, NodeContact)]>, cores_done: Arc<AtomicUsize> },
+    Alive {
+        nodes: Arc<[(NodeId, NodeContact)]>,
+        cores_done: Arc<AtomicUsize>,
+        journals: Arc<[JournalProgress]>,
+    },
     Disconnected(NodeId),
     Exited(NodeId),
 }
@@ -32,8 +37,9 @@ impl LivenessUpdate {
     /// Informs all shards of one core.
     pub(crate) fn apply<B: IoBackend>(&self, shards: &[Rc<Shard<B>>]) {
         match self {
-            LivenessUpdate::Alive { nodes, cores_done } => {
+            LivenessUpdate::Alive { nodes, cores_done, journals } => {
                 for shard in shards {
+                    journals[usize::from(shard.id().0)].publish(shard);
                     nodes.iter().for_each(|(node, contact)| shard.on_node_alive(*node, *contact));
                 }
                 cores_done.fetch_add(1, Ordering::Relaxed);
@@ -58,19 +64,26 @@ pub(crate) struct NodeHeartbeats<B: IoBackend> {
     backend: B,
     channels: Channels<B>,
     cores: usize,
+    old_copies: Rc<OldCopyCheck<B>>,
     /// Added to the clock, so that the tokens of two processes differ.
     token_offset: u64,
     peers: RefCell<BTreeMap<NodeId, Peer>>,
 }
 
 impl<B: IoBackend> NodeHeartbeats<B> {
-    pub(crate) fn new(backend: &B, channels: &Channels<B>, cores: usize) -> Rc<NodeHeartbeats<B>> {
+    pub(crate) fn new(
+        backend: &B,
+        channels: &Channels<B>,
+        cores: usize,
+        old_copies: Rc<OldCopyCheck<B>>,
+    ) -> Rc<NodeHeartbeats<B>> {
         let (backend, channels) = (backend.clone(), channels.clone());
         Rc::new(NodeHeartbeats {
             token_offset: backend.entropy(),
             backend,
             channels,
             cores,
+            old_copies,
             peers: RefCell::default(),
         })
     }
@@ -88,12 +101,14 @@ impl<B: IoBackend> NodeHeartbeats<B> {
             }
             for node in roster.peers() {
                 let echo = self.peers.borrow().get(&node).map_or(0, |peer| peer.token);
-                links.send_heartbeat(node, Heartbeat { token: self.token(), echo });
+                let positions = self.old_copies.message_for(node);
+                links.send_heartbeat(node, Heartbeat { token: self.token(), echo, positions });
             }
         }
     }
 
-    pub(crate) fn on_heartbeat(&self, node: NodeId, heartbeat: Heartbeat) {
+    pub(crate) fn on_heartbeat(&self, node: NodeId, heartbeat: &Heartbeat) {
+        self.old_copies.receive(node, &heartbeat.positions);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(node).or_default();
         (peer.token, peer.heard_at) = (heartbeat.token, self.backend.now());
@@ -118,11 +133,13 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         };
         let (nodes, cores_done) =
             (self.peers.borrow().iter().map(contact).collect(), Arc::<AtomicUsize>::default());
-        self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone() });
+        let journals = self.old_copies.journals.clone();
+        self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone(), journals });
         cores_done
     }
 
     pub(crate) fn on_disconnect(&self, node: NodeId) {
+        self.old_copies.on_disconnect(node);
         if self.peers.borrow_mut().get_mut(&node).and_then(|peer| peer.confirmed_at.take()).is_some() {
             self.publish(&LivenessUpdate::Disconnected(node));
         }

@@ -15,6 +15,7 @@ mod heartbeats;
 mod join;
 mod kafka;
 mod membership;
+mod old_copies;
 mod peers;
 mod ports;
 mod queues;
@@ -26,6 +27,7 @@ mod security;
 mod shard_reporter;
 #[cfg(feature = "simulated")]
 pub mod simulated;
+mod state_file;
 
 pub use addresses::Names;
 pub use assembly::{Main, mains, run};

@@ -214,7 +214,7 @@ impl<B: IoBackend> LinkHandler for ShardInbound<B> {
     }
 
     fn on_heartbeat(&self, node: NodeId, heartbeat: Heartbeat) {
-        self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_heartbeat(node, heartbeat));
+        self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_heartbeat(node, &heartbeat));
     }
 
     fn on_batch_end(&self) {

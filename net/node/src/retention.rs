@@ -1,10 +1,9 @@
 //! The task that keeps the shards' retention policy current: it exchanges defaults and clocks with the other nodes, stores
 //! the result, and sends it to every shard. The decisions are those of [`RetentionCoordinator`].
 
-mod file;
-
 use crate::assembly::NodeContext;
 use crate::core_message::{Channels, CoreMessage};
+use crate::state_file;
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
 use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator};
@@ -17,6 +16,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// It keeps the retention defaults across restarts.
+const FILE: &str = "retention.state";
 const EXCHANGE_EVERY: Duration = Duration::from_secs(5);
 /// The interval while no majority has responded.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -50,9 +51,10 @@ impl<B: IoBackend> RetentionTask<B> {
         let own = Announcement::new(shard.node(), shard.topic_defaults(), shard.limits());
         let coordinator = match is_new_directory {
             true => RetentionCoordinator::new(own),
-            false => {
-                RetentionCoordinator::restore(own, &file::read(shard.backend(), &context.config.data).await)
-            }
+            false => RetentionCoordinator::restore(
+                own,
+                &state_file::read(shard.backend(), &context.config.data, FILE).await,
+            ),
         };
         shard
             .controller()
@@ -151,7 +153,7 @@ impl<B: IoBackend> RetentionTask<B> {
         if bytes == self.stored.0 || self.context.handle.is_stopped() {
             return;
         }
-        match file::write(self.shard.backend(), &self.context.config.data, &bytes).await {
+        match state_file::write(self.shard.backend(), &self.context.config.data, FILE, &bytes).await {
             Ok(()) => self.stored = (bytes, false),
             Err(error) if !std::mem::replace(&mut self.stored.1, true) => {
                 tracing::warn!(%error, "failed to store the retention defaults in the data directory; retrying");

@@ -32,12 +32,14 @@ const RPC: u16 = 3;
 const HEARTBEAT: u16 = 4;
 
 /// The message by which a node shows that all its shards run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// A time that only the sender interprets.
     pub token: u64,
     /// The last token that the sender has received from the recipient; 0 if none.
     pub echo: u64,
+    /// Journal positions, by which a node recognizes an old copy of its data. Earlier releases send none.
+    pub positions: Bytes,
 }
 
 impl Heartbeat {
@@ -45,7 +47,7 @@ impl Heartbeat {
     pub const FEATURE: u64 = flumen_model::node::features::Feature::ShardLayout.bit();
 
     pub(crate) fn frame(self) -> Vec<Bytes> {
-        let body = Bytes::copy_from_slice([self.token, self.echo].map(U64::new).as_bytes());
+        let body = Bytes::from([[self.token, self.echo].map(U64::new).as_bytes(), &self.positions].concat());
         vec![header_of(HEARTBEAT, std::slice::from_ref(&body)), body]
     }
 }
@@ -199,8 +201,12 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
 impl ReceivedFrame {
     /// The heartbeat inside, if this is a valid one.
     pub(crate) fn heartbeat(&self) -> Option<Heartbeat> {
-        let ([token, echo], _) = <[U64; 2]>::read_from_prefix(&self.body).ok()?;
-        (self.header.kind.get() == HEARTBEAT).then(|| Heartbeat { token: token.get(), echo: echo.get() })
+        let ([token, echo], rest) = <[U64; 2]>::read_from_prefix(&self.body).ok()?;
+        (self.header.kind.get() == HEARTBEAT).then(|| Heartbeat {
+            token: token.get(),
+            echo: echo.get(),
+            positions: Bytes::copy_from_slice(rest),
+        })
     }
 
     /// The RPC frame inside, if this is one.

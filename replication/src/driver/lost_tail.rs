@@ -2,18 +2,24 @@
 //! because it then looks torn. Raft would panic at the next heartbeat, and never send the entries again.
 
 use super::Driver;
+use crate::ids::Term;
 use raft::eraftpb::{Message, MessageType};
 
 /// The index in a rejection that reports such a loss. Earlier releases ignore it as stale.
 const LOST_TAIL: u64 = 0;
 
 impl Driver {
-    /// Whether a leader's message shows that this replica has lost entries which it had acknowledged.
-    pub fn proves_lost_tail(&self, crate::Message(m): &crate::Message) -> bool {
-        m.msg_type == MessageType::MsgHeartbeat
+    /// Whether a leader has another entry where this replica has a committed one. A voter that had lost its tail has
+    /// then elected it, and Raft would acknowledge its entries without storing them.
+    pub fn conflicts_with_committed(&self, crate::Message(m): &crate::Message) -> bool {
+        let log = &self.raw.raft.raft_log;
+        let covered = m.entries.iter().take_while(|entry| entry.index <= log.committed);
+        let term = covered.last().map_or(m.log_term, |entry| entry.term);
+        m.msg_type == MessageType::MsgAppend
             && m.to == self.config.id.0
-            && m.term >= self.raw.raft.term
-            && m.commit > self.last_index().0
+            && m.index <= log.committed
+            // A larger step is a forced recovery, whose loss an operator has accepted.
+            && log.term(log.committed).is_ok_and(|own| own > 0 && (own + 1..own + u64::from(Term::LOSS_STEP)).contains(&term))
     }
 }
 

@@ -87,6 +87,9 @@ pub(super) struct State {
     is_mark_due: bool,
     /// The writes since the journal was last idle for [`JournalSpec::mark_idle`].
     burst_writes: u64,
+    /// Where recovery found its end, unless it found corruption.
+    recovered_end: Option<Lsn>,
+    proven_end: Lsn,
     running: bool,
     pub(super) closing: bool,
     /// The error that stopped the journal.
@@ -139,6 +142,8 @@ impl<B: IoBackend> Journal<B> {
         }
         let journal = Journal::new(backend, Ring::of_report(report, &spec), spec, files);
         journal.begin_file().await?;
+        journal.state.borrow_mut().proven_end = report.end;
+        journal.state.borrow_mut().recovered_end = report.corruption.is_empty().then_some(report.end);
         Ok(journal)
     }
 
@@ -168,6 +173,8 @@ impl<B: IoBackend> Journal<B> {
             unmarked: false,
             is_mark_due: false,
             burst_writes: 0,
+            recovered_end: None,
+            proven_end: Lsn(0),
             running: false,
             closing: false,
             failed: None,
@@ -418,6 +425,7 @@ impl<B: IoBackend> Journal<B> {
         }
         result.map_err(|error| scan::failed(&self.spec, target.slot, "write", &error))?;
         self.written.borrow_mut().add(bytes, &batches, || buf.freeze(&[]));
+        self.state.borrow_mut().proven_end = target.lsn;
         self.count(bytes, measured, frames, taken, mark);
         self.report(target, bytes, taken, took, on_durable);
         Ok(next)
@@ -517,6 +525,16 @@ impl<B: IoBackend> Journal<B> {
     /// The LSN after all completed and in-flight writes.
     pub fn end(&self) -> Lsn {
         self.state.borrow().ring.end()
+    }
+
+    /// The end at the start of this process; `None` if the journal was corrupt or is offline.
+    pub fn recovered_end(&self) -> Option<Lsn> {
+        self.state.borrow().recovered_end
+    }
+
+    /// An LSN that every later recovery reaches. It omits the last write, whose corruption would look like a torn tail.
+    pub fn proven_end(&self) -> Lsn {
+        self.state.borrow().proven_end
     }
 
     /// The number of live files, including the one being written.

@@ -22,6 +22,7 @@ mod marks;
 mod memory_acks;
 mod mirrors;
 mod nodes;
+mod old_copies;
 mod racks;
 mod reassign;
 mod reassignment_log;

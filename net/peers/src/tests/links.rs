@@ -217,10 +217,11 @@ fn a_shard_with_few_links_keeps_an_idle_one_open() {
 #[test]
 fn a_node_of_an_earlier_release_gets_no_node_heartbeats() {
     run(2, |backend| async move {
-        let (nodes, sent) = (cluster(&backend, 3).await, Heartbeat { token: 7, echo: 9 });
+        let (nodes, sent) =
+            (cluster(&backend, 3).await, Heartbeat { token: 7, echo: 9, positions: "abc".into() });
         nodes[2].roster.set_me(Identity { features_known: Heartbeat::FEATURE, ..nodes[2].roster.me() });
-        nodes[1..].iter().for_each(|to| nodes[0].links.send_heartbeat(to.id, sent));
+        nodes[1..].iter().for_each(|to| nodes[0].links.send_heartbeat(to.id, sent.clone()));
         backend.sleep(Duration::from_secs(1)).await;
-        assert_eq!([1, 2].map(|at| nodes[at].recorder.heartbeat.get()), [None, Some(sent)]);
+        assert_eq!([1, 2].map(|at| nodes[at].recorder.heartbeat.take()), [None, Some(sent)]);
     });
 }

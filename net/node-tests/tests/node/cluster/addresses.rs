@@ -98,21 +98,6 @@ fn nodes_form_and_join_a_cluster_when_the_first_address_of_each_name_refuses_or_
 }
 
 #[test]
-fn a_node_on_an_old_copy_of_its_directory_exits() {
-    super::each(1, |nodes| async move {
-        nodes.create("orders", 1, -1).await;
-        let node = (nodes.leaders().await.0.unwrap() + 1) % 3;
-        let copy = nodes.machine(node).world().copy();
-        nodes.create("later", 1, -1).await;
-        nodes.wait_equal().await;
-        nodes.lose_power(node);
-        nodes.machine(node).world().copy_disk_from(&copy);
-        nodes.start(node);
-        assert!(nodes.final_error(node).await.contains("an old copy"));
-    });
-}
-
-#[test]
 fn a_node_returns_at_a_new_address_while_the_others_are_configured_with_its_old_one() {
     super::each(1, |nodes| async move {
         nodes.create("orders", 1, -1).await;

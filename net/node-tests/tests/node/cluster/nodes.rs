@@ -182,6 +182,13 @@ impl Nodes {
         self.incarnations.borrow_mut()[node].take().expect("it runs").process.kill();
     }
 
+    /// As `kill -TERM`.
+    pub async fn stop(&self, node: usize) {
+        let incarnation = self.incarnations.borrow_mut()[node].take().expect("it runs");
+        incarnation.handle.stop();
+        incarnation.process.ended().await;
+    }
+
     pub async fn pause(&self, node: usize, time: Duration) {
         let process = self.incarnations.borrow()[node].as_ref().expect("it runs").process.clone();
         process.pause();

@@ -1,0 +1,111 @@
+//! Nodes that start on an old copy of their directory.
+
+use super::each;
+use super::nodes::{NATIVE, Nodes, ms};
+use crate::common::NativeClient;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemWorld;
+
+impl Nodes {
+    fn start_on_copy(&self, node: usize, copy: &MemWorld) {
+        self.machine(node).world().copy_disk_from(copy);
+        self.start(node);
+    }
+
+    /// The node of a new sole replica, and a copy of its disk that lacks one record.
+    async fn outdate_sole_replica(&self) -> (usize, MemWorld) {
+        self.create("t", 1, 1).await;
+        self.backend.sleep(ms(2_000)).await;
+        let node = self.partition_leaders("t").await[0].0;
+        let copy = self.machine(node).world().copy();
+        self.produce("t", 0, "v").await;
+        self.backend.sleep(ms(250)).await;
+        (node, copy)
+    }
+}
+
+#[test]
+fn an_old_copy_exits_until_the_current_directory_returns_or_the_operator_accepts_it() {
+    for is_accepted in [false, true] {
+        each(2, move |nodes| async move {
+            let (node, copy) = nodes.outdate_sole_replica().await;
+            nodes.lose_power(node);
+            let disk = nodes.machine(node).world();
+            let current = disk.copy();
+            nodes.backend.sleep(ms(5_000)).await;
+            disk.copy_disk_from(&copy);
+            for _ in 0..2 {
+                nodes.start(node);
+                assert!(nodes.final_error(node).await.contains("is an old copy"));
+            }
+            match is_accepted {
+                true => disk.remount(nodes.config(node).data.join("old-copy"), "/accepted").unwrap(),
+                false => disk.copy_disk_from(&current),
+            }
+            nodes.start(node);
+            nodes.backend.sleep(ms(8_000)).await;
+            nodes.wait_ready().await;
+            let ends = Vec::from_iter(nodes.ends(node).await.into_values().map(|end| end.0));
+            assert_eq!(ends, [u64::from(!is_accepted)]);
+        });
+    }
+}
+
+#[test]
+fn the_other_nodes_recognize_an_old_copy_after_their_own_restart() {
+    for is_clean in [true, false] {
+        each(1, move |nodes| async move {
+            let (old, copy) = nodes.outdate_sole_replica().await;
+            nodes.backend.sleep(ms(if is_clean { 0 } else { 121_000 })).await;
+            for node in 0..3 {
+                if is_clean { nodes.stop(node).await } else { nodes.lose_power(node) }
+            }
+            nodes.machine(old).world().copy_disk_from(&copy);
+            (0..3).for_each(|node| nodes.start(node));
+            assert!(nodes.final_error(old).await.contains("is an old copy"));
+        });
+    }
+}
+
+#[test]
+fn snapshots_of_all_nodes_from_the_same_minute_start() {
+    each(1, |nodes| async move {
+        nodes.create("t", 1, 3).await;
+        let mut copies = Vec::new();
+        for node in 0..3 {
+            nodes.produce("t", 0, "v").await;
+            nodes.backend.sleep(ms(25_000)).await;
+            copies.push(nodes.machine(node).world().copy());
+        }
+        (0..3).for_each(|node| nodes.lose_power(node));
+        (0..3).for_each(|node| nodes.start_on_copy(node, &copies[node]));
+        nodes.backend.sleep(ms(3_000)).await;
+        nodes.wait_ready().await;
+    });
+}
+
+#[test]
+fn a_replica_whose_records_an_undetected_copy_has_lost_stays_out_and_counts_as_no_spare() {
+    each(1, |nodes| async move {
+        nodes.within.set(ms(30_000));
+        nodes.create("t", 1, 3).await;
+        nodes.kill(2);
+        nodes.backend.sleep(ms(12_000)).await;
+        let copy = nodes.machine(1).world().copy();
+        for _ in 0..5 {
+            nodes.produce("t", 0, "lost").await;
+        }
+        nodes.backend.sleep(ms(1_000)).await;
+        [0, 1].into_iter().for_each(|node| nodes.lose_power(node));
+        nodes.start_on_copy(1, &copy);
+        nodes.start(2);
+        nodes.produce("t", 0, "v").await;
+        nodes.start(0);
+        nodes.backend.sleep(ms(12_000)).await;
+        let leader = nodes.machine(nodes.partition_leaders("t").await[0].0);
+        let shard = nodes.partition_of("t").await.shard.0;
+        let client = NativeClient::connect_newest_to(&nodes.backend, leader.address(NATIVE), shard).await;
+        let status = client.call(&flumen_wire::StatusRequest {}).await.unwrap().json;
+        assert!(status.contains(r#""essential_nodes":{"2":1,"3":1}"#), "{status}");
+    });
+}

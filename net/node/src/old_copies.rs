@@ -1,0 +1,195 @@
+//! The check that a member does not run on an old copy of its data, which has forgotten records and votes. Each node
+//! reports its journals' positions in its heartbeats, and the others return them when it restarts.
+
+mod positions;
+
+use crate::assembly::NodeContext;
+use crate::directory::{DriveRecords, drive_ids};
+use crate::state_file;
+use bytes::Bytes;
+use flumen_engine::Shard;
+use flumen_io::IoBackend;
+use flumen_io::local::{Notify, timeout};
+use flumen_log::superblock::Superblock;
+use flumen_model::{Lsn, NodeId, Result, ShardId};
+use positions::{Position, PositionExchange};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const FILE: &str = "peer-positions.state";
+/// A running node saves positions that are this old, so that snapshots of all nodes need not be of the same instant.
+const SAVE_DELAY: Duration = Duration::from_secs(60);
+/// A start waits this long for a confirmation, which earlier releases never send.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
+/// A drive that hangs must not prevent the stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What a shard's core publishes of its journal.
+#[derive(Default)]
+pub(crate) struct JournalProgress {
+    recovered_end: OnceLock<Option<Lsn>>,
+    proven_end: AtomicU64,
+}
+
+impl JournalProgress {
+    pub(crate) fn publish<B: IoBackend>(&self, shard: &Shard<B>) {
+        self.proven_end.store(shard.log().journal().proven_end().0, Relaxed);
+        self.recovered_end.get_or_init(|| shard.log().journal().recovered_end());
+    }
+}
+
+pub(crate) struct OldCopyCheck<B: IoBackend> {
+    backend: B,
+    context: NodeContext,
+    superblock: Superblock,
+    pub(crate) journals: Arc<[JournalProgress]>,
+    /// By shard. The exchange begins once they are known.
+    drive_ids: OnceCell<Vec<u32>>,
+    exchange: RefCell<PositionExchange>,
+    wake: Notify,
+    has_ended: Cell<bool>,
+}
+
+impl<B: IoBackend> OldCopyCheck<B> {
+    pub(crate) fn start(backend: &B, context: &NodeContext, superblock: &Superblock) -> Rc<Self> {
+        let check = Rc::new(OldCopyCheck {
+            backend: backend.clone(),
+            context: context.clone(),
+            superblock: superblock.clone(),
+            journals: (0..superblock.shards).map(|_| JournalProgress::default()).collect(),
+            drive_ids: OnceCell::new(),
+            exchange: RefCell::default(),
+            wake: Notify::new(),
+            has_ended: Cell::new(false),
+        });
+        drop(backend.spawn(check.clone().run()));
+        check
+    }
+
+    /// The payload of a heartbeat.
+    pub(crate) fn message_for(&self, node: NodeId) -> Bytes {
+        let Some(ids) = self.drive_ids.get() else { return Bytes::new() };
+        let position = |(id, journal): (&u32, &JournalProgress)| Position {
+            drive_id: (*id).into(),
+            lsn: journal.proven_end.load(Relaxed).into(),
+        };
+        self.exchange
+            .borrow()
+            .message_for(node, &Vec::from_iter(ids.iter().zip(&*self.journals).map(position)))
+    }
+
+    pub(crate) fn receive(&self, node: NodeId, message: &[u8]) {
+        if self.drive_ids.get().is_some() {
+            self.exchange.borrow_mut().receive(node, message);
+        }
+        if self.is_outdated() {
+            self.wake.notify_one();
+        }
+    }
+
+    pub(crate) fn on_disconnect(&self, node: NodeId) {
+        self.exchange.borrow_mut().expect_restart(node);
+    }
+
+    /// Delays the start, so that a sole replica on an old copy acknowledges nothing.
+    pub(crate) async fn wait_for_confirmation(&self) {
+        let until = self.backend.now().plus(CONFIRMATION_TIMEOUT);
+        while !self.exchange.borrow().is_confirmed()
+            && (self.backend.now() < until || self.is_outdated())
+            && !self.context.handle.is_stopped()
+        {
+            self.backend.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a node that stops has saved the current positions.
+    pub(crate) async fn finish(&self) {
+        let until = self.backend.now().plus(STOP_TIMEOUT);
+        while !self.has_ended.get() && self.backend.now() < until {
+            self.wake.notify_one();
+            self.backend.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn is_outdated(&self) -> bool {
+        !self.exchange.borrow().outdated.is_empty()
+    }
+
+    async fn run(self: Rc<Self>) {
+        while self.journals.iter().any(|journal| journal.recovered_end.get().is_none()) {
+            if self.context.handle.is_stopped() {
+                return self.has_ended.set(true);
+            }
+            self.backend.sleep(POLL_INTERVAL).await;
+        }
+        match self.load().await {
+            Ok(()) => self.keep_saving().await,
+            Err(error) => {
+                tracing::warn!(%error, "failed to check that the data directory is not an old copy")
+            }
+        }
+        let drive_of = |shard: &usize| self.superblock.layout.directory_of(ShardId(*shard as u16));
+        let outdated = BTreeSet::from_iter(self.exchange.borrow().outdated.iter().map(drive_of));
+        let paths = self.context.config.data.all();
+        for index in &outdated {
+            if let Err(error) = drive_ids::mark_old(&self.backend, &paths[*index]).await {
+                tracing::error!(%error, "failed to mark an old copy, so its next start may succeed");
+            }
+        }
+        if let Some(index) = outdated.first() {
+            self.context.observer.failed(drive_ids::old_copy_error(&paths[*index]));
+        }
+        self.has_ended.set(true);
+    }
+
+    async fn load(&self) -> Result<()> {
+        let (backend, data) = (&self.backend, &self.context.config.data);
+        let records = DriveRecords::read(backend, data.all()).await?;
+        let end_of = |shard: usize| self.journals[shard].recovered_end.get().copied().flatten();
+        let mut ids = vec![0; self.journals.len()];
+        for (index, dir) in
+            data.all().iter().enumerate().filter(|(index, _)| !records.state(*index).has_failed)
+        {
+            let shards = || self.superblock.shards_in(index).map(|shard| usize::from(shard.0));
+            let generation = records.state(index).generation;
+            // The journals of a new drive start again, and corruption can shorten one.
+            if shards().any(|shard| end_of(shard).is_none())
+                || (generation > 0 && drive_ids::read(backend, dir).await? == 0)
+            {
+                drive_ids::change(backend, dir).await?;
+            }
+            let id = drive_ids::read(backend, dir).await?
+                ^ generation
+                ^ self.superblock.directory_id.as_fields().0;
+            shards().for_each(|shard| ids[shard] = id);
+        }
+        let recovered =
+            |shard: usize| Some(Position { drive_id: ids[shard].into(), lsn: end_of(shard)?.0.into() });
+        let saved = state_file::read(backend, data, FILE).await;
+        self.exchange.replace(PositionExchange::new((0..ids.len()).map(recovered).collect(), &saved));
+        self.drive_ids.get_or_init(|| ids);
+        Ok(())
+    }
+
+    /// Returns when the node stops or is found outdated.
+    async fn keep_saving(&self) {
+        let (mut saved, mut is_last) = (self.exchange.borrow().save(), false);
+        while !is_last && !self.is_outdated() {
+            let earlier = self.exchange.borrow().save();
+            is_last = timeout(&self.backend, SAVE_DELAY, self.wake.notified()).await.is_ok();
+            let next = if is_last { self.exchange.borrow().save() } else { earlier };
+            // The shards report a full or failing drive.
+            if next != saved
+                && !self.is_outdated()
+                && state_file::write(&self.backend, &self.context.config.data, FILE, &next).await.is_ok()
+            {
+                saved = next;
+            }
+        }
+    }
+}

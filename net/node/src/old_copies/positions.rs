@@ -1,0 +1,128 @@
+//! The journal positions that nodes remember of each other, and their exchange in heartbeats. No I/O.
+
+use bytes::{Buf, BufMut, Bytes};
+use flumen_model::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+/// How far a shard's journal is written. Only positions with the same drive id can be compared.
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub(super) struct Position {
+    pub(super) drive_id: U32,
+    pub(super) lsn: U64,
+}
+
+fn put_list(out: &mut Vec<u8>, list: &[Position]) {
+    out.put_u16_le(list.len() as u16);
+    out.put_slice(list.as_bytes());
+}
+
+fn take_list<'a>(bytes: &mut &'a [u8]) -> Option<&'a [Position]> {
+    let count = bytes.try_get_u16_le().ok()?;
+    let (list, rest) = <[Position]>::ref_from_prefix_with_elems(bytes, count.into()).ok()?;
+    *bytes = rest;
+    Some(list)
+}
+
+/// One node's side of the exchange. Each list has a position for each shard.
+#[derive(Default)]
+pub(super) struct PositionExchange {
+    /// This node's positions at its start; `None` where recovery could not tell.
+    recovered: Vec<Option<Position>>,
+    /// What the other nodes have last reported.
+    remembered: BTreeMap<NodeId, Vec<Position>>,
+    /// The nodes that have seen no later state of this one. Only they get its positions, which replace their evidence.
+    confirmed_by: BTreeSet<NodeId>,
+    /// The nodes whose last heartbeat had positions, so that they need no reminder.
+    reporting: BTreeSet<NodeId>,
+    /// The shards that another node has seen in a later state.
+    pub(super) outdated: BTreeSet<usize>,
+}
+
+impl PositionExchange {
+    /// A `saved` state that is corrupt counts as empty.
+    pub(super) fn new(recovered: Vec<Option<Position>>, saved: &[u8]) -> Self {
+        Self { recovered, remembered: Self::restore(saved).unwrap_or_default(), ..Self::default() }
+    }
+
+    pub(super) fn is_confirmed(&self) -> bool {
+        !self.confirmed_by.is_empty() && self.outdated.is_empty()
+    }
+
+    /// The payload of a heartbeat.
+    pub(super) fn message_for(&self, node: NodeId, own: &[Position]) -> Bytes {
+        let mut out = Vec::new();
+        put_list(&mut out, if self.confirmed_by.contains(&node) { own } else { &[] });
+        if !self.reporting.contains(&node) {
+            put_list(&mut out, self.remembered.get(&node).map_or(&[], Vec::as_slice));
+        }
+        out.into()
+    }
+
+    pub(super) fn receive(&mut self, node: NodeId, mut message: &[u8]) {
+        match take_list(&mut message).unwrap_or_default() {
+            [] => self.expect_restart(node),
+            theirs => {
+                theirs.clone_into(self.remembered.entry(node).or_default());
+                self.reporting.insert(node);
+            }
+        }
+        if let Some(seen) = take_list(&mut message).filter(|_| !self.confirmed_by.contains(&node)) {
+            for (shard, (own, seen)) in self.recovered.iter().zip(seen).enumerate() {
+                if own.is_some_and(|own| own.drive_id == seen.drive_id && own.lsn < seen.lsn) {
+                    self.outdated.insert(shard);
+                }
+            }
+            self.confirmed_by.extend(self.outdated.is_empty().then_some(node));
+        }
+    }
+
+    pub(super) fn expect_restart(&mut self, node: NodeId) {
+        self.reporting.remove(&node);
+    }
+
+    pub(super) fn save(&self) -> Vec<u8> {
+        let mut out = Vec::from((self.remembered.len() as u32).to_le_bytes());
+        for (node, list) in &self.remembered {
+            out.put_u32_le(node.0);
+            put_list(&mut out, list);
+        }
+        out.put_u32_le(crc32c::crc32c(&out));
+        out
+    }
+
+    fn restore(saved: &[u8]) -> Option<BTreeMap<NodeId, Vec<Position>>> {
+        let (mut rest, mut all) = (saved, BTreeMap::new());
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            all.insert(NodeId(rest.try_get_u32_le().ok()?), take_list(&mut rest)?.to_vec());
+        }
+        (crc32c::crc32c(&saved[..saved.len() - rest.len()]) == rest.try_get_u32_le().ok()?).then_some(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_intact_file_shows_a_later_state() {
+        let at = |lsn: u64| Position { drive_id: 7.into(), lsn: lsn.into() };
+        let is_outdated = |saved: &[u8]| {
+            let mut node = PositionExchange::new(vec![Some(at(4))], &[]);
+            node.receive(NodeId(2), &PositionExchange::new(Vec::new(), saved).message_for(NodeId(1), &[]));
+            // Arbitrary bytes are no reason to panic.
+            PositionExchange::default().receive(NodeId(2), saved);
+            !node.is_confirmed()
+        };
+        let saved =
+            PositionExchange { remembered: [(NodeId(1), vec![at(5)])].into(), ..Default::default() }.save();
+        assert!(is_outdated(&saved));
+        for bit in 0..8 * saved.len() {
+            let mut corrupt = saved.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(!is_outdated(&corrupt) && !is_outdated(&saved[..bit / 8]), "{bit}");
+        }
+    }
+}

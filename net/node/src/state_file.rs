@@ -1,0 +1,42 @@
+//! Small files in the data directory that are replaced as a whole. Releases that do not know one ignore it.
+
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
+use flumen_model::node::limits::BLOCK_BYTES;
+use std::io;
+use std::path::Path;
+
+/// More than the largest cluster needs.
+const BYTES_MAX: u64 = 4 << 20;
+
+/// The file's contents, padded with zeros; empty if it is missing or unreadable.
+pub(crate) async fn read<B: IoBackend>(backend: &B, data: &Path, name: &str) -> Vec<u8> {
+    let contents = async {
+        let file = backend.open(&data.join(name), Access::READ).await?;
+        file.read_at(0, (file.size()?.clamp(1, BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES)).await
+    };
+    match contents.await {
+        Ok(bytes) => bytes.to_vec(),
+        Err(error) => {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, "failed to read {name}; continuing as if it were missing");
+            }
+            Vec::new()
+        }
+    }
+}
+
+/// Replaces the file atomically.
+pub(crate) async fn write<B: IoBackend>(
+    backend: &B,
+    data: &Path,
+    name: &str,
+    bytes: &[u8],
+) -> io::Result<()> {
+    let temporary = data.join(format!("{name}.new"));
+    let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
+    buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
+    let file = backend.open(&temporary, Access::DURABLE).await?;
+    file.write_at(buf, 0, Durability::Background).await.0?;
+    backend.rename(&temporary, &data.join(name)).await?;
+    backend.sync_dir(data).await
+}
