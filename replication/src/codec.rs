@@ -156,7 +156,7 @@ impl Message {
             }
             _ => rule(count == 0, "only appends have entries")?,
         }
-        Ok(Message(m))
+        Ok(Message::new(m))
     }
 }
 

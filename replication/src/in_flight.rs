@@ -105,7 +105,7 @@ impl InFlightWrites {
     }
 }
 
-/// Messages are large, so an empty list takes over their vector.
+/// An empty list takes over their vector, which saves an allocation.
 fn move_all(mut messages: Vec<Message>, to: &mut Vec<Message>) {
     if to.is_empty() { *to = messages } else { to.append(&mut messages) }
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     fn message(to: u64) -> Message {
-        Message(raft::eraftpb::Message { to, ..Default::default() })
+        Message::new(raft::eraftpb::Message { to, ..Default::default() })
     }
 
     fn out(in_flight: &mut InFlightWrites) -> Vec<u64> {

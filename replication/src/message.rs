@@ -36,10 +36,19 @@ const ON_NODE_HEARTBEATS: u64 = 8;
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
 /// driver times it out ([`crate::Driver::report_snapshot`]).
+// Boxed, because it is large and moves some twenty times between two drivers.
 #[derive(Clone, PartialEq)]
-pub struct Message(pub(crate) eraftpb::Message);
+pub struct Message(pub(crate) Box<eraftpb::Message>);
 
 impl Message {
+    /// Its memory without its entries.
+    pub const MEMORY_BYTES: usize = size_of::<eraftpb::Message>();
+
+    #[inline]
+    pub(crate) fn new(message: eraftpb::Message) -> Message {
+        Message(Box::new(message))
+    }
+
     /// The replica that sent it.
     pub fn from(&self) -> ReplicaId {
         ReplicaId(self.0.from)
@@ -102,7 +111,7 @@ impl Message {
     pub(crate) fn to_receipt(&self) -> Option<Message> {
         let context = Bytes::from_static(RECEIPT_CONTEXT);
         (self.kind() == MessageType::MsgAppendResponse && !self.0.reject)
-            .then(|| Message(eraftpb::Message { context, ..self.0.clone() }))
+            .then(|| Message::new(eraftpb::Message { context, ..(*self.0).clone() }))
     }
 
     /// Whether both accept appends of one leader, and this one confirms all that the other does.
@@ -209,9 +218,9 @@ impl Message {
             let rest = entries.split_off(fitting);
             let last = entries.last().expect("one entry always fits");
             let (index, log_term) = (last.index, last.term);
-            let next = eraftpb::Message { index, log_term, entries: rest.into(), ..self.0.clone() };
+            let next = eraftpb::Message { index, log_term, entries: rest.into(), ..(*self.0).clone() };
             self.0.entries = entries.into();
-            parts.push(std::mem::replace(&mut self, Message(next)));
+            parts.push(std::mem::replace(&mut self, Message::new(next)));
         }
     }
 

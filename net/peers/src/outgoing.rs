@@ -13,9 +13,6 @@ use flumen_model::node::limits::{
 use flumen_replication::Message;
 use std::collections::VecDeque;
 
-/// The memory of a message without its payloads.
-const MESSAGE_BYTES: usize = size_of::<(RaftGroupId, Message)>();
-
 type Queue = VecDeque<(RaftGroupId, Message)>;
 
 /// The control, log and request queues of one link.
@@ -121,5 +118,5 @@ fn bytes_in(slices: &[Bytes]) -> usize {
 }
 
 fn bytes_of(message: &Message) -> usize {
-    MESSAGE_BYTES + message.payload_bytes()
+    Message::MEMORY_BYTES + message.payload_bytes()
 }

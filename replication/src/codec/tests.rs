@@ -9,7 +9,7 @@ fn message(kind: MessageType, set: impl FnOnce(&mut eraftpb::Message)) -> Messag
     let mut m = eraftpb::Message { from: 0x11, to: 0x12, term: 7, ..Default::default() };
     m.msg_type = kind;
     set(&mut m);
-    Message(m)
+    Message::new(m)
 }
 
 fn entry(index: u64, kind: EntryKind, data: &'static [u8]) -> eraftpb::Entry {

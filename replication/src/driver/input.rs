@@ -91,7 +91,7 @@ impl Driver {
         if now_ticks / DETACH_TICKS != self.now_ticks / DETACH_TICKS {
             self.raw.mut_store().detach_old();
         }
-        self.now_ticks = now_ticks;
+        let is_first_of_batch = std::mem::replace(&mut self.now_ticks, now_ticks) != now_ticks;
         self.is_commit_due |= !self.backlog.is_empty();
         if self.is_installing() || self.must_flush_first() {
             self.counters.ticks_held += 1;
@@ -99,24 +99,34 @@ impl Driver {
         }
         let (leader, is_leader) = (self.leader(), self.is_leader());
         // Raft draws random timeouts, but reads them only in its tick, so set the deterministic one just
-        // before.
+        // before one in which it can end.
         let Driver { config, raw, candidacy, .. } = self;
-        let term = raw.raft.term;
-        let timeout =
-            election_timeout(config.seed, config.id.0, term, now_ticks, config.election_ticks, config.rank);
-        raw.raft.set_randomized_election_timeout(timeout);
-        let never_campaigns = *candidacy == Candidacy::Never || !raw.raft.promotable();
-        if never_campaigns && !is_leader && raw.raft.election_elapsed + 1 >= timeout {
-            // Only forget the leader, so that it can vote for another and stops reporting a silent one.
-            raw.raft.become_follower(term, 0);
+        if !is_leader && raw.raft.election_elapsed + 1 >= config.election_ticks {
+            let term = raw.raft.term;
+            let timeout = election_timeout(
+                config.seed,
+                config.id.0,
+                term,
+                now_ticks,
+                config.election_ticks,
+                config.rank,
+            );
+            raw.raft.set_randomized_election_timeout(timeout);
+            let never_campaigns = *candidacy == Candidacy::Never || !raw.raft.promotable();
+            if never_campaigns && raw.raft.election_elapsed + 1 >= timeout {
+                // Only forget the leader, so that it can vote for another and stops reporting a silent one.
+                raw.raft.become_follower(term, 0);
+            }
         }
         raw.tick();
         let cause =
             if is_leader { LeaderChangeCause::LostQuorum } else { LeaderChangeCause::ElectionTimeout };
         self.record_cause(leader, cause);
         self.responses.advance(1, self.config.election_ticks, self.commit());
-        self.expire_lost_snapshots();
-        self.trim();
+        if is_first_of_batch {
+            self.expire_lost_snapshots();
+            self.trim();
+        }
         self.hints.tick();
     }
 
@@ -172,7 +182,7 @@ impl Driver {
             message.0.context = bytes::Bytes::new();
         }
         // A response from a removed replica is an error to Raft, but harmless.
-        let _ = self.raw.step(message.0);
+        let _ = self.raw.step(*message.0);
         self.record_cause(leader, cause);
         self.update_quiescence(kind, mark);
     }

@@ -48,9 +48,15 @@ impl Driver {
                 self.raw.raft.bcast_append();
             }
             self.announce_commit();
+            let messages = std::mem::take(&mut self.raw.raft.msgs);
             if !self.raw.has_ready() {
+                // Messages alone need no Ready, which is expensive. As there, only a leader's precede its writes.
+                if !messages.is_empty() {
+                    self.post(messages, self.is_leader());
+                }
                 return;
             }
+            self.raw.raft.msgs = messages;
             self.absorb();
         }
     }
@@ -100,7 +106,7 @@ impl Driver {
             return;
         }
         let mut parts = Vec::with_capacity(messages.len());
-        for mut message in messages.into_iter().map(crate::Message) {
+        for mut message in messages.into_iter().map(crate::Message::new) {
             if !is_consistent(&message.0) {
                 self.counters.messages_malformed += 1;
                 continue;

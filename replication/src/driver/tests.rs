@@ -34,7 +34,7 @@ fn a_log_that_lost_acknowledged_entries_ignores_a_commit_beyond_its_end() {
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), restored);
     let mut heartbeat = raft::eraftpb::Message { from: 2, to: 1, term: 2, commit: 9, ..Default::default() };
     heartbeat.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeat);
-    driver.step(crate::Message(heartbeat));
+    driver.step(crate::Message::new(heartbeat));
     assert_eq!((driver.commit(), driver.counters().messages_dropped), (Index(1), 1));
 }
 
@@ -228,7 +228,7 @@ fn a_follower_sends_one_response_for_the_appends_of_one_ready() {
             raft::eraftpb::Message { from: 2, to: 1, term: 1, index, log_term: 1, ..Default::default() };
         append.set_msg_type(raft::eraftpb::MessageType::MsgAppend);
         append.entries.push(raft::eraftpb::Entry { index: index + 1, term: 1, ..Default::default() });
-        driver.step(crate::Message(append));
+        driver.step(crate::Message::new(append));
     }
     let ready = driver.take_ready().unwrap();
     assert!(ready.send.is_empty());
