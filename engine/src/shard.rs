@@ -534,7 +534,9 @@ impl<B: IoBackend> LogEvents for Shard<B> {
     }
 
     fn is_on_all_replicas(&self, raft_group: RaftGroupId) -> bool {
-        let holds = |driver: &Driver| driver.is_quiesced() && driver.conf().voters.len() >= FAILOVER_REPLICAS;
+        let holds = |driver: &Driver| {
+            driver.members().all_have_log() && driver.conf().voters.len() >= FAILOVER_REPLICAS
+        };
         self.with_replica(raft_group, |replica| replica.driver().borrow().as_ref().is_some_and(holds))
             == Some(true)
     }

@@ -194,6 +194,12 @@ impl LogView {
         self.detach_marks = (old.min(self.last), self.last);
     }
 
+    /// The same for all payloads, before the ticks stop.
+    pub(crate) fn detach_all(&mut self) {
+        self.detach_marks.1 = self.last;
+        self.detach_old();
+    }
+
     /// The entries in memory after an index.
     pub(crate) fn entries_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
         let first = self.entries.partition_point(|entry| entry.index <= index);

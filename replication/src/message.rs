@@ -32,6 +32,8 @@ pub(crate) const HINT_READERS: u64 = 2;
 pub(crate) const HINT_NO_STORE: u64 = 4;
 /// In the last heartbeat: the quiescence rests on node heartbeats. In its response: the sender has quiesced likewise.
 const ON_NODE_HEARTBEATS: u64 = 8;
+/// In the last heartbeat: a member is down, and may lack entries.
+const WITHOUT_MEMBER: u64 = 16;
 
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
@@ -91,8 +93,9 @@ impl Message {
     }
 
     /// Marks a heartbeat, or the response to one, of a quiesced replica.
-    pub(crate) fn mark_quiesced(&mut self, basis: Liveness) {
+    pub(crate) fn mark_quiesced(&mut self, basis: Liveness, is_partial: bool) {
         if self.kind() == MessageType::MsgHeartbeat {
+            self.0.reject_hint |= u64::from(is_partial) * WITHOUT_MEMBER;
             self.0.context = Bytes::from_static(QUIESCE_CONTEXT);
         }
         self.0.reject_hint |= if basis == Liveness::NodeHeartbeats { ON_NODE_HEARTBEATS } else { 0 };
@@ -105,6 +108,11 @@ impl Message {
         }
         (self.kind() == MessageType::MsgHeartbeat && self.0.context == QUIESCE_CONTEXT)
             .then_some(Liveness::Sentinel)
+    }
+
+    /// Whether that mark leaves a member out.
+    pub(crate) fn is_partial_quiescence(&self) -> bool {
+        self.0.reject_hint & WITHOUT_MEMBER != 0
     }
 
     /// The receipt that precedes this message, if it is a successful append response.

@@ -112,7 +112,10 @@ impl<B: IoBackend> Shard<B> {
     /// Handles the exit of a node's process: the Raft groups that it led elect new leaders now, without
     /// waiting for an election timeout.
     pub fn on_node_down(&self, node: NodeId) {
-        self.wake_all();
+        if !self.liveness.is_down(node) {
+            self.liveness.record_exit(node);
+            self.wake_all();
+        }
         let (now, view) = (self.now_ticks(), self.view());
         let ranking = Ranking::of(&view);
         let mut timers = self.clock.timers.take();

@@ -4,14 +4,16 @@
 
 use flumen_io::Mono;
 use flumen_model::{NodeId, RaftGroupId, ShardId};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A shard that is silent for longer may be down; all quiesced Raft groups then resume ticking.
 const SILENCE_TIMEOUT_TICKS: u64 = 50;
 /// A sentinel that was not seen awake for this long is dropped. Its successor's heartbeats arrive before the
 /// silence timeout.
 const SENTINEL_TIMEOUT_TICKS: u64 = 20;
+/// A node that has sent heartbeats is down after this long without any message.
+const DOWN_AFTER_TICKS: u64 = 200;
 /// The interval of node heartbeats.
 const HEARTBEAT_TICKS: u64 = 10;
 
@@ -55,17 +57,42 @@ pub(super) struct PeerLiveness {
     confirmed: RefCell<BTreeMap<NodeId, Sign>>,
     /// Per remote shard, the Raft group led here that stays awake for all with a member there.
     sentinels: RefCell<BTreeMap<ShardAddress, (RaftGroupId, u64)>>,
+    /// The nodes that have exited or fallen silent, until anything arrives from them.
+    down: RefCell<BTreeSet<NodeId>>,
+    has_any_returned: Cell<bool>,
 }
 
 impl PeerLiveness {
     /// Records a message from a remote shard.
     pub(super) fn record_message(&self, place: ShardAddress, now_ticks: u64) {
         self.last_seen.borrow_mut().insert(place, Sign { at: now_ticks, is_valid: true });
+        self.record_return(place.0);
+    }
+
+    fn record_return(&self, node: NodeId) {
+        if self.is_any_down() && self.down.borrow_mut().remove(&node) {
+            self.has_any_returned.set(true);
+        }
+    }
+
+    /// Records the exit of a node's process. Only heartbeats show a return for certain, so other nodes never count as down.
+    pub(super) fn record_exit(&self, node: NodeId) {
+        self.down.borrow_mut().extend(self.heard.borrow().contains_key(&node).then_some(node));
+    }
+
+    pub(super) fn is_down(&self, node: NodeId) -> bool {
+        self.down.borrow().contains(&node)
+    }
+
+    pub(super) fn is_any_down(&self) -> bool {
+        !self.down.borrow().is_empty()
     }
 
     /// Records an exchange of heartbeats with a node.
     pub(super) fn record_node(&self, node: NodeId, heard_at: u64, confirmed_at: Option<u64>, now_ticks: u64) {
-        self.heard.borrow_mut().insert(node, heard_at);
+        if self.heard.borrow_mut().insert(node, heard_at) != Some(heard_at) {
+            self.record_return(node);
+        }
         let sign =
             confirmed_at.map(|at| Sign { at, is_valid: true }).filter(|sign| sign.is_recent(now_ticks));
         self.confirmed.borrow_mut().extend(sign.map(|sign| (node, sign)));
@@ -100,7 +127,8 @@ impl PeerLiveness {
         message.max(self.heard.borrow().get(&place.0).copied()).unwrap_or(0)
     }
 
-    /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely on one.
+    /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely on one,
+    /// or has left out a node that is back.
     pub(super) fn expire(&self, now_ticks: u64) -> bool {
         let (mut last_seen, mut sentinels) = (self.last_seen.borrow_mut(), self.sentinels.borrow_mut());
         let all = sentinels.len();
@@ -116,7 +144,15 @@ impl PeerLiveness {
         for ((node, _), sign) in last_seen.iter_mut() {
             has_lapsed |= sign.expire(now_ticks) && !self.has_heartbeats(*node, now_ticks);
         }
-        has_lapsed
+        let is_old = |at: u64| now_ticks.saturating_sub(at) > DOWN_AFTER_TICKS;
+        for (node, _) in self.heard.borrow().iter().filter(|(_, at)| is_old(**at)) {
+            if !self.is_down(*node)
+                && last_seen.iter().all(|(place, sign)| place.0 != *node || is_old(sign.at))
+            {
+                self.record_exit(*node);
+            }
+        }
+        has_lapsed | self.has_any_returned.take()
     }
 
     /// Makes an awake Raft group led here the sentinel for a shard, unless another one is.

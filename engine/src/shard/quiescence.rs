@@ -2,7 +2,8 @@
 //!
 //! With node heartbeats, a leader quiesces as soon as all replicas have its log. Its lease then counts from the last
 //! heartbeat that a follower's node has echoed, and a follower's election timeout from no earlier than that one's arrival.
-//! Without them, it waits until it is idle, and relies on a sentinel; see [`PeerLiveness`].
+//! It leaves out a minority whose nodes are down, and wakes when one of them returns.
+//! Without node heartbeats, it waits until it is idle, and relies on a sentinel; see [`PeerLiveness`].
 
 use super::clock::{BATCH_TICKS, RaftTimer};
 use super::liveness::{PeerLiveness, ShardAddress};
@@ -39,8 +40,9 @@ pub(super) struct QuiescenceRules<'a, B: IoBackend> {
     pub(super) was_paused: bool,
 }
 
+/// The other members that are present.
 fn others(driver: &Driver) -> impl Iterator<Item = ReplicaId> {
-    driver.conf().members().filter(|id| *id != driver.id())
+    driver.conf().members().filter(|id| *id != driver.id() && !driver.members().is_absent(*id))
 }
 
 impl<B: IoBackend> QuiescenceRules<'_, B> {
@@ -48,6 +50,7 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
     pub(super) fn apply(&self, driver: &mut Driver, timer: &mut RaftTimer, ticks: u64) -> Action {
         let (unchanged_for, was_parked) =
             (self.now_ticks - timer.ends_since, timer.parked_on.take().is_some());
+        self.note_down(driver);
         let action = match (driver.is_leader(), driver.quiescence()) {
             (false, None) => Action::Tick,
             (false, Some(_)) => self.follow(driver, timer),
@@ -62,7 +65,9 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
                 Action::Tick
             }
             (true, Some(basis)) => {
-                let is_announced = driver.have_all_quiesced() || unchanged_for >= PARK_AFTER_TICKS;
+                // An absent member's campaigns would wake a follower of an earlier release, which never confirms.
+                let is_announced = driver.have_all_quiesced()
+                    || (unchanged_for >= PARK_AFTER_TICKS && driver.members().all_have_log());
                 let action = match basis {
                     Liveness::NodeHeartbeats => self.lead_on_heartbeats(driver, is_announced, ticks),
                     Liveness::Sentinel => self.lead_on_sentinel(driver, is_announced),
@@ -78,7 +83,18 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         action
     }
 
-    /// Quiesces a leader, if all members have its log and node heartbeats cover them.
+    fn note_down(&self, driver: &mut Driver) {
+        let is_down = |id: &ReplicaId| {
+            self.replica.location_of(*id).is_some_and(|(node, _)| self.liveness.is_down(node))
+        };
+        let down = match driver.is_leader() && self.liveness.is_any_down() {
+            true => driver.conf().members().filter(is_down).collect(),
+            false => Vec::new(),
+        };
+        driver.hints_mut().set_down(down);
+    }
+
+    /// Quiesces a leader, if all present members have its log and node heartbeats cover them.
     pub(super) fn quiesce_now(&self, driver: &mut Driver) -> bool {
         others(driver).all(|id| self.has_heartbeats(id)) && driver.quiesce(Liveness::NodeHeartbeats)
     }
@@ -111,7 +127,9 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
     /// causes no message.
     fn lead_on_heartbeats(&self, driver: &mut Driver, is_announced: bool, ticks: u64) -> Option<Action> {
         let silent = others(driver).filter(|id| !self.has_heartbeats(*id)).count();
-        let may_wait = is_announced && (2 * silent < driver.conf().voters.len() || self.was_paused);
+        let absent = driver.conf().members().filter(|id| driver.members().is_absent(*id)).count();
+        let may_wait =
+            is_announced && (2 * (silent + absent) < driver.conf().voters.len() || self.was_paused);
         if (silent > 0 && !may_wait)
             || !driver.is_quiet()
             || !driver.members().are_followers_bound(ticks + BATCH_TICKS)
@@ -162,6 +180,6 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
             self.has_heartbeats(id) || replica.location_of(id).is_some_and(|place| has_sentinel(id, place))
         };
         // Visit every member without short-circuiting, because the check also claims sentinels.
-        others(driver).filter(|id| !is_covered(*id)).count() == 0
+        driver.conf().members().filter(|id| *id != driver.id() && !is_covered(*id)).count() == 0
     }
 }

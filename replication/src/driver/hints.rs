@@ -21,6 +21,7 @@ pub struct Hints {
     pub(super) reported: (bool, u64),
     /// The members whose last response had any.
     received: Vec<(ReplicaId, u64)>,
+    pub(super) down: Vec<ReplicaId>,
 }
 
 impl Hints {
@@ -31,6 +32,16 @@ impl Hints {
     /// Reports that a consumer reads from this follower.
     pub fn note_reader(&mut self) {
         self.reader_ticks_left = READER_TICKS;
+    }
+
+    /// Whether a consumer has recently read from this follower.
+    pub fn has_readers(&self) -> bool {
+        self.reader_ticks_left > 0
+    }
+
+    /// Sets the members whose nodes are down. A leader quiesces without them, so the caller must wake it when one returns.
+    pub fn set_down(&mut self, members: Vec<ReplicaId>) {
+        self.down = members;
     }
 
     /// Sets whether this replica's drive is slower than its peers.
@@ -58,7 +69,7 @@ impl Hints {
     pub(super) fn own(&self) -> u64 {
         (u64::from(self.is_slow) * HINT_SLOW)
             | (u64::from(self.lacks_store) * HINT_NO_STORE)
-            | (u64::from(self.reader_ticks_left > 0) * HINT_READERS)
+            | (u64::from(self.has_readers()) * HINT_READERS)
     }
 
     pub(super) fn tick(&mut self) {

@@ -107,10 +107,23 @@ impl Driver {
 pub struct Members<'a>(&'a Driver);
 
 impl Members<'_> {
-    /// Whether no follower's election timeout can end within so many ticks, by its last response.
+    /// Whether a quiescence leaves a member out, because it is down.
+    pub fn is_absent(self, id: ReplicaId) -> bool {
+        self.0.hints.down.contains(&id) && !self.0.responses.has(id)
+    }
+
+    /// Whether this replica has quiesced with all members, which then have its whole log on their disks.
+    pub fn all_have_log(self) -> bool {
+        self.0.is_quiesced() && self.0.quiesce.is_some_and(|one| !one.is_partial)
+    }
+
+    /// Whether no present follower's election timeout can end within so many ticks, by its last response.
     pub fn are_followers_bound(self, ticks: u64) -> bool {
         let age_max = (self.0.config.election_ticks as u64).saturating_sub(ticks);
-        self.0.conf().members().all(|id| id == self.0.config.id || self.0.responses.is_within(id, age_max))
+        self.0
+            .conf()
+            .members()
+            .all(|id| id == self.0.config.id || self.0.responses.is_within(id, age_max) || self.is_absent(id))
     }
 
     /// Whether this replica leads, and a majority has responded so recently that no other replica can have

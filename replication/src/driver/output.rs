@@ -116,7 +116,8 @@ impl Driver {
             } else if message.is_heartbeat() {
                 self.hints.reported = self.own_state();
                 message.describe_sender(self.hints.reported);
-                self.quiescence().inspect(|basis| message.mark_quiesced(*basis));
+                self.quiescence()
+                    .inspect(|basis| message.mark_quiesced(*basis, !self.members().all_have_log()));
             }
             parts.pop_if(|earlier| message.supersedes(earlier));
             message.split(self.config.message_bytes_max, &mut parts);

@@ -1,6 +1,6 @@
 //! Quiescence. An idle Raft group needs no ticks: its leader announces that in a last heartbeat, and no
 //! member counts ticks until something happens. The caller must monitor the other nodes by other means. A
-//! Raft group never quiesces while a member is behind.
+//! Raft group never quiesces while a member is behind, unless that member is down.
 
 use super::{Candidacy, Driver};
 use crate::ids::{Index, ReplicaId, Term};
@@ -21,31 +21,36 @@ pub(super) struct Quiescence {
     term: Term,
     end: Index,
     basis: Liveness,
+    /// An absent member may lack entries.
+    pub(super) is_partial: bool,
     /// On a leader, a bit for each member that has quiesced too, by its position.
     confirmed: u64,
 }
 
 impl Quiescence {
-    fn of(driver: &Driver, basis: Liveness) -> Quiescence {
-        Quiescence { term: driver.term(), end: driver.last_index(), basis, confirmed: 0 }
+    fn of(driver: &Driver, basis: Liveness, is_partial: bool) -> Quiescence {
+        Quiescence { term: driver.term(), end: driver.last_index(), basis, is_partial, confirmed: 0 }
     }
 }
 
 impl Driver {
-    /// Quiesces an idle Raft group: this replica leads, and every member has responded recently and is up to
+    /// Quiesces an idle Raft group: this replica leads, and every present member has responded recently and is up to
     /// date. Returns whether it is quiesced.
     pub fn quiesce(&mut self, basis: Liveness) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
-            self.quiesce = Some(Quiescence::of(self, basis));
+            self.quiesce = Some(Quiescence::of(self, basis, !self.hints.down.is_empty()));
             self.is_commit_due |= !self.backlog.is_empty();
             self.trim();
+            if !self.hints.down.is_empty() {
+                self.raw.mut_store().detach_all();
+            }
             self.raw.ping();
         }
         self.is_quiesced()
     }
 
     /// Whether this replica needs no ticks, as long as the caller knows that its leader is alive or, on a
-    /// leader, that all members are. All members then have its whole log on their disks.
+    /// leader, that all present members are.
     pub fn is_quiesced(&self) -> bool {
         self.quiescence().is_some()
     }
@@ -57,10 +62,12 @@ impl Driver {
         (has_leader && (term, end) == (self.term(), self.last_index())).then_some(basis)
     }
 
-    /// Whether all followers of a quiesced leader have confirmed its last heartbeat. Earlier releases never do.
+    /// Whether all present followers of a quiesced leader have confirmed its last heartbeat. Earlier releases never do.
     pub fn have_all_quiesced(&self) -> bool {
-        self.quiesce
-            .is_some_and(|one| one.confirmed.count_ones() as usize + 1 == self.conf().members().count())
+        let has_confirmed =
+            |at: u32| self.quiesce.is_some_and(|one| one.confirmed.unbounded_shr(at) & 1 != 0);
+        let mut members = self.conf().members().zip(0..);
+        members.all(|(id, at)| id == self.config.id || has_confirmed(at) || self.members().is_absent(id))
     }
 
     /// Ends quiescence. A leader notifies its members at once.
@@ -109,7 +116,11 @@ impl Driver {
             && self.raw.raft.lead_transferee.is_none()
             && !self.raw.raft.has_pending_conf()
             && !self.conf().is_joint()
-            && self.conf().members().all(|id| has_all(id) && !self.hints.lacks_store(id))
+            && self
+                .conf()
+                .members()
+                .all(|id| (has_all(id) && !self.hints.lacks_store(id)) || self.members().is_absent(id))
+            && 2 * self.hints.down.len() < self.conf().voters.len()
     }
 
     /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
@@ -122,6 +133,9 @@ impl Driver {
                 self.wake()
             }
             (MessageType::MsgHeartbeatResponse, None) => {}
+            // The leader may not hear that sender, and would keep its lease while this follower counted ticks.
+            (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote, _)
+                if !self.is_leader() && self.is_quiesced() && !self.members().all_have_log() => {}
             (MessageType::MsgHeartbeatResponse, Some(mark)) => {
                 let bit = self
                     .conf()
@@ -133,7 +147,8 @@ impl Driver {
                 }
             }
             (_, Some(mark)) if !self.is_leader() && self.leader() == Some(mark.from) => {
-                self.quiesce = (mark.commit == self.last_index()).then(|| Quiescence::of(self, mark.basis));
+                self.quiesce = (mark.commit == self.last_index())
+                    .then(|| Quiescence::of(self, mark.basis, mark.is_partial));
             }
             _ => self.quiesce = None,
         }
@@ -146,6 +161,7 @@ pub(super) struct QuiescenceMark {
     term: u64,
     commit: Index,
     basis: Liveness,
+    is_partial: bool,
 }
 
 impl QuiescenceMark {
@@ -156,6 +172,7 @@ impl QuiescenceMark {
             term: message.0.term,
             commit: Index(message.0.commit),
             basis,
+            is_partial: message.is_partial_quiescence(),
         })
     }
 }

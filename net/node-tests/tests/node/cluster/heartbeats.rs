@@ -32,7 +32,7 @@ impl Nodes {
     }
 
     async fn assert_second_shards_are_silent(&self) {
-        for node in 0..3 {
+        for node in (0..3).filter(|node| self.runs(*node)) {
             let sent = async || self.report(node).await.shards[1].status.as_ref().unwrap().heartbeats;
             let before = sent().await;
             self.backend.sleep(ms(2_000)).await;
@@ -104,5 +104,44 @@ fn a_partition_that_has_just_quiesced_fails_over_within_an_election_timeout() {
         assert_eq!(nodes.available_on(0).await, 0);
         nodes.backend.sleep(ms(700)).await;
         assert_eq!(nodes.available_on(1).await + nodes.available_on(2).await, PARTITIONS);
+    });
+}
+
+#[test]
+fn partitions_quiesce_without_a_dead_node_and_bring_it_up_to_date_when_it_returns() {
+    for is_killed in [true, false] {
+        each(2, move |nodes| async move {
+            nodes.create_idle_topic().await;
+            if is_killed {
+                nodes.kill(2)
+            } else {
+                nodes.lose_power(2)
+            }
+            nodes.backend.sleep(ms(8_000)).await;
+            nodes.produce_to_all().await;
+            nodes.backend.sleep(ms(2_000)).await;
+            nodes.assert_second_shards_are_silent().await;
+            assert_eq!(nodes.available_on(0).await + nodes.available_on(1).await, PARTITIONS);
+            nodes.start(2);
+            nodes.wait_ready().await;
+            nodes.backend.sleep(ms(500)).await;
+            assert_eq!(nodes.ends(2).await, nodes.ends(0).await);
+        });
+    }
+}
+
+#[test]
+fn a_node_that_only_the_leader_has_lost_neither_deposes_it_nor_extends_its_lease() {
+    each(2, |nodes| async move {
+        nodes.create_idle_topic().await;
+        nodes.cluster.set_links(nodes.machine(0), nodes.machine(2), Link::CUT);
+        let led = nodes.available_on(0).await;
+        for _ in 0..100 {
+            nodes.backend.sleep(ms(100)).await;
+            assert!(nodes.available_on(0).await >= led);
+        }
+        nodes.cut_off(0);
+        nodes.backend.sleep(ms(900)).await;
+        assert_eq!(nodes.available_on(0).await, 0);
     });
 }
