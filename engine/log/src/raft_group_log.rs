@@ -33,6 +33,8 @@ pub struct RaftGroupLog<B: IoBackend> {
     /// The journal file with the first part of a checkpoint whose last part is not durable yet.
     parts_from: Cell<Option<u64>>,
     pub(crate) flush_queued: Cell<bool>,
+    /// False for a follower without consumers, which gets less of the cache.
+    pub is_read: Cell<bool>,
     /// The approximate journal bytes of the last checkpoint written since startup.
     pub(crate) checkpoint_bytes: Cell<usize>,
     /// The number of checkpoints queued since startup. It wraps around.
@@ -65,6 +67,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
             checkpoint: Cell::new(None),
             parts_from: Cell::new(None),
             flush_queued: Cell::new(false),
+            is_read: Cell::new(true),
             checkpoint_bytes: Cell::new(0),
             checkpoints_queued: Cell::new(0),
             removed: Cell::new(false),

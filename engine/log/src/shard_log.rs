@@ -12,6 +12,7 @@ mod bypass;
 mod cache_size;
 mod checkpointer;
 mod copy;
+mod eviction_order;
 mod install;
 mod large_checkpoint;
 mod last_write;
@@ -29,9 +30,10 @@ use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use crate::{BusyPeriods, DeviceLoad, PartitionLabel};
 use bytes::Bytes;
 use cache_size::CacheSize;
+use eviction_order::EvictionOrder;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_model::node::limits::{CHUNK_BYTES, Limits};
+use flumen_model::node::limits::Limits;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, ShardId, TopicId};
 use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
@@ -183,7 +185,7 @@ pub struct ShardLog<B: IoBackend> {
     /// The Raft groups that have frames in each journal file.
     by_file: RefCell<BTreeMap<u64, Vec<RaftGroupId>>>,
     flush_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,
-    cache_order: RefCell<VecDeque<(Rc<RaftGroupLog<B>>, usize)>>,
+    cache_order: RefCell<EvictionOrder<RaftGroupLog<B>>>,
     cached_bytes: Cell<usize>,
     cache_size: CacheSize,
     /// These wake the segment flusher, the checkpointer, and tasks that wait for journal capacity.
@@ -235,7 +237,7 @@ impl<B: IoBackend> ShardLog<B> {
             in_flight: RefCell::default(),
             by_file: RefCell::new(by_file),
             flush_queue: RefCell::default(),
-            cache_order: RefCell::default(),
+            cache_order: RefCell::new(EvictionOrder::new()),
             cached_bytes: Cell::new(0),
             flush_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
@@ -426,7 +428,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Applies a committed entry to the Raft group's log and the cache.
     pub fn apply(&self, log: &Rc<RaftGroupLog<B>>, entry: &Entry) {
         let bytes = log.apply_relocated(entry, |batch| {
-            self.journal.written.borrow_mut().relocate(log.raft_group(), batch)
+            self.journal.written.borrow_mut().relocate(log.raft_group(), log.is_read.get(), batch)
         });
         if entry.kind == EntryKind::Conf {
             // Recovery leaves all entries after a configuration change to Raft, so offline tools cannot read
@@ -453,12 +455,7 @@ impl<B: IoBackend> ShardLog<B> {
     fn cache(&self, log: &Rc<RaftGroupLog<B>>, bytes: usize) {
         let total = self.cached_bytes.get() + bytes;
         self.cached_bytes.set(total);
-        let mut order = self.cache_order.borrow_mut();
-        match order.back_mut() {
-            Some((last, sum)) if Rc::ptr_eq(last, log) && *sum < CHUNK_BYTES => *sum += bytes,
-            _ => order.push_back((log.clone(), bytes)),
-        }
-        drop(order);
+        self.cache_order.borrow_mut().push(log, bytes, log.is_read.get());
         let unflushed = log.segments().map_or(0, Segments::unflushed_bytes);
         if !log.flush_queued.get() && self.is_worth_flushing(unflushed as usize) {
             self.queue_flush(log);
@@ -472,6 +469,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Lets the cache grow to its full size, because a consumer or a replica needed records that it had evicted.
     pub fn note_cache_miss(&self) {
         self.cache_size.on_miss();
+        self.journal.written.borrow_mut().on_cache_miss();
     }
 
     pub(crate) fn queue_flush(&self, log: &Rc<RaftGroupLog<B>>) {

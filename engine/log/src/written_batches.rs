@@ -6,11 +6,14 @@ use bytes::Bytes;
 use flumen_model::RaftGroupId;
 use flumen_model::batch::BATCH_HEADER_BYTES;
 use flumen_model::node::limits::SHARED_BATCH_BYTES_MIN;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// A batch without a quorum stops pinning its buffer after at most twice this many further bytes.
 const GENERATION_BYTES: usize = 8 << 20;
+
+/// After a cache miss, this many bytes of writes are worth a copy that makes the cache hold more.
+const BYTES_AFTER_MISS: usize = 1 << 30;
 
 /// A batch's Raft group and index.
 pub(crate) type EntryKey = (RaftGroupId, u64);
@@ -21,6 +24,9 @@ pub(crate) struct WrittenBatches {
     /// The newer generation first. Each batch has its share of the rest of its buffer.
     generations: [BTreeMap<EntryKey, (Bytes, u32)>; 2],
     newer_bytes: usize,
+    /// The followers without consumers. Their batches leave the cache first, so the others pay for a shared buffer.
+    unread: BTreeSet<RaftGroupId>,
+    bytes_after_miss: usize,
 }
 
 impl WrittenBatches {
@@ -41,17 +47,39 @@ impl WrittenBatches {
         }
         self.newer_bytes += len;
         let buffer = freeze();
-        for (key, at) in batches {
-            newer.insert(*key, (buffer.slice(at.clone()), ((len - used) * at.len()).div_ceil(used) as u32));
+        let is_read = |key: &EntryKey| !self.unread.contains(&key.0);
+        let read: usize = batches.iter().filter(|(key, _)| is_read(key)).map(|(_, at)| at.len()).sum();
+        self.bytes_after_miss = self.bytes_after_miss.saturating_sub(len);
+        let copies_read = read < len / 2 && self.bytes_after_miss > 0;
+        for (key, at) in batches.iter().filter(|(key, _)| !(copies_read && is_read(key))) {
+            let payers = match is_read(key) {
+                true => read,
+                false if copies_read => used - read,
+                false => used,
+            };
+            newer.insert(
+                *key,
+                (buffer.slice(at.clone()), ((len - payers) * at.len()).div_ceil(payers) as u32),
+            );
         }
+    }
+
+    pub(crate) fn on_cache_miss(&mut self) {
+        self.bytes_after_miss = BYTES_AFTER_MISS;
+    }
+
+    /// Forgets a removed replica.
+    pub(crate) fn forget(&mut self, raft_group: RaftGroupId) {
+        self.unread.remove(&raft_group);
     }
 
     /// Moves a committed batch out of its receive buffer: to the buffer of its write, or else to a copy.
     #[inline]
-    pub(crate) fn relocate(&mut self, raft_group: RaftGroupId, batch: &mut BatchRef) {
+    pub(crate) fn relocate(&mut self, raft_group: RaftGroupId, is_read: bool, batch: &mut BatchRef) {
         if batch.bytes.len() < SHARED_BATCH_BYTES_MIN {
             return;
         }
+        _ = if is_read { self.unread.remove(&raft_group) } else { self.unread.insert(raft_group) };
         let written =
             self.generations.iter_mut().find_map(|batches| batches.remove(&(raft_group, batch.index)));
         // Another leader may have replaced the entry. The header has the epoch, the length and the checksum.
@@ -72,7 +100,7 @@ mod tests {
         let bytes = received.clone();
         let mut batch =
             BatchRef { index, term: 1, base_offset: 0, last_offset: 0, max_timestamp: 0, padding: 0, bytes };
-        written.relocate(GROUP, &mut batch);
+        written.relocate(GROUP, true, &mut batch);
         assert!(received.is_unique() && batch.bytes == received);
         batch
     }
@@ -84,6 +112,18 @@ mod tests {
         let [first, second] = [1, 2].map(|index| commit(&mut written, index, 1, 3500));
         assert_eq!(second.bytes.as_ptr(), buffer[4000..].as_ptr());
         assert_eq!(first.padding + second.padding, 8192 - 7000);
+    }
+
+    #[test]
+    fn a_leader_pays_for_the_buffer_that_it_shares_with_followers_until_a_miss_makes_it_copy() {
+        let (follower, buffer) = (RaftGroupId(10), Bytes::from(vec![1; 16_384]));
+        let mut written = WrittenBatches { unread: [follower].into(), ..WrittenBatches::default() };
+        for (is_shared, padding) in [(true, 12_384), (false, 0)] {
+            written.add(16_384, &[((GROUP, 1), 0..4000), ((follower, 1), 4000..16_000)], || buffer.clone());
+            let batch = commit(&mut written, 1, 1, 4000);
+            assert_eq!((batch.bytes.as_ptr() == buffer.as_ptr(), batch.padding), (is_shared, padding));
+            written.on_cache_miss();
+        }
     }
 
     #[test]

@@ -290,6 +290,7 @@ impl<B: IoBackend> Shard<B> {
         let mut driver = replica.driver().borrow_mut();
         if let Some(driver) = driver.as_mut() {
             self.take_committed(replica, driver, number, &mut entries);
+            log.is_read.set(driver.is_leader() || driver.hints().has_readers());
         }
         let (mut log_start, mut commands) = (None, SmallVec::<[_; 2]>::new());
         for entry in &entries {

@@ -27,7 +27,7 @@ impl BatchRef {
 pub(crate) struct Cache {
     batches: VecDeque<BatchRef>,
     bytes: usize,
-    /// The part of `bytes` whose batches a trim or [`BATCHES_MAX`] has dropped. The shard counts it until its eviction.
+    /// The part of `bytes` whose batches a trim, [`BATCHES_MAX`] or an earlier eviction has dropped. The shard counts it until its eviction.
     cleared_bytes: usize,
     /// The number of batches at the end that are not placed in a segment yet.
     pending: usize,
@@ -96,9 +96,11 @@ impl Cache {
     pub(crate) fn evict(&mut self, bytes: usize) -> usize {
         let cleared = self.cleared_bytes.min(bytes);
         let freed = cleared + self.drop_oldest(bytes - cleared);
-        self.cleared_bytes -= cleared;
-        self.bytes -= freed;
-        freed
+        // A follower's runs do not come in their order, so one can end within a batch. The next run has the rest.
+        let surplus = freed.saturating_sub(bytes);
+        self.cleared_bytes = self.cleared_bytes - cleared + surplus;
+        self.bytes -= freed - surplus;
+        freed - surplus
     }
 
     fn drop_oldest(&mut self, bytes: usize) -> usize {

@@ -2,6 +2,7 @@
 //! partition has enough for a large write or the cache is over its size. It never blocks an append, and
 //! evicts only batches that are placed in a segment.
 
+use super::eviction_order::Run;
 use super::{LogEvents, ShardLog, ShardLogSpec};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
@@ -117,24 +118,27 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Evicts the batches of removed replicas, each of which keeps its whole log in memory.
     pub(super) fn evict_removed(&self) {
-        self.cache_order.borrow_mut().retain(|(log, bytes)| {
+        self.cache_order.borrow_mut().retain(|Run { log, bytes, .. }| {
             if log.is_removed() {
+                self.journal.written.borrow_mut().forget(log.raft_group());
                 self.cached_bytes.set(self.cached_bytes.get().saturating_sub(*bytes));
             }
             !log.is_removed()
         });
     }
 
-    /// Evicts the oldest run of cached batches, flushing them first if necessary. Returns false if nothing
+    /// Evicts the next run of cached batches, flushing them first if necessary. Returns false if nothing
     /// could be evicted.
     async fn evict(&self, events: &dyn LogEvents) -> Result<bool> {
-        let Some((log, bytes)) = self.cache_order.borrow_mut().pop_front() else { return Ok(false) };
+        let next = self.cache_order.borrow_mut().pop(self.cache_size.get());
+        let Some(Run { log, bytes, is_read }) = next else { return Ok(false) };
         let Some(segments) = log.segments().filter(|_| !log.is_removed()) else {
             self.cached_bytes.set(self.cached_bytes.get().saturating_sub(bytes));
             return Ok(true);
         };
         let mut freed = segments.evict(bytes);
-        if freed < bytes {
+        // A follower's early turn must not force a small flush, so its rest waits with the other batches.
+        if freed < bytes && is_read {
             // Less than a block needs no write: it moves to the active segment's tail, outside the cache.
             self.flush_to_segments(&log, events, true).await?;
             freed += segments.evict(bytes - freed);
@@ -143,8 +147,8 @@ impl<B: IoBackend> ShardLog<B> {
         let left = bytes.saturating_sub(freed);
         if left > 0 {
             // The rest is less than a block and cannot be flushed yet, or the disk is full.
-            self.cache_order.borrow_mut().push_back((log, left));
+            self.cache_order.borrow_mut().push(&log, left, true);
         }
-        Ok(freed > 0)
+        Ok(freed > 0 || !is_read)
     }
 }
