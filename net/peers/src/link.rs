@@ -29,6 +29,9 @@ const KEEPALIVE_READ_BYTES: usize = 256;
 /// The number of reconnection attempts after a failure when there is nothing to send.
 const PROBES: u32 = 5;
 
+/// An attempt of this age starts again when the peer connects, whose machine may have been off.
+const CONNECT_HANGS_AFTER: Duration = Duration::from_millis(200);
+
 /// Recent failures that are not logged again. Each address of a node fails with a message of its own.
 const REASONS_KEPT: usize = 8;
 
@@ -41,6 +44,8 @@ pub(crate) struct Link {
     has_work: Notify,
     /// Nothing is queued during backoff: it would be stale on arrival.
     is_backing_off: Cell<bool>,
+    /// Ends the backoff after a failed attempt to connect, and an attempt that hangs.
+    pub(crate) peer_connected: Notify,
     /// A keepalive is due.
     keepalive_due: Cell<bool>,
     /// Requests that are queued or await their responses.
@@ -58,6 +63,7 @@ impl Link {
             outgoing: RefCell::default(),
             has_work: Notify::new(),
             is_backing_off: Cell::new(false),
+            peer_connected: Notify::new(),
             keepalive_due: Cell::new(false),
             requests_in_flight: Cell::new(0),
             connected_since: Cell::new(None),
@@ -149,13 +155,17 @@ impl Link {
                 None => probes.saturating_sub(1),
             };
             let pause = Duration::from_millis(pause_ms / 2 + links.backend.entropy() % (pause_ms / 2 + 1));
-            select2(links.backend.sleep(pause), links.closing.notified()).await;
+            let backoff = select2(links.backend.sleep(pause), links.closing.notified());
+            match connected_since {
+                None => _ = select2(backoff, self.peer_connected.notified()).await,
+                Some(_) => _ = backoff.await,
+            }
             pause_ms = (2 * pause_ms).min(PEER_BACKOFF_MS_MAX);
             self.is_backing_off.set(false);
         }
     }
 
-    /// Runs one connection from its handshake until it fails. Returns `Ok` after the idle timeout or at
+    /// Runs one connection from its handshake until it fails. Returns `Ok` for a new attempt, after the idle timeout or at
     /// shutdown.
     async fn run_connection<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
         let not_a_member = || {
@@ -164,9 +174,14 @@ impl Link {
         let (member, address) = links.roster.route(self.node).ok_or_else(not_a_member)?;
         let connecting =
             handshake::connect(&links.backend, &links.roster, self.node, (&member, address), self.shard);
-        let (stream, unread) = match select2(connecting, links.closing.notified()).await {
+        let is_outdated = async {
+            links.backend.sleep(CONNECT_HANGS_AFTER).await;
+            self.peer_connected.notified().await;
+        };
+        let (stream, unread) = match select2(connecting, select2(is_outdated, links.closing.notified())).await
+        {
             Either::Left(stream) => stream?,
-            Either::Right(()) => return Ok(()),
+            Either::Right(_) => return Ok(()),
         };
         self.connected_since.set(Some(links.backend.now()));
         tracing::debug!(node = %self.node, shard = %self.shard, "connected to a peer");

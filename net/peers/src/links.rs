@@ -163,6 +163,9 @@ impl<B: IoBackend> Links<B> {
 
     pub(crate) fn add_inbound(&self, node: NodeId) {
         *self.inbound_counts.borrow_mut().entry(node).or_default() += 1;
+        for (_, link) in self.links.borrow().range((node, ShardId(0))..=(node, ShardId(u16::MAX))) {
+            link.peer_connected.notify_all();
+        }
     }
 
     pub(crate) fn remove_inbound(&self, node: NodeId) {

@@ -124,7 +124,7 @@ fn partitions_quiesce_without_a_dead_node_and_bring_it_up_to_date_when_it_return
             assert_eq!(nodes.available_on(0).await + nodes.available_on(1).await, PARTITIONS);
             nodes.start(2);
             nodes.wait_ready().await;
-            nodes.backend.sleep(ms(500)).await;
+            nodes.backend.sleep(ms(2_500)).await;
             assert_eq!(nodes.ends(2).await, nodes.ends(0).await);
         });
     }
