@@ -123,8 +123,7 @@ async fn status<B: IoBackend>(context: &RequestContext<B>) -> Status {
         CheckStore { url: tiering.url.clone(), marker: tiering.marker, checks_rights: false },
     )
     .await;
-    let mut topics = leaders::tiered_topics(&view);
-    topics.retain(|topic| context.may_describe(topic.name.as_str(), false));
+    let topics = leaders::tiered_topics(&view);
     let mut reports = reports(context, &topics).await;
     let describe = |topic: &Topic| {
         let mut status = TopicStatus {

@@ -136,6 +136,15 @@ fn each_subcommand_works_with_exactly_its_documented_rights() {
             );
         }
     }
+    assert_monitor_sees_tiered_topics(node, files);
+}
+
+fn assert_monitor_sees_tiered_topics(node: &Node, files: &SecurityFiles) {
+    node.ok(&words("topic create archive --set remote.storage.enable=true"));
+    let (example, rights) = rows().into_iter().find(|(example, _)| *example == "tiering status").unwrap();
+    let user = user_with(node, files, "monitor", &rights);
+    let text = output_text(&feed(node.command_as(Some(&user), &words(example)), b""));
+    assert!(text.contains("archive"), "{text}");
 }
 
 #[test]
