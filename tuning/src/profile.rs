@@ -193,6 +193,12 @@ impl Profile {
         self.durable_write
     }
 
+    /// The most durable writes per second of any case, unless the results are unstable.
+    pub fn durable_writes_per_second(&self) -> Option<u64> {
+        let rates = self.write.iter().map(|case| case.latency.median.per_second as u64);
+        rates.max().filter(|_| self.quality.is_stable())
+    }
+
     /// Sets the recommended method for durable writes.
     pub(crate) fn set_durable_write(&mut self, method: DurableWrite, reason: String) {
         self.durable_write = method;

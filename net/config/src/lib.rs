@@ -500,8 +500,12 @@ impl Config {
         }
     }
 
+    fn profile_file(&self) -> PathBuf {
+        self.profile.clone().unwrap_or_else(|| self.data.join(flumen_tuning::FILE_NAME))
+    }
+
     fn profiled(&self) -> (DurableWrite, Option<String>) {
-        let file = self.profile.clone().unwrap_or_else(|| self.data.join(flumen_tuning::FILE_NAME));
+        let file = self.profile_file();
         let Some(profile) = flumen_tuning::load_profile_file(&file) else {
             let warning = self.profile.as_ref().map(|file| {
                 format!("failed to read the device profile {}: it is missing or in an unknown format; using dsync", file.display())

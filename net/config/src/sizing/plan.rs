@@ -93,6 +93,13 @@ fn cores(config: &Config, resources: &Resources) -> usize {
     time.map_or(usize::MAX, |time| time as usize).clamp(1, resources.cpus.len().max(1))
 }
 
+/// Each busy journal writes about once a millisecond on a cloud disk. Beyond the disk's IOPS limit, all of them wait.
+fn shards_per_drive(resources: &Resources) -> u16 {
+    const WRITES_PER_SHARD: u64 = 1000;
+    let affordable = resources.durable_writes_per_second.map_or(u64::MAX, |writes| writes / WRITES_PER_SHARD);
+    affordable.clamp(2, DEFAULT_SHARDS_MAX.into()) as u16
+}
+
 /// The number of shards. An existing directory keeps its own, even on fewer cores. A core without a shard
 /// would only spin.
 fn shards(config: &Config, resources: &Resources) -> u16 {
@@ -101,7 +108,7 @@ fn shards(config: &Config, resources: &Resources) -> u16 {
         (Directory::Formatted { shards, .. }, _) => return shards,
         (_, Some(shards)) if config.is_set("shards") => return shards,
         (_, Some(most)) => most,
-        (_, None) if config.cores == Cores::Auto => DEFAULT_SHARDS_MAX * drives,
+        (_, None) if config.cores == Cores::Auto => shards_per_drive(resources) * drives,
         (_, None) => u16::MAX,
     };
     let journal =

@@ -35,6 +35,8 @@ pub(super) struct Resources {
     pub(super) space: Option<Space>,
     /// The name of the filesystem or disk, if it is backed by memory.
     pub(super) memory_disk: Option<String>,
+    /// What `flumen tune probe` has measured on the first drive.
+    pub(super) durable_writes_per_second: Option<u64>,
     /// The state of the data directory.
     pub(super) directory: Directory,
 }
@@ -88,6 +90,9 @@ impl Resources {
                 .all()
                 .iter()
                 .find_map(|path| memory_disk(Fingerprint::of_directory(path))),
+            durable_writes_per_second: flumen_tuning::load_profile_file(&config.profile_file())
+                .filter(|profile| profile.mismatch(&stored_on).is_none())
+                .and_then(|profile| profile.durable_writes_per_second()),
             directory: directory(&config.data, superblock),
         })
     }

@@ -23,6 +23,7 @@ fn machine(cpus: usize) -> Resources {
         descriptors: (1 << 20, 1 << 20),
         space: Some(Space { free: 900 * GIB, total: 1000 * GIB }),
         memory_disk: None,
+        durable_writes_per_second: None,
         directory: Directory::New,
     }
 }
@@ -100,6 +101,11 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
             "a cluster member",
             vec![("peer", "127.0.0.1:9300")],
             Resources { descriptors: (1024, 65_536), ..machine(8) },
+        ),
+        (
+            "16 cores and a cloud disk with 3,000 IOPS",
+            vec![],
+            Resources { durable_writes_per_second: Some(3000), ..machine(16) },
         ),
         ("few descriptors", vec![], Resources { descriptors: (1024, 4096), ..machine(2) }),
         (
@@ -258,6 +264,7 @@ prop_compose! {
             descriptors: (soft, soft + more),
             space: Some(Space { free: (total as f64 * used) as u64, total }),
             memory_disk: None,
+            durable_writes_per_second: milli,
             directory: old.map_or(Directory::New, |(shards, journal)| Directory::Formatted {
                 shards,
                 journals_bytes: journal * u64::from(shards),
