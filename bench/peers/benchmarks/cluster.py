@@ -2,6 +2,7 @@
 
   partitions  records of 256 B to few and to many partitions, which a Java or a librdkafka consumer follows
   large       the same records to three partitions, alone and beside batches of 1 MB on another topic at 30 MB/s
+  outage      Flumen only: the same without a consumer, before, while and after one node is down
 
 librdkafka produces, open loop with acks=all. Each round starts new brokers.
 
@@ -9,11 +10,14 @@ Set FLUMEN to a flumen binary to skip the build. The benchmark needs a JDK, Mave
 
 import argparse
 import functools
+import json
 import os
+import subprocess
 import time
 from pathlib import Path
 
 from background import quantile, running, sampling, windows
+from brokers import Flumen
 from lineup import EARLIER, clients, cluster, parse
 from parts import RECORD_BYTES, Figures, Load
 from rounds import measure
@@ -57,7 +61,28 @@ def large(load: Load, data: str, options: argparse.Namespace) -> Figures:
     yield Figure("ack p99, beside ÷ alone", itself=2), beside / alone
 
 
-LOADS = {"large": large, "partitions": partitions}
+def leaders(load: Load, topic: str, options: argparse.Namespace) -> list[tuple[object, object]]:
+    """The leader and the leader epoch of each partition."""
+    assert isinstance(load.broker, Flumen)
+    described = subprocess.check_output([options.flumen, "--server", load.broker.native, "topic", "describe", topic, "--json"])
+    return [(one["leader"], one["leader_epoch"]) for one in json.loads(described)["partitions"]]
+
+
+def outage(load: Load, data: str, options: argparse.Namespace) -> Figures:
+    for count in options.partitions:
+        with load.topic(count) as topic:
+            yield Figure(f"{count:,} partitions: CPU per record, µs"), probe(load, topic, count, options)[1]
+            before, killed = leaders(load, topic, options), load.broker.processes.pop(0)
+            killed.kill()
+            killed.wait()
+            yield Figure(f"{count:,} partitions, node 1 killed: CPU per record, µs"), probe(load, topic, count, options)[1]
+            load.broker.processes.insert(0, subprocess.Popen(killed.args, stdout=subprocess.DEVNULL))
+            yield Figure(f"{count:,} partitions, node 1 restarted: CPU per record, µs"), probe(load, topic, count, options)[1]
+            pairs = zip(before, leaders(load, topic, options), strict=True)
+            yield Figure(f"{count:,} partitions: leader changes on nodes 2 and 3"), sum(old[0] != 1 and old != new for old, new in pairs)
+
+
+LOADS = {"large": large, "partitions": partitions, "outage": outage}
 
 
 def run(name: str, options: argparse.Namespace) -> Figures:
@@ -68,7 +93,7 @@ def run(name: str, options: argparse.Namespace) -> Figures:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=list(LOADS), default=list(LOADS))
+    parser.add_argument("--only", nargs="+", choices=list(LOADS), default=["large", "partitions"])
     parser.add_argument("--partitions", nargs="+", type=int, default=[3, 1000], help="%(default)s")
     parser.add_argument("--rate", type=int, default=500, help="records a second (500)")
     parser.add_argument("--seconds", type=int, default=10, help="the measured time of each load (10)")
