@@ -103,9 +103,10 @@ impl<B: IoBackend> CoreShards<B> {
 
     /// Gives the other nodes a moment to show that this one runs on an old copy. First core only.
     pub(crate) async fn wait_for_confirmation(&self) {
-        if let Some(check) = self.old_copies.as_ref().filter(|_| self.first_shard().view().nodes().len() > 1)
+        if let (Some(check), Some(peers)) = (&self.old_copies, &self.peers)
+            && self.first_shard().view().nodes().len() > 1
         {
-            check.wait_for_confirmation().await;
+            check.wait_for_confirmation(peers.roster()).await;
         }
     }
 

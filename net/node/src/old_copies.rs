@@ -10,11 +10,13 @@ use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_log::superblock::Superblock;
+use flumen_log::superblock::{FEATURES_KNOWN, Superblock};
 use flumen_model::{Lsn, NodeId, Result, ShardId};
-use positions::{Position, PositionExchange};
+use flumen_peers::Roster;
+use positions::{Gap, Position, PositionExchange};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -23,8 +25,9 @@ use std::time::Duration;
 const FILE: &str = "peer-positions.state";
 /// A running node saves positions that are this old, so that snapshots of all nodes need not be of the same instant.
 const SAVE_DELAY: Duration = Duration::from_secs(60);
-/// A start waits this long for a confirmation, which earlier releases never send.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
+/// A start waits this long to reach a node of this release, and then this long for its confirmation.
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(300);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// A drive that hangs must not prevent the stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -32,14 +35,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// What a shard's core publishes of its journal.
 #[derive(Default)]
 pub(crate) struct JournalProgress {
-    recovered_end: OnceLock<Option<Lsn>>,
+    skipped: OnceLock<Option<Range<Lsn>>>,
     proven_end: AtomicU64,
 }
 
 impl JournalProgress {
     pub(crate) fn publish<B: IoBackend>(&self, shard: &Shard<B>) {
         self.proven_end.store(shard.log().journal().proven_end().0, Relaxed);
-        self.recovered_end.get_or_init(|| shard.log().journal().recovered_end());
+        self.skipped.get_or_init(|| shard.log().journal().skipped());
     }
 }
 
@@ -97,10 +100,13 @@ impl<B: IoBackend> OldCopyCheck<B> {
     }
 
     /// Delays the start, so that a sole replica on an old copy acknowledges nothing.
-    pub(crate) async fn wait_for_confirmation(&self) {
-        let until = self.backend.now().plus(CONFIRMATION_TIMEOUT);
+    pub(crate) async fn wait_for_confirmation(&self, roster: &Roster) {
+        let has_contact =
+            || roster.peers().into_iter().any(|node| roster.features_of(node) == Some(FEATURES_KNOWN));
+        let began = self.backend.now();
+        let until = || began.plus(if has_contact() { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT });
         while !self.exchange.borrow().is_confirmed()
-            && (self.backend.now() < until || self.is_outdated())
+            && (self.backend.now() < until() || self.is_outdated())
             && !self.context.handle.is_stopped()
         {
             self.backend.sleep(POLL_INTERVAL).await;
@@ -121,7 +127,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
     }
 
     async fn run(self: Rc<Self>) {
-        while self.journals.iter().any(|journal| journal.recovered_end.get().is_none()) {
+        while self.journals.iter().any(|journal| journal.skipped.get().is_none()) {
             if self.context.handle.is_stopped() {
                 return self.has_ended.set(true);
             }
@@ -150,7 +156,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
     async fn load(&self) -> Result<()> {
         let (backend, data) = (&self.backend, &self.context.config.data);
         let records = DriveRecords::read(backend, data.all()).await?;
-        let end_of = |shard: usize| self.journals[shard].recovered_end.get().copied().flatten();
+        let skipped_by = |shard: usize| self.journals[shard].skipped.get().cloned().flatten();
         let mut ids = vec![0; self.journals.len()];
         for (index, dir) in
             data.all().iter().enumerate().filter(|(index, _)| !records.state(*index).has_failed)
@@ -158,7 +164,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
             let shards = || self.superblock.shards_in(index).map(|shard| usize::from(shard.0));
             let generation = records.state(index).generation;
             // The journals of a new drive start again, and corruption can shorten one.
-            if shards().any(|shard| end_of(shard).is_none())
+            if shards().any(|shard| skipped_by(shard).is_none())
                 || (generation > 0 && drive_ids::read(backend, dir).await? == 0)
             {
                 drive_ids::change(backend, dir).await?;
@@ -168,10 +174,15 @@ impl<B: IoBackend> OldCopyCheck<B> {
                 ^ self.superblock.directory_id.as_fields().0;
             shards().for_each(|shard| ids[shard] = id);
         }
-        let recovered =
-            |shard: usize| Some(Position { drive_id: ids[shard].into(), lsn: end_of(shard)?.0.into() });
+        let gap = |shard: usize| {
+            let Range { start, end } = skipped_by(shard).unwrap_or(Lsn(u64::MAX)..Lsn(u64::MAX));
+            Gap { after: Position { drive_id: ids[shard].into(), lsn: start.0.into() }, before: end.0.into() }
+        };
         let saved = state_file::read(backend, data, FILE).await;
-        self.exchange.replace(PositionExchange::new((0..ids.len()).map(recovered).collect(), &saved));
+        let exchange = PositionExchange::new((0..ids.len()).map(gap).collect(), &saved);
+        // A full drive must not prevent the check.
+        let _ = state_file::write(backend, data, FILE, &exchange.save()).await;
+        self.exchange.replace(exchange);
         self.drive_ids.get_or_init(|| ids);
         Ok(())
     }

@@ -87,8 +87,7 @@ pub(super) struct State {
     is_mark_due: bool,
     /// The writes since the journal was last idle for [`JournalSpec::mark_idle`].
     burst_writes: u64,
-    /// Where recovery found its end, unless it found corruption.
-    recovered_end: Option<Lsn>,
+    skipped: Option<Range<Lsn>>,
     proven_end: Lsn,
     running: bool,
     pub(super) closing: bool,
@@ -143,7 +142,8 @@ impl<B: IoBackend> Journal<B> {
         let journal = Journal::new(backend, Ring::of_report(report, &spec), spec, files);
         journal.begin_file().await?;
         journal.state.borrow_mut().proven_end = report.end;
-        journal.state.borrow_mut().recovered_end = report.corruption.is_empty().then_some(report.end);
+        let skipped = report.end..journal.end();
+        journal.state.borrow_mut().skipped = report.corruption.is_empty().then_some(skipped);
         Ok(journal)
     }
 
@@ -173,7 +173,7 @@ impl<B: IoBackend> Journal<B> {
             unmarked: false,
             is_mark_due: false,
             burst_writes: 0,
-            recovered_end: None,
+            skipped: None,
             proven_end: Lsn(0),
             running: false,
             closing: false,
@@ -527,9 +527,9 @@ impl<B: IoBackend> Journal<B> {
         self.state.borrow().ring.end()
     }
 
-    /// The end at the start of this process; `None` if the journal was corrupt or is offline.
-    pub fn recovered_end(&self) -> Option<Lsn> {
-        self.state.borrow().recovered_end
+    /// The LSNs between the recovered end and this process's first write; `None` if the journal was corrupt or is offline.
+    pub fn skipped(&self) -> Option<Range<Lsn>> {
+        self.state.borrow().skipped.clone()
     }
 
     /// An LSN that every later recovery reaches. It omits the last write, whose corruption would look like a torn tail.

@@ -28,7 +28,7 @@ pub(crate) async fn change<B: IoBackend>(backend: &B, dir: &Path) -> Result<()> 
     create(backend, dir, &format!("{PREFIX}{}", backend.entropy() as u32)).await
 }
 
-/// Prevents further starts until an operator accepts the drive. Each would advance its journals, and hide their age.
+/// Prevents further starts until an operator accepts the drive.
 pub(crate) async fn mark_old<B: IoBackend>(backend: &B, dir: &Path) -> Result<()> {
     create(backend, dir, MARKER).await?;
     change(backend, dir).await

@@ -6,6 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+/// A node remembers the gaps of this many starts.
+const STARTS_KEPT: usize = 64;
+
 /// How far a shard's journal is written. Only positions with the same drive id can be compared.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
@@ -14,14 +17,22 @@ pub(super) struct Position {
     pub(super) lsn: U64,
 }
 
-fn put_list(out: &mut Vec<u8>, list: &[Position]) {
+/// The LSNs that a shard's journal has skipped at a start. Only another history can have a position between them.
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
+#[repr(C)]
+pub(super) struct Gap {
+    pub(super) after: Position,
+    pub(super) before: U64,
+}
+
+fn put_list<T: IntoBytes + Immutable>(out: &mut Vec<u8>, list: &[T]) {
     out.put_u16_le(list.len() as u16);
     out.put_slice(list.as_bytes());
 }
 
-fn take_list<'a>(bytes: &mut &'a [u8]) -> Option<&'a [Position]> {
+fn take_list<'a, T: FromBytes + Immutable>(bytes: &mut &'a [u8]) -> Option<&'a [T]> {
     let count = bytes.try_get_u16_le().ok()?;
-    let (list, rest) = <[Position]>::ref_from_prefix_with_elems(bytes, count.into()).ok()?;
+    let (list, rest) = <[T]>::ref_from_prefix_with_elems(bytes, count.into()).ok()?;
     *bytes = rest;
     Some(list)
 }
@@ -29,8 +40,8 @@ fn take_list<'a>(bytes: &mut &'a [u8]) -> Option<&'a [Position]> {
 /// One node's side of the exchange. Each list has a position for each shard.
 #[derive(Default)]
 pub(super) struct PositionExchange {
-    /// This node's positions at its start; `None` where recovery could not tell.
-    recovered: Vec<Option<Position>>,
+    /// The gaps of this node's starts, the current one first.
+    starts: Vec<Vec<Gap>>,
     /// What the other nodes have last reported.
     remembered: BTreeMap<NodeId, Vec<Position>>,
     /// The nodes that have seen no later state of this one. Only they get its positions, which replace their evidence.
@@ -43,8 +54,22 @@ pub(super) struct PositionExchange {
 
 impl PositionExchange {
     /// A `saved` state that is corrupt counts as empty.
-    pub(super) fn new(recovered: Vec<Option<Position>>, saved: &[u8]) -> Self {
-        Self { recovered, remembered: Self::restore(saved).unwrap_or_default(), ..Self::default() }
+    pub(super) fn new(gaps: Vec<Gap>, saved: &[u8]) -> Self {
+        let mut exchange = Self::restore(saved).unwrap_or_default();
+        exchange.starts.insert(0, gaps);
+        exchange.starts.truncate(STARTS_KEPT);
+        exchange
+    }
+
+    /// Whether a shard had never written up to exactly this position before the current start.
+    fn lacks(&self, shard: usize, seen: Position) -> bool {
+        let mut gaps = self
+            .starts
+            .iter()
+            .filter_map(|gaps| gaps.get(shard))
+            .take_while(|gap| gap.after.drive_id == seen.drive_id)
+            .enumerate();
+        gaps.any(|(age, gap)| gap.after.lsn < seen.lsn && (age == 0 || seen.lsn < gap.before))
     }
 
     pub(super) fn is_confirmed(&self) -> bool {
@@ -70,8 +95,8 @@ impl PositionExchange {
             }
         }
         if let Some(seen) = take_list(&mut message).filter(|_| !self.confirmed_by.contains(&node)) {
-            for (shard, (own, seen)) in self.recovered.iter().zip(seen).enumerate() {
-                if own.is_some_and(|own| own.drive_id == seen.drive_id && own.lsn < seen.lsn) {
+            for (shard, seen) in seen.iter().enumerate() {
+                if self.lacks(shard, *seen) {
                     self.outdated.insert(shard);
                 }
             }
@@ -89,14 +114,19 @@ impl PositionExchange {
             out.put_u32_le(node.0);
             put_list(&mut out, list);
         }
+        out.put_u16_le(self.starts.len() as u16);
+        self.starts.iter().for_each(|gaps| put_list(&mut out, gaps));
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
 
-    fn restore(saved: &[u8]) -> Option<BTreeMap<NodeId, Vec<Position>>> {
-        let (mut rest, mut all) = (saved, BTreeMap::new());
+    fn restore(saved: &[u8]) -> Option<Self> {
+        let (mut rest, mut all) = (saved, Self::default());
         for _ in 0..rest.try_get_u32_le().ok()? {
-            all.insert(NodeId(rest.try_get_u32_le().ok()?), take_list(&mut rest)?.to_vec());
+            all.remembered.insert(NodeId(rest.try_get_u32_le().ok()?), take_list(&mut rest)?.to_vec());
+        }
+        for _ in 0..rest.try_get_u16_le().ok()? {
+            all.starts.push(take_list(&mut rest)?.to_vec());
         }
         (crc32c::crc32c(&saved[..saved.len() - rest.len()]) == rest.try_get_u32_le().ok()?).then_some(all)
     }
@@ -110,7 +140,7 @@ mod tests {
     fn only_an_intact_file_shows_a_later_state() {
         let at = |lsn: u64| Position { drive_id: 7.into(), lsn: lsn.into() };
         let is_outdated = |saved: &[u8]| {
-            let mut node = PositionExchange::new(vec![Some(at(4))], &[]);
+            let mut node = PositionExchange::new(vec![Gap { after: at(4), before: 9.into() }], &[]);
             node.receive(NodeId(2), &PositionExchange::new(Vec::new(), saved).message_for(NodeId(1), &[]));
             // Arbitrary bytes are no reason to panic.
             PositionExchange::default().receive(NodeId(2), saved);
