@@ -10,6 +10,7 @@ pub mod catch_up;
 mod compacted_chunk;
 pub mod compaction;
 pub mod controller;
+mod divergence;
 mod drive_monitor;
 pub mod group_coordinator;
 pub mod health;

@@ -35,6 +35,8 @@ pub struct RaftGroupLog<B: IoBackend> {
     pub(crate) flush_queued: Cell<bool>,
     /// False for a follower without consumers, which gets less of the cache.
     pub is_read: Cell<bool>,
+    /// It has committed entries that a later leader lacks.
+    pub has_diverged: Cell<bool>,
     /// The approximate journal bytes of the last checkpoint written since startup.
     pub(crate) checkpoint_bytes: Cell<usize>,
     /// The number of checkpoints queued since startup. It wraps around.
@@ -68,6 +70,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
             parts_from: Cell::new(None),
             flush_queued: Cell::new(false),
             is_read: Cell::new(true),
+            has_diverged: Cell::new(false),
             checkpoint_bytes: Cell::new(0),
             checkpoints_queued: Cell::new(0),
             removed: Cell::new(false),

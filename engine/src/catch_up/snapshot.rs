@@ -3,9 +3,9 @@
 //! later.
 
 use super::CatchUp;
-use crate::partition_snapshot;
 use crate::raft_replica::{CatchUpSource, RaftReplica};
 use crate::shard::event_summary::summarize;
+use crate::{divergence, partition_snapshot};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -157,6 +157,10 @@ impl<B: IoBackend> CatchUp<B> {
         let log = replica.log();
         if (log.state().topic, log.state().partition) != (state.topic, state.partition) {
             return Err(Error::new(Code::Corrupt, "the leader sent a snapshot of another partition"));
+        }
+        if log.has_diverged.get() || divergence::shows_in_snapshot(&log.state(), state) {
+            divergence::record(replica);
+            return Ok(None);
         }
         // On a full disk, install only a snapshot whose log start offset frees space.
         if self.shard.log.is_full() && !log.raft_group().is_state() && state.log_start <= log.log_start() {

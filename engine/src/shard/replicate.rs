@@ -4,6 +4,7 @@
 
 use super::event_summary::summarize;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
+use crate::divergence;
 use crate::leadership::Leadership;
 use crate::partition::PartitionCommand;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
@@ -16,18 +17,6 @@ use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Message, Ready, ReplicaId, Term};
 use smallvec::SmallVec;
 use std::rc::Rc;
-
-#[cold]
-fn report_divergence<B: IoBackend>(shard: &Shard<B>, raft_group: RaftGroupId) {
-    summarize!(
-        shard.events,
-        Error,
-        shard.partition_name(raft_group),
-        "this replica has committed records that its leader lacks, and stays outside the ISR; see \"An old copy of a \
-         node\" in docs/operate.md",
-        node = shard.node.0
-    );
-}
 
 impl<B: IoBackend> Shard<B> {
     /// Connects the transport for Raft messages. Messages sent before this are dropped.
@@ -61,7 +50,7 @@ impl<B: IoBackend> Shard<B> {
             let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 if driver.conflicts_with_committed(&message) {
-                    return report_divergence(self, raft_group);
+                    return divergence::record(replica);
                 }
                 if bytes > 0 {
                     driver.set_sends_receipts(replica.sends_receipts());

@@ -31,6 +31,8 @@ pub struct ShardStatus {
     pub catching_up: usize,
     /// The committed offsets that they are missing.
     pub records_missing: u64,
+    /// Replicas here with committed entries that their leaders lack.
+    pub diverged: usize,
     /// By node: its replicas of the Raft groups led here that are missing committed entries or are out of
     /// sync.
     pub behind: BTreeMap<NodeId, ReplicaLag>,
@@ -90,7 +92,7 @@ impl<B: IoBackend> Shard<B> {
         let mut status =
             ShardStatus { heartbeats: self.heartbeats.get(), security_version, ..ShardStatus::default() };
         status.is_drive_slow = self.drive.is_slow() || self.disk() != DiskState::Healthy;
-        self.internal_replicas().for_each(|replica| status.add_followers(replica));
+        self.internal_replicas().for_each(|replica| status.add_replication(replica));
         if let Some(controller) = self.controller() {
             let active = self.leader_of(RaftGroupId::METADATA);
             status.controls = Some(active == Some(self.node));
@@ -158,10 +160,11 @@ impl ShardStatus {
             self.leads += usize::from(driver.is_leader());
             self.available += usize::from(serves && driver.members().has_lease());
         }
-        self.add_followers(replica);
+        self.add_replication(replica);
     }
 
-    fn add_followers<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
+    fn add_replication<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
+        self.diverged += usize::from(replica.log().has_diverged.get());
         let driver = replica.driver().borrow();
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return };
         for id in followers(driver) {

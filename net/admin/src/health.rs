@@ -230,6 +230,10 @@ impl Node {
             records => format!(", with {} left to copy", counted(records, "record")),
         };
         let problems = [
+            (total(&self.shards, "/cluster/diverged") > 0).then(|| {
+                "may have the only copy of acknowledged records, which their leaders lack: keep its directory, and see \
+                 \"An old copy of a node\" in docs/operate.md".to_owned()
+            }),
             is_isolated.then(|| "is running, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)
                 .then(|| format!("has {} out of sync{to_copy}", counted(self.out_of_sync, "replica"))),

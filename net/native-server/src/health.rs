@@ -136,6 +136,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
         "available": status.available,
         "drive_slow": status.is_drive_slow,
         "catching_up": status.catching_up,
+        "diverged": status.diverged,
         "leaderless": status.leaderless,
         "behind": behind.collect::<Vec<_>>(),
         "records_missing": status.records_missing,

@@ -163,3 +163,8 @@ fn the_effect_of_a_failure_includes_what_only_the_leaders_know() {
     });
     assert_eq!(json!(cluster.unavailable_if_node_fails), json!({ "1": 2, "2": 1 }));
 }
+
+#[test]
+fn a_diverged_replica_fails_the_check() {
+    assert!(!results(&cluster(|all| all[1]["cluster"]["diverged"] = 1.into())).0);
+}

@@ -145,6 +145,13 @@ impl Nodes {
         self.start_with(node, |_| {});
     }
 
+    /// Whether a starting node becomes ready before it fails.
+    pub async fn serves_before_failure(&self, node: usize) -> bool {
+        let seen = self.incarnations.borrow()[node].as_ref().expect("it runs").seen.clone();
+        self.cluster.until(Duration::from_secs(30), || seen.failed.get().is_some()).await;
+        seen.ready.get().is_some()
+    }
+
     /// Waits for a node to fail, and returns its error message.
     pub async fn final_error(&self, node: usize) -> String {
         let seen = self.incarnations.borrow()[node].as_ref().expect("it runs").seen.clone();

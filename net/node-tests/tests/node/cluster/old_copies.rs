@@ -36,6 +36,7 @@ fn an_old_copy_exits_until_the_current_directory_returns_or_the_operator_accepts
             disk.copy_disk_from(&copy);
             for _ in 0..2 {
                 nodes.start(node);
+                assert!(!nodes.serves_before_failure(node).await);
                 assert!(nodes.final_error(node).await.contains("is an old copy"));
             }
             match is_accepted {
@@ -61,6 +62,12 @@ fn the_other_nodes_recognize_an_old_copy_after_their_own_restart() {
                 if is_clean { nodes.stop(node).await } else { nodes.lose_power(node) }
             }
             nodes.machine(old).world().copy_disk_from(&copy);
+            // Each start moves the copy's journals on, before any node can object.
+            for _ in 0..4 {
+                nodes.start(old);
+                nodes.backend.sleep(ms(1_000)).await;
+                nodes.kill(old);
+            }
             (0..3).for_each(|node| nodes.start(node));
             assert!(nodes.final_error(old).await.contains("is an old copy"));
         });
@@ -107,5 +114,15 @@ fn a_replica_whose_records_an_undetected_copy_has_lost_stays_out_and_counts_as_n
         let client = NativeClient::connect_newest_to(&nodes.backend, leader.address(NATIVE), shard).await;
         let status = client.call(&flumen_wire::StatusRequest {}).await.unwrap().json;
         assert!(status.contains(r#""essential_nodes":{"2":1,"3":1}"#), "{status}");
+
+        // After this, the leader can only send a snapshot.
+        nodes.kill(0);
+        for _ in 0..400 {
+            nodes.produce("t", 0, &"v".repeat(50_000)).await;
+        }
+        nodes.start(0);
+        nodes.backend.sleep(ms(8_000)).await;
+        assert_eq!(Vec::from_iter(nodes.ends(0).await.into_values().map(|end| end.0)), [5]);
+        assert!(nodes.report(0).await.shards[usize::from(shard)].status.as_ref().unwrap().diverged > 0);
     });
 }
