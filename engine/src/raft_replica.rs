@@ -139,4 +139,7 @@ pub trait CatchUpSource {
 pub trait Peers {
     /// Sends a message to a shard of a node. Never waits.
     fn send(&self, to: (NodeId, ShardId), raft_group: RaftGroupId, message: Message);
+
+    /// Sends the [deferrable](Message::is_deferrable) messages that still wait for other traffic.
+    fn send_deferred(&self) {}
 }

@@ -110,6 +110,11 @@ impl Message {
             .then_some(Liveness::Sentinel)
     }
 
+    /// Whether it only begins or confirms a quiescence, so that it can wait a moment for other traffic.
+    pub fn is_deferrable(&self) -> bool {
+        self.quiescence() == Some(Liveness::NodeHeartbeats)
+    }
+
     /// Whether that mark leaves a member out.
     pub(crate) fn is_partial_quiescence(&self) -> bool {
         self.0.reject_hint & WITHOUT_MEMBER != 0

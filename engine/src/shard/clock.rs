@@ -24,6 +24,9 @@ pub(super) const BATCH_TICKS: u64 = 5;
 /// After this long without a message from its leader, it gets each tick on time.
 const OVERDUE_TICKS: u64 = 30;
 
+/// A frame of its own costs both nodes a wake-up, so the messages of a quiescence wait about this long for another.
+const DEFERRAL_TICKS: u64 = 3;
+
 /// A gap this long between ticks means that the process was paused.
 const PAUSE_TICKS: u64 = 30;
 /// A new Raft group's first replica campaigns again after this many ticks, because the others may still be
@@ -50,6 +53,7 @@ pub(super) struct RaftClock {
     awake_at: Cell<Option<u64>>,
     /// Until then, the silence of other nodes may be due to the last pause of this process.
     settles_at: Cell<u64>,
+    sends_deferred_at: Cell<u64>,
 }
 
 impl RaftClock {
@@ -273,6 +277,10 @@ impl<B: IoBackend> Shard<B> {
         timers.append(&mut more);
         *more = timers;
         drop(more);
+        if now_ticks >= self.clock.sends_deferred_at.get() {
+            self.clock.sends_deferred_at.set(now_ticks + DEFERRAL_TICKS);
+            self.peers.borrow().iter().for_each(|peers| peers.send_deferred());
+        }
         self.events.tick(now_ticks);
         self.progress.notify_all();
     }

@@ -311,6 +311,7 @@ impl<B: IoBackend> Shard<B> {
             && self.quiescence(replica, self.now_ticks()).quiesce_now(driver)
         {
             self.take_readys(replica, driver);
+            self.peers.borrow().iter().for_each(|peers| peers.send_deferred());
         }
         let is_ahead =
             driver.as_ref().is_some_and(|one| one.is_leader() && one.commit() > one.applied_index());

@@ -275,6 +275,10 @@ impl<B: IoBackend> Peers for ShardOutbound<B> {
     fn send(&self, (node, shard): (NodeId, ShardId), raft_group: RaftGroupId, message: Message) {
         self.links.send(node, shard, raft_group, [message]);
     }
+
+    fn send_deferred(&self) {
+        self.links.send_deferred();
+    }
 }
 
 /// Fetches snapshots and missing records from other nodes for a local replica.

@@ -77,9 +77,16 @@ impl Link {
         if self.is_backing_off.get() {
             return Some(message);
         }
-        let refused = self.outgoing.borrow_mut().push(raft_group, message);
-        self.has_work.notify_one();
-        refused
+        if !message.is_deferrable() {
+            self.has_work.notify_one();
+        }
+        self.outgoing.borrow_mut().push(raft_group, message)
+    }
+
+    pub(crate) fn send_deferred(&self) {
+        if !self.outgoing.borrow().is_empty() {
+            self.wake();
+        }
     }
 
     /// Queues a request, or returns why it cannot be sent soon.

@@ -110,6 +110,11 @@ impl<B: IoBackend> Links<B> {
         }
     }
 
+    /// Sends the [deferrable](Message::is_deferrable) messages that no other frame has taken along.
+    pub fn send_deferred(&self) {
+        self.links.borrow().values().for_each(|link| link.send_deferred());
+    }
+
     /// Sends a request to a remote shard, after all earlier requests to it. The handler then gets a response
     /// or a disconnect.
     ///
