@@ -16,6 +16,8 @@ const IDLE_AFTER_TICKS: u64 = 50;
 /// Unless its followers confirm it, a leader announces quiescence until this long after the last change, because a
 /// heartbeat may be lost.
 const PARK_AFTER_TICKS: u64 = IDLE_AFTER_TICKS + 35;
+/// The last heartbeat and its responses wait for other traffic, so the leader repeats it only after this time.
+const CONFIRMATION_TICKS: u64 = 15;
 /// A partition that has changed this recently fails over after one election timeout. The others add the time for which
 /// they were parked, so that a pause of their leader's node starts few elections.
 const ACTIVE_TICKS: u64 = 100;
@@ -69,6 +71,10 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
                 let is_announced = driver.have_all_quiesced()
                     || (unchanged_for >= PARK_AFTER_TICKS && driver.members().all_have_log());
                 let action = match basis {
+                    Liveness::NodeHeartbeats if !is_announced && unchanged_for < CONFIRMATION_TICKS => {
+                        driver.skip_ticks(ticks, |_| u64::MAX);
+                        Some(Action::Skip)
+                    }
                     Liveness::NodeHeartbeats => self.lead_on_heartbeats(driver, is_announced, ticks),
                     Liveness::Sentinel => self.lead_on_sentinel(driver, is_announced),
                 };
