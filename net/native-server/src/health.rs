@@ -109,6 +109,17 @@ fn without_leader<B: IoBackend>(router: &Router<B>, view: &MetadataView) -> Valu
         .collect()
 }
 
+/// The first partitions whose replica on this shard knows no leader.
+fn leaderless_here<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
+    let all =
+        shard.partitions().into_iter().filter(|one| one.corruption().is_none()).map(|one| one.raft_group());
+    all.filter(|raft_group| shard.leader_of(*raft_group).is_none())
+        .filter_map(|raft_group| view.partition(raft_group))
+        .take(PARTITIONS_NAMED_MAX)
+        .map(|(topic, one)| format!("{}/{}", topic.name, one.number))
+        .collect()
+}
+
 /// The smallest replica count among the topic's partitions.
 fn assigned(topic: &Topic) -> usize {
     topic.partitions.iter().map(|partition| partition.target_replicas().len()).min().unwrap_or(1)
@@ -136,6 +147,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
         "available": status.available,
         "drive_slow": status.is_drive_slow,
         "catching_up": status.catching_up,
+        "without_leader": leaderless_here(shard, view),
         "diverged": status.diverged,
         "leaderless": status.leaderless,
         "behind": behind.collect::<Vec<_>>(),

@@ -327,8 +327,8 @@ impl<B: IoBackend> Inquirer<B> {
         let (me, data) =
             (self.peers.roster().me().node.unwrap_or_default(), self.context.config.data.display());
         format!(
-            "node {me} was removed from its cluster; to reuse this machine, empty {data} and start it \
-             with --join"
+            "node {me} was removed from its cluster; to reuse this machine, empty {data} and any further data \
+             directory, and start it with --join. After `flumen cluster recover`, they may have the only copy of lost records"
         )
     }
 }

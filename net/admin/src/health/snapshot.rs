@@ -219,6 +219,10 @@ impl Cluster {
             let reported = shards().map(|shard| number(&shard["cluster"]["essential_nodes"][node], ""));
             *count = reported.sum::<u64>().max(*count);
         }
+        if cluster.without_leader.is_empty() {
+            let mut named = shards().map(|shard| strings(&shard["cluster"]["without_leader"]));
+            cluster.without_leader = named.find(|names| !names.is_empty()).unwrap_or_default();
+        }
         cluster.retention_held_bytes = held_bytes(shards());
         let available = shards().map(|shard| {
             shard["cluster"]["available"].as_u64().unwrap_or_else(|| number(shard, "/cluster/leads"))

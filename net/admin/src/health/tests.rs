@@ -168,3 +168,9 @@ fn the_effect_of_a_failure_includes_what_only_the_leaders_know() {
 fn a_diverged_replica_fails_the_check() {
     assert!(!results(&cluster(|all| all[1]["cluster"]["diverged"] = 1.into())).0);
 }
+
+#[test]
+fn a_replica_names_its_partition_if_the_routes_still_have_a_leader() {
+    let cluster = cluster(|all| all[2]["cluster"]["without_leader"] = json!(["moved/0"]));
+    assert_eq!(cluster.without_leader, ["moved/0"]);
+}

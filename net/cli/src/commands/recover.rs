@@ -47,6 +47,9 @@ pub(super) fn run(
         true => "the cluster continues without the lost nodes, and rebuilds replicas where it can; see \
              `flumen cluster status`\n"
             .to_owned(),
+        false if lost.is_empty() => {
+            recovery.table() + "\nnothing was changed; use --accept-loss to recover\n"
+        }
         false => {
             recovery.table() + "\nnothing was changed; use --accept-loss to remove those nodes permanently\n"
         }
@@ -84,7 +87,10 @@ impl Row {
                 "offsets of groups".to_owned(),
                 "the last commits: consumers read some records again".to_owned(),
             ),
-            (_, None, _) => (partition, "all records: it restarts empty".to_owned()),
+            (_, None, _) => (
+                partition,
+                "all records: it restarts empty, unless it is tiered and has uploaded some".to_owned(),
+            ),
             (.., 0) => (partition, format!("records from offset {end} on, if there were any")),
             (.., missing) => (
                 partition,
