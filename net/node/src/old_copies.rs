@@ -53,6 +53,7 @@ pub(crate) struct OldCopyCheck<B: IoBackend> {
     pub(crate) journals: Arc<[JournalProgress]>,
     /// By shard. The exchange begins once they are known.
     drive_ids: OnceCell<Vec<u32>>,
+    start_id: Cell<u32>,
     exchange: RefCell<PositionExchange>,
     wake: Notify,
     has_ended: Cell<bool>,
@@ -66,6 +67,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
             superblock: superblock.clone(),
             journals: (0..superblock.shards).map(|_| JournalProgress::default()).collect(),
             drive_ids: OnceCell::new(),
+            start_id: Cell::new(0),
             exchange: RefCell::default(),
             wake: Notify::new(),
             has_ended: Cell::new(false),
@@ -79,6 +81,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
         let Some(ids) = self.drive_ids.get() else { return Bytes::new() };
         let position = |(id, journal): (&u32, &JournalProgress)| Position {
             drive_id: (*id).into(),
+            start: self.start_id.get().into(),
             lsn: journal.proven_end.load(Relaxed).into(),
         };
         self.exchange
@@ -174,14 +177,20 @@ impl<B: IoBackend> OldCopyCheck<B> {
                 ^ self.superblock.directory_id.as_fields().0;
             shards().for_each(|shard| ids[shard] = id);
         }
+        let start_id = backend.entropy() as u32;
         let gap = |shard: usize| {
             let Range { start, end } = skipped_by(shard).unwrap_or(Lsn(u64::MAX)..Lsn(u64::MAX));
-            Gap { after: Position { drive_id: ids[shard].into(), lsn: start.0.into() }, before: end.0.into() }
+            Gap {
+                after: Position { drive_id: ids[shard].into(), start: start_id.into(), lsn: start.0.into() },
+                before: end.0.into(),
+            }
         };
         let saved = state_file::read(backend, data, FILE).await;
         let exchange = PositionExchange::new((0..ids.len()).map(gap).collect(), &saved);
         // A full drive must not prevent the check.
-        let _ = state_file::write(backend, data, FILE, &exchange.save()).await;
+        if state_file::write(backend, data, FILE, &exchange.save()).await.is_ok() {
+            self.start_id.set(start_id);
+        }
         self.exchange.replace(exchange);
         self.drive_ids.get_or_init(|| ids);
         Ok(())

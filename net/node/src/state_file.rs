@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 /// More than the largest cluster needs.
-const BYTES_MAX: u64 = 4 << 20;
+const BYTES_MAX: u64 = 8 << 20;
 
 /// The file's contents, padded with zeros; empty if it is missing or unreadable.
 pub(crate) async fn read<B: IoBackend>(backend: &B, data: &Path, name: &str) -> Vec<u8> {

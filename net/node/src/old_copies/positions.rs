@@ -14,6 +14,8 @@ const STARTS_KEPT: usize = 64;
 #[repr(C)]
 pub(super) struct Position {
     pub(super) drive_id: U32,
+    /// The random id of the node's start; 0 if the node has failed to save it.
+    pub(super) start: U32,
     pub(super) lsn: U64,
 }
 
@@ -63,13 +65,12 @@ impl PositionExchange {
 
     /// Whether a shard had never written up to exactly this position before the current start.
     fn lacks(&self, shard: usize, seen: Position) -> bool {
-        let mut gaps = self
-            .starts
-            .iter()
-            .filter_map(|gaps| gaps.get(shard))
-            .take_while(|gap| gap.after.drive_id == seen.drive_id)
-            .enumerate();
-        gaps.any(|(age, gap)| gap.after.lsn < seen.lsn && (age == 0 || seen.lsn < gap.before))
+        let gaps = self.starts.iter().filter_map(|gaps| gaps.get(shard));
+        let gaps = Vec::from_iter(gaps.take_while(|gap| gap.after.drive_id == seen.drive_id));
+        let is_unknown_start = seen.start != 0 && gaps.iter().all(|gap| gap.after.start != seen.start);
+        let later = |gap: &&Gap| gap.after.lsn < seen.lsn;
+        gaps.first().is_some_and(later)
+            || gaps.iter().any(|gap| later(gap) && (seen.lsn < gap.before || is_unknown_start))
     }
 
     pub(super) fn is_confirmed(&self) -> bool {
@@ -137,8 +138,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_position_in_a_gap_or_of_an_unknown_start_is_another_history() {
+        let at = |start: u32, lsn: u64| Position { drive_id: 7.into(), start: start.into(), lsn: lsn.into() };
+        let starts = [(3, 150, 200), (2, 40, 100)]
+            .map(|(start, end, first)| vec![Gap { after: at(start, end), before: first.into() }]);
+        let node = PositionExchange { starts: starts.into(), ..Default::default() };
+        assert!([at(1, 41), at(9, 120), at(2, 151), at(2, 900)].iter().all(|seen| node.lacks(0, *seen)));
+        assert!([at(1, 40), at(2, 40), at(2, 150), at(0, 120)].iter().all(|seen| !node.lacks(0, *seen)));
+    }
+
+    #[test]
     fn only_an_intact_file_shows_a_later_state() {
-        let at = |lsn: u64| Position { drive_id: 7.into(), lsn: lsn.into() };
+        let at = |lsn: u64| Position { drive_id: 7.into(), start: 1.into(), lsn: lsn.into() };
         let is_outdated = |saved: &[u8]| {
             let mut node = PositionExchange::new(vec![Gap { after: at(4), before: 9.into() }], &[]);
             node.receive(NodeId(2), &PositionExchange::new(Vec::new(), saved).message_for(NodeId(1), &[]));
