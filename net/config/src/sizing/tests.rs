@@ -102,11 +102,6 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
             vec![("peer", "127.0.0.1:9300")],
             Resources { descriptors: (1024, 65_536), ..machine(8) },
         ),
-        (
-            "16 cores and a cloud disk with 3,000 IOPS",
-            vec![],
-            Resources { durable_writes_per_second: Some(3000), ..machine(16) },
-        ),
         ("few descriptors", vec![], Resources { descriptors: (1024, 4096), ..machine(2) }),
         (
             "few descriptors, and an explicit connection limit",
@@ -191,6 +186,14 @@ fn an_explicit_setting_is_kept_even_if_it_equals_the_default() {
     assert_eq!((&kept.limits, kept.spin_us), (&defaults, 50));
     let fitted = Plan::of(&Config::default(), &poor).unwrap().config;
     assert!(fitted.limits.cache_bytes < defaults.cache_bytes && fitted.spin_us == 0);
+}
+
+#[test]
+fn a_disk_with_few_iops_gets_fewer_shards() {
+    for (writes, shards) in [(150, 2), (3_000, 3), (90_000, 8)] {
+        let resources = Resources { durable_writes_per_second: Some(writes), ..machine(16) };
+        assert_eq!(Plan::of(&Config::default(), &resources).unwrap().config.shards, Some(shards));
+    }
 }
 
 #[test]

@@ -76,6 +76,7 @@ fn shard(number: u16) -> ShardReport {
         partitions_corrupt: number.into(),
         producer_states: 7,
         status: Some(ShardStatus {
+            diverged: 0,
             is_drive_slow: number == 1,
             heartbeats: 0,
             records_missing: 70,
