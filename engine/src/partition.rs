@@ -30,6 +30,7 @@ pub(crate) use command::{PartitionCommand, move_log_start_command};
 pub(crate) use early_acks::EarlyAcks;
 pub(crate) use expiry::StateExpiry;
 pub use follower_reads::ReadFrom;
+pub use health::essential_nodes;
 pub use mirror_log::MirrorLog;
 pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
 pub use reading::TailRead;

@@ -47,19 +47,6 @@ impl<B: IoBackend> Partition<B> {
             .map_or(PartitionStatus::Healthy, |(_, status)| status)
     }
 
-    /// The nodes without any one of which a partition that is led here would take no more writes. `node` is this one.
-    pub fn essential_nodes(&self, node: NodeId) -> Vec<NodeId> {
-        let driver = self.driver.borrow();
-        let Some(driver) = driver.as_ref() else { return Vec::new() };
-        let node_of = |id| self.location_of(id).map_or(node, |place| place.0);
-        let (storing, voters) = (|| driver.members().in_sync(), &driver.conf().voters);
-        let is_essential = |lost: &NodeId| {
-            let left = storing().filter(|id| voters.contains(id) && node_of(*id) != *lost).count();
-            2 * left <= voters.len() || self.nodes_among(storing()) == self.min_insync()
-        };
-        Vec::from_iter(BTreeSet::from_iter(storing().map(node_of).filter(is_essential)))
-    }
-
     /// The status with the ISR. `node` is this replica's node.
     pub fn health(&self, placed: &metadata::Partition, is_disk_full: bool, node: NodeId) -> HealthReport {
         let driver = self.driver.borrow();
@@ -67,4 +54,17 @@ impl<B: IoBackend> Partition<B> {
         let isr = BTreeSet::from_iter(caught_up.filter_map(|id| Some(self.location_of(id)?.0)).chain([node]));
         HealthReport { status: self.status(placed, is_disk_full).into(), isr: Vec::from_iter(isr) }
     }
+}
+
+/// The nodes without any one of which a partition that is led here would take no more writes. `node` is this one.
+pub fn essential_nodes<B: IoBackend>(partition: &Partition<B>, node: NodeId) -> Vec<NodeId> {
+    let driver = partition.driver.borrow();
+    let Some(driver) = driver.as_ref() else { return Vec::new() };
+    let node_of = |id| partition.location_of(id).map_or(node, |place| place.0);
+    let (storing, voters) = (|| driver.members().in_sync(), &driver.conf().voters);
+    let is_essential = |lost: &NodeId| {
+        let left = storing().filter(|id| voters.contains(id) && node_of(*id) != *lost).count();
+        2 * left <= voters.len() || partition.nodes_among(storing()) == partition.min_insync()
+    };
+    Vec::from_iter(BTreeSet::from_iter(storing().map(node_of).filter(is_essential)))
 }

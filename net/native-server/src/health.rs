@@ -91,8 +91,7 @@ fn degraded<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
 fn essential_nodes<B: IoBackend>(shard: &Shard<B>) -> Value {
     let mut counts = BTreeMap::<NodeId, usize>::new();
     for partition in shard.partitions().iter().filter(|one| one.is_serving()) {
-        partition
-            .essential_nodes(shard.node())
+        flumen_engine::essential_nodes(partition, shard.node())
             .into_iter()
             .for_each(|node| *counts.entry(node).or_default() += 1);
     }

@@ -156,9 +156,7 @@ async fn serve<B: IoBackend>(
     let mode = ModeFollower::new(context, (&first_shard, router), &superblock, marker);
     let mut startup = pin!(async {
         membership.start(backend, context, &first_shard, router, channels).await?;
-        if !directory.is_new {
-            core_shards.wait_for_confirmation().await;
-        }
+        core_shards.wait_for_confirmation(directory.is_new).await;
         mode.start().await
     });
     let started = match context.config.cluster {

@@ -102,8 +102,9 @@ impl<B: IoBackend> CoreShards<B> {
     }
 
     /// Gives the other nodes a moment to show that this one runs on an old copy. First core only.
-    pub(crate) async fn wait_for_confirmation(&self) {
+    pub(crate) async fn wait_for_confirmation(&self, is_new: bool) {
         if let (Some(check), Some(peers)) = (&self.old_copies, &self.peers)
+            && !is_new
             && self.first_shard().view().nodes().len() > 1
         {
             check.wait_for_confirmation(peers.roster()).await;
