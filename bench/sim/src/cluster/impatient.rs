@@ -3,7 +3,7 @@
 //! must be readable, unless it was trimmed, or the seed has destroyed its last copy and the status says so.
 
 mod commands;
-mod site;
+pub(super) mod site;
 
 use super::context::Observations;
 use super::plan::{ClusterPlan, ClusterScenario};

@@ -93,7 +93,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain(&sequenced::SCENARIOS)
         .chain([&native_workers::SCENARIO, &combined::SCENARIO, &super::standby::SCENARIO])
         .chain(&hardware::SCENARIOS)
-        .chain([&super::tiering::SCENARIO, &super::impatient::SCENARIO])
+        .chain([&super::tiering::SCENARIO, &super::impatient::SCENARIO, &super::idle::SCENARIO])
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -114,6 +114,9 @@ impl ClusterScenario {
         }
         if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d5).one_in(8) {
             return &super::impatient::SCENARIO;
+        }
+        if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d6).one_in(8) {
+            return &super::idle::SCENARIO;
         }
         let mut rng = rng::stream(seed, 0xc5d2);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {
@@ -248,7 +251,7 @@ pub struct ClusterPlan {
     pub has_standby: bool,
     /// The features that the scenario `combined` has chosen.
     pub features: Vec<Feature>,
-    /// The seeds of the commands in the scenario `impatient`.
+    /// The seeds of the commands in the scenario `impatient`, and of the faults in `idle`.
     pub commands: Vec<u64>,
     /// The faults, in order.
     pub faults: Vec<ClusterFault>,

@@ -16,7 +16,7 @@ use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::transactions::TransactionalTopic;
 use super::{
-    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, hardware, impatient, partition_client::PartitionClient,
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, hardware, idle, impatient, partition_client::PartitionClient,
     reader, security, verify,
 };
 use crate::oracle::{Invariant, Oracle, Violation};
@@ -79,7 +79,9 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     let (result, logged) = counted(verbose, || {
         catch_unwind(AssertUnwindSafe(|| {
             live(plan, &cluster, &machines, &observed);
-            if !observed.has_violation() && plan.scenario != impatient::SCENARIO.name {
+            if !observed.has_violation()
+                && ![impatient::SCENARIO.name, idle::SCENARIO.name].contains(&plan.scenario)
+            {
                 compare(plan, &machines, &observed);
             }
         }))
@@ -130,6 +132,8 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], o
     let script = move |backend: MemBackend| async move {
         if plan.scenario == impatient::SCENARIO.name {
             return Box::pin(impatient::run(plan, backend, shared, machines, known)).await;
+        } else if plan.scenario == idle::SCENARIO.name {
+            return Box::pin(idle::run(plan, backend, shared, machines, known)).await;
         }
         let sim_node = |(number, machine)| Rc::new(SimNode::new(&backend, machine, number, &plan));
         let sim_nodes = machines.into_iter().enumerate().map(sim_node).collect();

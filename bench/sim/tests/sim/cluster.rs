@@ -302,3 +302,10 @@ fn an_impatient_operator_loses_no_acknowledged_record() {
     ];
     crate::compaction::holds_until("impatient", commands);
 }
+
+#[test]
+fn an_idle_partition_fails_over_without_a_stale_read_or_a_loss() {
+    let faults =
+        vec!["idle: a follower is down", "idle: the leader is cut off", "idle: the last write is corrupt"];
+    crate::compaction::holds_until("idle", faults);
+}

@@ -34,9 +34,9 @@ pub(super) enum DriveCommand {
 }
 
 #[derive(Clone)]
-pub(super) struct Site {
-    pub(super) backend: MemBackend,
-    pub(super) machines: Vec<ClusterMachine>,
+pub(crate) struct Site {
+    pub(crate) backend: MemBackend,
+    pub(crate) machines: Vec<ClusterMachine>,
     /// The number of the first machine, and the initial members of the original cluster. The others join.
     first: usize,
     size: usize,
@@ -45,7 +45,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(
+    pub(crate) fn new(
         backend: &MemBackend,
         machines: Vec<ClusterMachine>,
         first: usize,
@@ -58,7 +58,7 @@ impl Site {
         self.first..self.first + self.machines.len()
     }
 
-    pub(super) fn start(&self, node: usize) {
+    pub(crate) fn start(&self, node: usize) {
         let mut config = sim_node::config(self.first + node, self.size, 2);
         (config.data, config.limits.catch_up_bytes_per_second) = (sim_node::data(2), SLOW_BYTES_PER_SECOND);
         config.cluster.take_if(|_| self.size == 1);
@@ -69,7 +69,7 @@ impl Site {
         sim_node::start_once(&self.machines[node], &config);
     }
 
-    pub(super) fn start_all(&self) {
+    pub(crate) fn start_all(&self) {
         (0..self.machines.len()).for_each(|node| self.start(node));
     }
 
@@ -85,7 +85,7 @@ impl Site {
         Err("no node responds".to_owned())
     }
 
-    pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, String> {
+    pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, String> {
         self.call_shard(ShardId(0), request).await
     }
 
@@ -116,12 +116,12 @@ impl Site {
         .map(drop)
     }
 
-    fn kafka(&self, number: usize) -> KafkaClient {
+    pub(crate) fn kafka(&self, number: usize) -> KafkaClient {
         KafkaClient::at(&self.backend, "operator", Dialect::Librdkafka, sim_node::kafka(number))
     }
 
     /// Makes new replicas copy as slowly as if they had terabytes, or ends that.
-    pub(super) async fn throttle(&self, is_on: bool) -> Result<(), String> {
+    pub(crate) async fn throttle(&self, is_on: bool) -> Result<(), String> {
         let key = "limits.catch_up_bytes_per_second".to_owned();
         let (set, unset) =
             if is_on { (Vec::new(), vec![key]) } else { (vec![(key, "64MiB".to_owned())], Vec::new()) };
@@ -129,7 +129,7 @@ impl Site {
     }
 
     /// Offers a record to each node, and returns its offset if one acknowledges it.
-    pub(super) async fn produce(&self, topic: &'static str, partition: u32, number: u64) -> Option<u64> {
+    pub(crate) async fn produce(&self, topic: &'static str, partition: u32, number: u64) -> Option<u64> {
         let mut batch = BatchBuilder::new(1 << 20, Compression::None).ok()?;
         batch
             .append(
