@@ -172,7 +172,7 @@ impl Operator {
         while !reader.advance().await && backend.now() < until {
             backend.sleep(SECOND / 10).await;
         }
-        let reports = self.site.tiering(Operation::Topic(TIERED.to_owned())).await.unwrap_or_default();
+        let reports = self.site.tier_reports().await;
         for (&(topic, partition, offset), number) in &self.acked {
             let log = reader.logs.get(&(topic.to_owned(), partition as i32));
             let found = log.and_then(|log| log.records.get(&offset)?.content.1.as_deref());

@@ -106,6 +106,18 @@ impl Site {
         Ok(serde_json::from_str(&reply.json).expect("it is JSON"))
     }
 
+    /// The report of each tiered partition. A removed node reaches no leader, and does not exit in this scenario.
+    pub(super) async fn tier_reports(&self) -> Value {
+        for (number, machine) in self.numbers().zip(&self.machines) {
+            let node = Site::new(&self.backend, vec![machine.clone()], number, self.size);
+            let reports = node.tiering(Operation::Topic(TIERED.to_owned())).await.unwrap_or_default();
+            if reports.as_array().is_some_and(|all| !all.iter().all(Value::is_null)) {
+                return reports;
+            }
+        }
+        Value::Null
+    }
+
     /// Changes a setting of the tiered topic.
     pub(super) async fn alter(&self, key: &str, value: &str) -> Result<(), String> {
         self.call(&AlterTopicRequest {
