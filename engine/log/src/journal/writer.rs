@@ -333,8 +333,11 @@ impl<B: IoBackend> Journal<B> {
         is_redundant: &impl Fn() -> bool,
     ) -> WriterAction {
         let wants_mark = self.state.borrow().wants_mark();
-        let (since, mut may_wait) = (self.backend.recent(), None);
-        poll_fn(|cx| {
+        let since = self.backend.recent();
+        let idle_at = since.plus(self.spec.mark_idle);
+        let is_safe = || !self.state.borrow().unmarked || is_redundant();
+        let mut may_wait = false;
+        let action = poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
             if let Some(work) = state.failed.as_ref().map(|_| WriterAction::Wait).or(state.work(wants_mark)) {
                 return Poll::Ready(work);
@@ -343,17 +346,26 @@ impl<B: IoBackend> Journal<B> {
             drop(state);
             if !wants_mark {
                 return Poll::Pending;
-            } else if may_wait.is_none() {
-                ready!(early.poll(&self.backend, since.plus(self.spec.mark_idle), cx));
-                self.state.borrow_mut().burst_writes = 0;
-                may_wait = Some(!self.state.borrow().unmarked || is_redundant());
             }
-            if may_wait == Some(true) && !self.state.borrow().is_mark_due {
+            // A busy journal's timer rarely expires, so only the others gain from an early decision.
+            may_wait = may_wait || (self.is_mostly_idle() && is_safe());
+            let is_due = self.state.borrow().is_mark_due;
+            if is_due || !may_wait {
+                ready!(early.poll(&self.backend, idle_at, cx));
+                self.state.borrow_mut().burst_writes = 0;
+                may_wait = !is_due && is_safe();
+            }
+            if may_wait {
+                early.cancel();
                 ready!(late.poll(&self.backend, since.plus(LATE_MARK_FACTOR * self.spec.mark_idle), cx));
             }
             Poll::Ready(WriterAction::Mark)
         })
-        .await
+        .await;
+        if may_wait && self.backend.recent() >= idle_at {
+            self.state.borrow_mut().burst_writes = 0;
+        }
+        action
     }
 
     /// Writes the next queued appends, followed by a mark if `mark` is set.
