@@ -61,6 +61,13 @@ impl RaftClock {
     pub(super) fn is_running(&self) -> bool {
         self.awake_at.get().is_some()
     }
+
+    /// Beside appends, the checks of the drive need each tick. A Raft message starts it, which saves a wake-up.
+    pub(super) fn on_message(&self, now_ticks: u64) {
+        if self.awake_at.get().is_some_and(|at| at < now_ticks) {
+            self.timers_changed.notify_one();
+        }
+    }
 }
 
 /// The timer state of one Raft group.
@@ -176,7 +183,7 @@ impl<B: IoBackend> Shard<B> {
                 self.quiescence(replica, ticked_at).renew_lease(driver, ticked_at - timer.ticked_at);
             }
             // An append is normally complete by then.
-            timer.next_at += if driver.is_quiesced() { 0 } else { BATCH_TICKS };
+            timer.next_at = if driver.is_quiesced() { now_ticks } else { next_batch(now_ticks) };
         }
         self.clock.timers.borrow_mut().push(RaftTimer { led_at: now_ticks, ticked_at, ..timer });
     }
@@ -220,12 +227,9 @@ impl<B: IoBackend> Shard<B> {
                 continue;
             }
             let now = self.now_ticks();
-            // Beside appends, the checks of the drive need each tick.
-            let due =
-                |timer: &RaftTimer| if now < timer.ends_since + BATCH_TICKS { now } else { timer.next_at };
-            let next_at = self.clock.timers.borrow().iter().map(due).min();
-            let pause =
-                TICK * next_at.map_or(BATCH_TICKS, |at| at.saturating_sub(now).clamp(1, BATCH_TICKS)) as u32;
+            let next_at =
+                self.clock.timers.borrow().iter().map(|timer| timer.next_at).fold(next_batch(now), u64::min);
+            let pause = TICK * next_at.saturating_sub(now).max(1) as u32;
             let _ = timeout(&self.backend, pause, self.clock.timers_changed.notified()).await;
             self.tick();
             self.jobs.catch_up.start_backfills();
@@ -312,7 +316,7 @@ impl<B: IoBackend> Shard<B> {
         let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
         timer.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timer.ticked_at).clamp(1, BATCH_TICKS);
-        (timer.next_at, timer.ticked_at) = (now_ticks + BATCH_TICKS, now_ticks);
+        (timer.next_at, timer.ticked_at) = (next_batch(now_ticks), now_ticks);
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.hints_mut().set_slow(self.drive.is_slow());
@@ -378,6 +382,11 @@ impl RaftTimer {
             self.ends_since = now_ticks;
         }
     }
+}
+
+/// All Raft groups get their batches at the same times, so that they share a wake-up and their heartbeats share frames.
+fn next_batch(now_ticks: u64) -> u64 {
+    (now_ticks + 1).next_multiple_of(BATCH_TICKS)
 }
 
 fn ticks_of(time: Mono) -> u64 {

@@ -45,7 +45,9 @@ impl<B: IoBackend> Shard<B> {
         self.unflushed_bytes.update(|before| before + frames);
         self.with_replica(raft_group, |replica| {
             if let Some(place) = replica.location_of(message.from()) {
-                self.liveness.record_message(place, self.now_ticks());
+                let now_ticks = self.now_ticks();
+                self.liveness.record_message(place, now_ticks);
+                self.clock.on_message(now_ticks);
             }
             let (from, leader_term) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
