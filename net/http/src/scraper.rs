@@ -111,9 +111,10 @@ impl Scraper {
         let controller = statuses().any(|status| status.lacks_controller).then(|| {
             "no contact with a controller: this node is isolated, or most nodes are offline".to_owned()
         });
-        let counts: [(&str, usize); 3] = [
+        let counts: [(&str, usize); 4] = [
             ("partitions without a leader", statuses().map(|status| status.leaderless).sum()),
             ("replicas that are catching up", statuses().map(|status| status.catching_up).sum()),
+            ("replicas with records that their leaders lack", statuses().map(|status| status.diverged).sum()),
             ("corrupt partitions", shards().map(|shard| shard.partitions_corrupt).sum()),
         ];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0);

@@ -2,7 +2,7 @@
 //! file and byte position. Read-only; memory use is bounded by twice the journal size.
 
 use crate::backup::Label;
-use crate::directory::{DataPaths, drives};
+use crate::directory::{DataPaths, drive_ids, drives, start_counts};
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
@@ -83,8 +83,8 @@ pub struct Report {
 /// Checks a data directory on one core. The machine does not need write access.
 ///
 /// # Errors
-/// The directory is in use by a running node, holds no node, or has a newer format. Corruption is reported,
-/// not an error.
+/// The directory is in use by a running node, holds no node, is an old copy, or has a newer format.
+/// Corruption is reported, not an error.
 pub fn check<M: Machine>(machine: M, data: DataPaths, limits: Limits) -> Result<Report> {
     on_one_core(machine, |backend| async move { check_directory(&backend, &data, &limits).await })
 }
@@ -98,6 +98,8 @@ pub async fn check_directory<B: IoBackend>(backend: &B, data: &DataPaths, limits
     let (superblock, corrupt_copies) =
         Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
     drives::verify(backend, data.all(), &superblock).await?;
+    drive_ids::refuse_old(backend, data.all()).await?;
+    start_counts::verify(backend, data.all()).await?;
     for name in corrupt_copies {
         tracing::warn!(copy = name, "a copy of the superblock is corrupt; the next start rewrites it");
     }

@@ -44,7 +44,7 @@ pub(crate) fn old_copy_error(dir: &Path) -> Error {
 }
 
 /// Fails if a working drive has the marker.
-pub(super) async fn refuse_old<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<()> {
+pub(crate) async fn refuse_old<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<()> {
     let records = super::DriveRecords::read(backend, paths).await?;
     for (index, dir) in paths.iter().enumerate() {
         if !records.state(index).has_failed && list(backend, dir).await?.iter().any(|name| name == MARKER) {

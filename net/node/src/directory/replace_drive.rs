@@ -4,7 +4,9 @@
 use super::drive_records::{
     ACCEPTED_LOSS, DriveRecords, FAILED, REPLACED, WITHDRAWN, can_run_without_drive, create, record_name,
 };
-use super::{DataPaths, drives, failed, list, lock, lock_node, shard_spec, sync_ancestors, sync_dir};
+use super::{
+    DataPaths, drives, failed, list, lock, lock_node, shard_spec, start_counts, sync_ancestors, sync_dir,
+};
 use flumen_engine::metadata::MetadataView;
 use flumen_io::IoBackend;
 use flumen_log::journal;
@@ -88,6 +90,7 @@ pub async fn retry_drive<B: IoBackend>(
             return Err(Error::new(Code::InvalidRequest, message));
         }
     }
+    start_counts::verify_one(backend, data.all(), index, mounted).await?;
     for later in mounted + 1..=last {
         create(backend, data, &record_name(WITHDRAWN, index, later)).await?;
     }

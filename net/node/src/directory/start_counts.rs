@@ -51,15 +51,15 @@ impl<'a> StartCount<'a> {
     }
 }
 
-/// Compares a drive's count with the first drive's, and raises both. The inner error is a failed write to that drive.
-async fn raise<B: IoBackend>(
+/// Returns the first drive's count and another drive's, or fails if one is outdated.
+async fn compare<'a, B: IoBackend>(
     backend: &B,
-    paths: &[PathBuf],
+    paths: &'a [PathBuf],
     index: usize,
-    prefix: &str,
-) -> Result<Result<()>> {
-    let mut first = StartCount::read(backend, &paths[0], prefix).await?;
-    let mut drive = StartCount::read(backend, &paths[index], prefix).await?;
+    prefix: &'a str,
+) -> Result<(StartCount<'a>, StartCount<'a>)> {
+    let first = StartCount::read(backend, &paths[0], prefix).await?;
+    let drive = StartCount::read(backend, &paths[index], prefix).await?;
     if first.count.abs_diff(drive.count) > first.count % 2 {
         return Err(if drive.count < first.count {
             outdated(drive.dir, first.dir)
@@ -67,6 +67,21 @@ async fn raise<B: IoBackend>(
             outdated(first.dir, drive.dir)
         });
     }
+    Ok((first, drive))
+}
+
+fn prefix_of(index: usize, generation: u32) -> String {
+    record_name(KIND, index, generation) + "."
+}
+
+/// Compares a drive's count with the first drive's, and raises both. The inner error is a failed write to that drive.
+async fn raise<B: IoBackend>(
+    backend: &B,
+    paths: &[PathBuf],
+    index: usize,
+    prefix: &str,
+) -> Result<Result<()>> {
+    let (mut first, mut drive) = compare(backend, paths, index, prefix).await?;
     // An interrupted attempt may have left the drive's count without its fsync.
     if drive.count > first.count
         && let Err(error) = sync_dir(backend, drive.dir).await
@@ -87,9 +102,25 @@ async fn raise<B: IoBackend>(
 async fn counted_drives<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<Vec<(usize, String)>> {
     let records = DriveRecords::read(backend, paths).await?;
     let working = (1..paths.len()).filter(|index| !records.state(*index).has_failed);
-    Ok(working
-        .map(|index| (index, record_name(KIND, index, records.state(index).generation) + "."))
-        .collect())
+    Ok(working.map(|index| (index, prefix_of(index, records.state(index).generation))).collect())
+}
+
+/// Fails if this drive or the first one is outdated. It writes nothing.
+pub(super) async fn verify_one<B: IoBackend>(
+    backend: &B,
+    paths: &[PathBuf],
+    index: usize,
+    generation: u32,
+) -> Result<()> {
+    compare(backend, paths, index, &prefix_of(index, generation)).await.map(drop)
+}
+
+/// The same for each working drive.
+pub(crate) async fn verify<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<()> {
+    for (index, prefix) in counted_drives(backend, paths).await? {
+        compare(backend, paths, index, &prefix).await?;
+    }
+    Ok(())
 }
 
 /// Compares the counts of each working drive, and raises them.

@@ -273,9 +273,12 @@ fn a_node_refuses_a_copy_of_either_drive_from_an_earlier_time() {
             }
             nodes.kill(0);
             disk.remount(counter(outdated), old).unwrap();
+            let retried = nodes.drive(Command::Retry).await.unwrap_err().message;
+            let checked = nodes.check_directories(0, paths("/data /more")).await.unwrap_err().message;
             nodes.start_on_two_drives();
-            let error = nodes.final_error(0).await;
-            assert!(error.contains(&format!("{outdated} is older than {current}")), "{error}");
+            for error in [retried, checked, nodes.final_error(0).await] {
+                assert!(error.contains(&format!("{outdated} is older than {current}")), "{error}");
+            }
         });
     }
 }

@@ -5,8 +5,23 @@ use super::nodes::{NATIVE, Nodes, ms};
 use crate::common::NativeClient;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
+use flumen_model::Result;
+use flumen_node::DataPaths;
+use std::sync::{Arc, OnceLock};
 
 impl Nodes {
+    /// `flumen check` on a stopped node.
+    pub(super) async fn check_directories(&self, node: usize, data: DataPaths) -> Result<()> {
+        let limits = self.config(node).limits;
+        let result = Arc::new(OnceLock::new());
+        let shared = result.clone();
+        let main = move |backend| async move {
+            let _ = shared.set(flumen_node::check::check_directory(&backend, &data, &limits).await.map(drop));
+        };
+        self.machine(node).start(|_| vec![main]).ended().await;
+        result.get().unwrap().clone()
+    }
+
     fn start_on_copy(&self, node: usize, copy: &MemWorld) {
         self.machine(node).world().copy_disk_from(copy);
         self.start(node);
@@ -39,6 +54,8 @@ fn an_old_copy_exits_until_the_current_directory_returns_or_the_operator_accepts
                 assert!(!nodes.serves_before_failure(node).await);
                 assert!(nodes.final_error(node).await.contains("is an old copy"));
             }
+            let checked = nodes.check_directories(node, nodes.config(node).data).await;
+            assert!(checked.unwrap_err().message.contains("is an old copy"));
             match is_accepted {
                 true => disk.remount(nodes.config(node).data.join("old-copy"), "/accepted").unwrap(),
                 false => disk.copy_disk_from(&current),
