@@ -302,7 +302,7 @@ fn machine() -> Vec<Key> {
              process is allowed to run on, up to its cgroup's CPU quota."),
         key!("" "shards", Shards, shards,
             "Number of shards of a new node; `flumen expand` raises it later. auto creates one per core, \
-             up to 8 per data directory."),
+             up to 8 per data directory, and fewer if `flumen tune probe` has found the drive slow."),
         key!("" "spin_us", Micros, spin_us,
             "How long an idle core spins before it sleeps. Spinning avoids 10 to 40 us of wake-up \
              latency and costs power. At most 100, because a core that keeps spinning starves the \
