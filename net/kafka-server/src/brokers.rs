@@ -46,8 +46,11 @@ impl<'a> Brokers<'a> {
 
     /// The broker's rack, if one is configured.
     pub(crate) fn rack(&self, broker: &Broker) -> Option<StrBytes> {
-        let node = self.view.node(NodeId(broker.id as u32)).filter(|node| !node.rack.is_empty())?;
-        Some(StrBytes::from_string(node.rack.clone()))
+        self.rack_name(broker).map(|rack| StrBytes::from_string(rack.to_owned()))
+    }
+
+    fn rack_name(&self, broker: &Broker) -> Option<&str> {
+        Some(self.view.node(NodeId(broker.id as u32))?.rack.as_str()).filter(|rack| !rack.is_empty())
     }
 
     fn find(&self, id: i32) -> Option<&Broker> {
@@ -181,7 +184,14 @@ impl<'a> Brokers<'a> {
         ids.sort_unstable();
         ids.dedup();
         let brokers = ids.into_iter().filter_map(|id| self.find(id));
-        brokers.map(|broker| Endpoint { broker: broker.id, host: &broker.host, port: broker.port }).collect()
+        brokers
+            .map(|broker| Endpoint {
+                broker: broker.id,
+                host: &broker.host,
+                port: broker.port,
+                rack: self.rack_name(broker),
+            })
+            .collect()
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Endpoint<'a> {
     pub host: &'a str,
     /// The port.
     pub port: u16,
+    /// The rack, as in Metadata. Java's client takes a broker with another rack for a second broker.
+    pub rack: Option<&'a str>,
 }
 
 impl Writer {
@@ -53,12 +55,11 @@ impl Writer {
     /// Writes the endpoints as a regular field.
     pub(crate) fn endpoint_list(&mut self, endpoints: &[Endpoint<'_>]) {
         self.length(endpoints.len());
-        for Endpoint { broker, host, port } in endpoints {
+        for Endpoint { broker, host, port, rack } in endpoints {
             self.out.put_i32(*broker);
             self.text(Some(host));
             self.out.put_i32(i32::from(*port));
-            // No rack.
-            self.text(None);
+            self.text(*rack);
             self.no_tags();
         }
     }

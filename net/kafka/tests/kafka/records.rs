@@ -14,7 +14,7 @@ use kafka_protocol::protocol::Decodable;
 use uuid::Uuid;
 
 const LEADER: CurrentLeader = CurrentLeader { broker: 2, epoch: 9 };
-const ENDPOINT: Endpoint<'_> = Endpoint { broker: 2, host: "b.example.net", port: 19_092 };
+const ENDPOINT: Endpoint<'_> = Endpoint { broker: 2, host: "b.example.net", port: 19_092, rack: Some("r2") };
 
 fn named(version: i16) -> TopicRef {
     match version < 13 {
@@ -89,10 +89,16 @@ fn a_produce_response_decodes_in_every_version() {
         let leaders = read.responses[0].partition_responses.iter().map(|part| &part.current_leader);
         let leaders: Vec<_> = leaders.map(|leader| (leader.leader_id.0, leader.leader_epoch)).collect();
         assert_eq!(leaders, [if version >= 10 { (2, 9) } else { (-1, -1) }, (-1, -1)], "{version}");
-        let endpoints =
-            read.node_endpoints.iter().map(|node| (node.node_id.0, node.host.as_str(), node.port));
+        let endpoints = read
+            .node_endpoints
+            .iter()
+            .map(|node| (node.node_id.0, node.host.as_str(), node.port, node.rack.as_deref()));
         let endpoints: Vec<_> = endpoints.collect();
-        assert_eq!(endpoints, [(2, "b.example.net", 19_092)][..usize::from(version >= 10)], "{version}");
+        assert_eq!(
+            endpoints,
+            [(2, "b.example.net", 19_092, Some("r2"))][..usize::from(version >= 10)],
+            "{version}"
+        );
     }
 }
 
@@ -152,9 +158,15 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
         assert_eq!(parts[1].records.as_ref().map(Bytes::len), Some(0), "empty, and not null");
         let leaders: Vec<_> = parts.iter().map(|part| part.current_leader.leader_id.0).collect();
         assert_eq!(leaders, [-1, if version >= 12 { 2 } else { -1 }], "{version}");
-        let endpoints =
-            read.node_endpoints.iter().map(|node| (node.node_id.0, node.host.as_str(), node.port));
+        let endpoints = read
+            .node_endpoints
+            .iter()
+            .map(|node| (node.node_id.0, node.host.as_str(), node.port, node.rack.as_deref()));
         let endpoints: Vec<_> = endpoints.collect();
-        assert_eq!(endpoints, [(2, "b.example.net", 19_092)][..usize::from(version >= 16)], "{version}");
+        assert_eq!(
+            endpoints,
+            [(2, "b.example.net", 19_092, Some("r2"))][..usize::from(version >= 16)],
+            "{version}"
+        );
     }
 }
