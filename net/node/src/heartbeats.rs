@@ -8,7 +8,7 @@ use flumen_io::{IoBackend, Mono};
 use flumen_model::NodeId;
 use flumen_peers::{Heartbeat, Links, Roster};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -89,7 +89,9 @@ impl<B: IoBackend> NodeHeartbeats<B> {
     }
 
     pub(crate) async fn run(self: Rc<Self>, links: Rc<Links<B>>, roster: Rc<Roster>) {
+        let mut expected = BTreeSet::new();
         loop {
+            self.expect_peers(&roster, &mut expected);
             let cores_done = self.publish_contacts();
             loop {
                 self.backend.sleep(INTERVAL).await;
@@ -103,6 +105,20 @@ impl<B: IoBackend> NodeHeartbeats<B> {
                 let echo = self.peers.borrow().get(&node).map_or(0, |peer| peer.token);
                 let positions = self.old_copies.message_for(node);
                 links.send_heartbeat(node, Heartbeat { token: self.token(), echo, positions });
+            }
+        }
+    }
+
+    /// Starts each peer's silence once, so that one that has not run since this node's start counts as down. That needs
+    /// a cluster which admits no release without heartbeats.
+    fn expect_peers(&self, roster: &Roster, expected: &mut BTreeSet<NodeId>) {
+        let earlier_features = Heartbeat::FEATURE - 1;
+        if !roster.supports_required_features(earlier_features) {
+            for node in roster.peers().into_iter().filter(|node| expected.insert(*node)) {
+                self.peers
+                    .borrow_mut()
+                    .entry(node)
+                    .or_insert(Peer { heard_at: self.backend.now(), ..Peer::default() });
             }
         }
     }

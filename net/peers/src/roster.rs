@@ -115,7 +115,7 @@ impl Roster {
     }
 
     /// Whether a node with these features may stay connected.
-    pub(crate) fn supports_required_features(&self, features_known: u64) -> bool {
+    pub fn supports_required_features(&self, features_known: u64) -> bool {
         self.me.get().features_needed & !features_known == 0
     }
 

@@ -109,7 +109,7 @@ fn a_partition_that_has_just_quiesced_fails_over_within_an_election_timeout() {
 
 #[test]
 fn partitions_quiesce_without_a_dead_node_and_bring_it_up_to_date_when_it_returns() {
-    for is_killed in [true, false] {
+    for (is_killed, restarted) in [(true, 0), (false, 0), (true, 2), (false, 2)] {
         each(2, move |nodes| async move {
             nodes.create_idle_topic().await;
             if is_killed {
@@ -117,6 +117,8 @@ fn partitions_quiesce_without_a_dead_node_and_bring_it_up_to_date_when_it_return
             } else {
                 nodes.lose_power(2)
             }
+            (0..restarted).for_each(|node| nodes.kill(node));
+            (0..restarted).for_each(|node| nodes.start(node));
             nodes.backend.sleep(ms(8_000)).await;
             nodes.produce_to_all().await;
             nodes.backend.sleep(ms(2_000)).await;
