@@ -86,7 +86,7 @@ LOADS = {"large": large, "partitions": partitions, "outage": outage}
 
 
 def run(name: str, options: argparse.Namespace) -> Figures:
-    with cluster(name, NODES, options) as (load, data):
+    with cluster(name, options.nodes[0], options) as (load, data):
         for part in options.only:
             yield from LOADS[part](load, data, options)
 
@@ -99,8 +99,10 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=10, help="the measured time of each load (10)")
     parser.add_argument("--rounds", type=int, default=5, help="(5)")
     options = parse(parser, ["flumen"], [NODES])
-    if options.nodes != [NODES] or min(options.seconds, options.rate) < 1:
-        parser.error("this takes three nodes, and at least one second and record")
+    if len(options.nodes) > 1 or min(options.seconds, options.rate) < 1:
+        parser.error("this takes one cluster size, and at least one second and record")
+    if "outage" in options.only and options.nodes != [NODES]:
+        parser.error("outage needs three nodes")
     results: Results = {}
     measure(results, {name: functools.partial(run, name, options) for name in options.brokers}, options.rounds)
     ratios = {f"Flumen ÷ {name}": (FLUMEN, name) for name in (CACHED, EARLIER) if name in options.brokers}

@@ -2,6 +2,7 @@
 
   maximum   16 partitions, as fast as the client produces; then it reads them back
   sustained 16 partitions, with Kafka's ProducerPerformance: the second half of ten times --records
+            (with --warm-up 0, its first 30 % show the cost of a broker whose memory still grows)
   16, 100   that many partitions at a steady rate, with one consumer group
   fan-out   16 partitions, four consumer groups
   backlog   16 partitions, and a consumer group that starts behind by --records
@@ -105,14 +106,17 @@ class Turn(NamedTuple):
         payload.write_text(os.urandom(512).hex())
         command = [*JAVA, f"{kafka_jars()}/*:{tools_jar()}", "org.apache.kafka.tools.ProducerPerformance", "--throughput=-1"]
         command += [f"--topic={self.new_topic(16)}", f"--num-records={records}", f"--payload-file={payload}"]
-        sent, marks = 0, []
+        marks = [(0, time.monotonic(), self.load.broker.cpu_seconds())]
         with subprocess.Popen([*command, f"--command-config={self.settings}", "--reporting-interval=200"], stdout=PIPE) as tool:
             for line in tool.stdout or ():
-                if line.endswith(b"max latency.\n") and (sent := sent + int(line.split()[0])) >= records / 2:
-                    marks.append((sent, time.monotonic(), self.load.broker.cpu_seconds()))
-        if tool.returncode or len(marks) < 2:
+                if line.endswith(b"max latency.\n"):
+                    marks.append((marks[-1][0] + int(line.split()[0]), time.monotonic(), self.load.broker.cpu_seconds()))
+        early, late = [mark for mark in marks if mark[0] <= 0.3 * records], [mark for mark in marks if mark[0] >= records / 2]
+        if tool.returncode or min(len(early), len(late)) < 2:
             raise SystemExit("ProducerPerformance failed or ended too soon; see its error above, or raise --records")
-        count, seconds, cpu = (last - first for first, last in zip(marks[0], marks[-1], strict=True))
+        early_count, _, early_cpu = (last - first for first, last in zip(early[0], early[-1], strict=True))
+        count, seconds, cpu = (last - first for first, last in zip(late[0], late[-1], strict=True))
+        yield Figure("sustained: broker CPU per record, first 30 % ÷ second half"), [early_cpu / early_count / (cpu / count)]
         yield Figure("sustained: produced records/s", cached=1.8, more_is_better=True), [count / seconds]
         yield Figure("sustained: broker CPU per produced record, µs", cached=0.35), [cpu / count * 1e6]
 
@@ -136,8 +140,9 @@ def measure(java: subprocess.Popen[str], name: str, nodes: int, options: argpars
             if secured:
                 settings += Path(load.broker.load_environment["JAVA_SETTINGS"]).read_text()
             turn = Turn(java, load, write_private(Path(data, "client.properties"), settings), options, [])
-            print(f"{name}: warm-up", file=sys.stderr)
-            turn.warm_up()
+            if options.warm_up:
+                print(f"{name}: warm-up", file=sys.stderr)
+                turn.warm_up()
             for workload in (workload for workload in options.only if (workload == "tls") == secured):
                 print(f"{name}: {workload}", file=sys.stderr)
                 yield from turn.paced(workload) if workload in PACED else getattr(turn, workload)()
