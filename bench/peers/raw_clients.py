@@ -5,6 +5,7 @@ import socket
 import ssl
 import struct
 import time
+from collections.abc import Sequence
 
 CRC_TABLE = [functools.reduce(lambda crc, _: crc >> 1 ^ crc % 2 * 0x82F63B78, range(8), byte) for byte in range(256)]
 
@@ -40,9 +41,15 @@ class Connection:
 
 
 class KafkaClient(Connection):
-    def call(self, api: int, version: int, body: bytes) -> bytes:
+    def send(self, api: int, version: int, body: bytes) -> None:
         self.socket.sendall(struct.pack(">IHH6x", 10 + len(body), api, version) + body)
+
+    def receive(self) -> bytes:
         return self.read(struct.unpack(">I4x", self.read(8))[0] - 4)
+
+    def call(self, api: int, version: int, body: bytes) -> bytes:
+        self.send(api, version, body)
+        return self.receive()
 
     def log_in(self, user: str, password: str) -> None:
         self.call(17, 1, b"\0\5PLAIN")
@@ -57,15 +64,15 @@ class KafkaClient(Connection):
     def create(self, name: str, partitions: int) -> None:
         self.call(19, 4, self.topic(name, partitions) + struct.pack(">h8xIx", -1, 30_000))
 
-    def produce(self, name: str, batch: bytes, requests: int, partitions: int = 1) -> int:
+    def produce(self, name: str, batch: bytes, requests: int, partitions: Sequence[int] = (0,)) -> int:
         """Returns the bytes of all batches."""
-        topic = self.topic(name, partitions)
-        batches = b"".join(struct.pack(">II", number, len(batch)) + batch for number in range(partitions))
+        topic = self.topic(name, len(partitions))
+        batches = b"".join(struct.pack(">II", number, len(batch)) + batch for number in partitions)
         for _ in range(requests):
             response = self.call(0, 7, struct.pack(">hhI", -1, -1, 30_000) + topic + batches)
             if errors := [code for (code,) in struct.iter_unpack(">4xh24x", response[len(topic) : -4]) if code]:
                 raise SystemExit(f"failed to produce to {name}: errors {errors}")
-        return requests * partitions * len(batch)
+        return requests * len(partitions) * len(batch)
 
     def fetch(self, name: str, batch: bytes, batches: int, bytes_max: int = 1 << 20) -> int:
         """Reads at least the first `batches` of a partition that has only copies of `batch`, and returns their bytes."""
@@ -77,6 +84,45 @@ class KafkaClient(Connection):
                 raise SystemExit(f"failed to fetch batch {done} of {name}")
             done += len(found) // len(batch)
         return done * len(batch)
+
+
+class SessionConsumer:
+    """Reads one node's partitions of a topic from the start, with a fetch session and the Java consumer's limits."""
+
+    def __init__(self, address: str, topic: str, partitions: Sequence[int]) -> None:
+        self.kafka = KafkaClient(address)
+        self.topic = topic
+        self.session = self.epoch = 0
+        self.changed_offsets = dict.fromkeys(partitions, 0)
+
+    def send(self, wait_ms: int) -> None:
+        parts = [struct.pack(">iqqi", number, offset, -1, 1 << 20) for number, offset in self.changed_offsets.items()]
+        head = struct.pack(">4ix2i", -1, wait_ms, 1, 50 << 20, self.session, self.epoch)
+        self.kafka.send(1, 7, head + self.kafka.topic(self.topic, len(parts)) + b"".join(parts) + bytes(4))
+        self.changed_offsets = {}
+        self.epoch += 1
+
+    def receive(self) -> int:
+        """Returns the bytes of the batches."""
+        response = self.kafka.receive()
+        error, self.session = struct.unpack_from(">4xhi", response)
+        at, total = 20 + len(self.topic), 0
+        while at < len(response) and not error:
+            number, error, size = struct.unpack_from(">ih28xi", response, at)
+            at += 38
+            total += size
+            end = at + size
+            while at < end:
+                base, length, delta = struct.unpack_from(">qi11xi", response, at)
+                self.changed_offsets[number] = base + delta + 1
+                at += 12 + length
+        if error:
+            raise SystemExit(f"failed to fetch {self.topic}: error {error}")
+        return total
+
+    def poll(self) -> int:
+        self.send(wait_ms=0)
+        return self.receive()
 
 
 class NativeClient(Connection):

@@ -2,16 +2,17 @@
 
 Callgrind counts the instructions of all threads on the plain backend. A preloaded library counts allocations there, and
 copies on the default backend. Each count is the median of its rounds.
+The counts of clusters depend on timers, so they may be 30 % higher, and need an idle machine.
 The recorded counts are for the profile `packaged`. Set FLUMEN to a binary to skip the build."""
 
 import argparse
 import contextlib
+import functools
 import itertools
 import json
 import os
 import re
 import ssl
-import struct
 import subprocess
 import tempfile
 import time
@@ -19,19 +20,19 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from statistics import median, quantiles
 
-from brokers import HERE, TARGET, built, compiled
+from brokers import HERE, TARGET, built
+from cluster_counts import cluster_counts
+from counters import Callgrind, Counts, MemoryCounter
 from raw_clients import KafkaClient, NativeClient, batch_of
 from secured import HOST, init
 
-ROUNDS, TOLERANCE = 4, 1.05
+ROUNDS = 4
+TOLERANCES = {"shard": 1.05, "cluster": 1.3}
 RECORDED = Path(HERE, "counts.json")
 SETTINGS = ["shards=1", "spin_us=0", "journal_bytes=256MiB", "cache_bytes=16MiB", "limits.disk_reserve_bytes=16MiB"]
-# Callgrind counts `rep movsb` once per byte.
-VECTOR_COPIES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
 SINGLE, JAVA, LARGE = batch_of(1, 256), batch_of(15, 1024), batch_of(950, 1024)
 # A name, and a function that runs one round and returns its requests or KiB.
 Loads = Iterator[tuple[str, Callable[[], float]]]
-Counts = Iterator[tuple[str, float]]
 
 
 @contextlib.contextmanager
@@ -62,10 +63,10 @@ def batches(kafka: KafkaClient) -> Loads:
     for topic, partitions in ("wide", 16), ("java", 1), ("large", 1):
         kafka.create(topic, partitions)
     # With a full cache, eviction counts too.
-    kafka.produce("wide", JAVA, 70, 16)
+    kafka.produce("wide", JAVA, 70, range(16))
     yield "produce, one 16 KiB batch per request", lambda: kafka.produce("java", JAVA, 540) / 1024
     yield "produce, 1 MB batches", lambda: kafka.produce("large", LARGE, 10) / 1024
-    yield "produce, 16 batches of 16 KiB per request", lambda: kafka.produce("wide", JAVA, 70, 16) / 1024
+    yield "produce, 16 batches of 16 KiB per request", lambda: kafka.produce("wide", JAVA, 70, range(16)) / 1024
     yield "fetch from disk, 16 KiB batches", lambda: kafka.fetch("java", JAVA, 540 * ROUNDS) / 1024
     yield "fetch from disk, 1 MB batches", lambda: kafka.fetch("large", LARGE, 10 * ROUNDS) / 1024
 
@@ -82,57 +83,50 @@ def measure(unit: str, total: Callable[[], float], loads: Loads) -> Counts:
 
 
 def instructions(flumen: str, scratch: Path) -> Counts:
-    vgdb = f"--vgdb-prefix={scratch}/vgdb"
-    callgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={scratch}/profile", vgdb]
-    with node(["env", f"GLIBC_TUNABLES={VECTOR_COPIES}", *callgrind, flumen], "--io-backend=plain") as (pid, ready):
-
-        def total() -> int:
-            subprocess.run(["vgdb", vgdb, f"--pid={pid}", "dump"], check=True, capture_output=True)
-            return sum(int(dump.read_bytes().rpartition(b"totals:")[2]) for dump in scratch.glob("profile.*"))
-
+    callgrind = Callgrind(scratch)
+    with node([*callgrind.command, flumen], "--io-backend=plain") as (pid, ready):
+        total = functools.partial(callgrind.instructions, [pid])
         yield from measure("instructions", total, single_records(ready, 500))
         yield from measure("instructions per KiB", total, batches(KafkaClient(ready["kafka"])))
 
 
 def counts(flumen: str, scratch: Path, only_allocations: bool) -> Counts:
-    file = scratch / "counters"
-    file.write_bytes(bytes(16))
-    command = ["env", f"LD_PRELOAD={compiled('counter', '-shared', '-fPIC', '-ldl')}", f"COUNTER_FILE={file}", flumen]
-
-    def copied_kib() -> float:
-        return struct.unpack("8xQ", file.read_bytes())[0] / 1024
-
+    memory = MemoryCounter(scratch)
+    command = [*memory.command, flumen]
     with node(command, "--io-backend=plain") as (_, ready):
         # Timers allocate too, more often on a slow machine. So this is the lower quartile of single requests.
         for name, request in single_records(ready, 1):
-            totals = [struct.unpack("Q8x", file.read_bytes())[0] for _ in range(500) if request()]
+            totals = [memory.allocations() for _ in range(500) if request()]
             yield f"{name}: allocations", quantiles(after - before for before, after in itertools.pairwise(totals))[0]
     if only_allocations:
         return
     with node(command) as (_, ready):
-        yield from measure("copies", copied_kib, batches(KafkaClient(ready["kafka"])))
+        yield from measure("copies", memory.copied_kib, batches(KafkaClient(ready["kafka"])))
     security = init(flumen, f"{scratch}/tls")
     with node(command, f"--security={security}/{HOST}") as (_, ready):
         kafka = KafkaClient(ready["kafka"], ssl.create_default_context(cafile=security / "ca.pem"))
         kafka.log_in("admin", re.findall(r'password="([^"]+)"', (security / "admin/java.properties").read_text())[0])
-        yield from measure("copies over TLS", copied_kib, batches(kafka))
+        yield from measure("copies over TLS", memory.copied_kib, batches(kafka))
     yield from instructions(flumen, scratch)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--allocations", action="store_true", help="count only those, which needs no optimized build or valgrind")
+    parser.add_argument("--only", nargs="+", choices=list(TOLERANCES), default=list(TOLERANCES))
     parser.add_argument("--record", action="store_true", help="write the counts to counts.json")
     options = parser.parse_args()
     os.makedirs(f"{TARGET}/peers", exist_ok=True)
     flumen, recorded, risen = os.environ.get("FLUMEN") or built("flumen"), json.loads(RECORDED.read_text()), []
     with tempfile.TemporaryDirectory() as scratch:
-        for name, count in counts(flumen, Path(scratch), options.allocations):
-            if options.record:
-                recorded[name] = round(count, 2 if count < 100 else None)
-            print(f"{name:65}{count:10,.2f}   recorded {recorded[name]:,}", flush=True)
-            if count > recorded[name] * TOLERANCE + 0.01:
-                risen.append(name)
+        parts = {"shard": counts(flumen, Path(scratch), options.allocations), "cluster": cluster_counts(flumen, Path(scratch))}
+        for part in ["shard"] if options.allocations else options.only:
+            for name, count in parts[part]:
+                if options.record:
+                    recorded[name] = round(count, 2 if count < 100 else None)
+                print(f"{name:65}{count:10,.2f}   recorded {recorded[name]:,}", flush=True)
+                if count > recorded[name] * TOLERANCES[part] + 0.01:
+                    risen.append(name)
     if options.record:
         RECORDED.write_text(json.dumps(recorded, indent=2) + "\n")
     if risen:

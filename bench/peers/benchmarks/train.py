@@ -32,7 +32,7 @@ def train(options: argparse.Namespace, nodes: int, secured: bool) -> None:
             NativeClient(load.broker.native, "single").produce(single, 10_000)
             kafka.fetch("single", single, 10_000, len(single))
             kafka.create("java", 16)
-            kafka.produce("java", java, 1000, 16)
+            kafka.produce("java", java, 1000, range(16))
             kafka.fetch("java", java, 1000)
 
 
