@@ -62,7 +62,7 @@ impl RaftClock {
         self.awake_at.get().is_some()
     }
 
-    /// Beside appends, the checks of the drive need each tick. A Raft message starts it, which saves a wake-up.
+    /// Runs a due tick when a Raft message arrives. The drive monitor then gets frequent ticks without a timer.
     pub(super) fn on_message(&self, now_ticks: u64) {
         if self.awake_at.get().is_some_and(|at| at < now_ticks) {
             self.timers_changed.notify_one();

@@ -109,8 +109,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         }
     }
 
-    /// Starts each peer's silence once, so that one that has not run since this node's start counts as down. That needs
-    /// a cluster which admits no release without heartbeats.
+    /// Starts the heartbeat timeout of each new peer, so that a peer that never connects counts as down. It does nothing
+    /// while the cluster still admits a release without heartbeats.
     fn expect_peers(&self, roster: &Roster, expected: &mut BTreeSet<NodeId>) {
         let earlier_features = Heartbeat::FEATURE - 1;
         if !roster.supports_required_features(earlier_features) {
