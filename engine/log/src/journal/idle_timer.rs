@@ -1,28 +1,41 @@
 //! The timer of the idle mark. Every write postpones its deadline, but the timer is set again only after half
 //! its time. That costs a busy journal little, and spares its core the wake-up of an outdated timer.
 
-use flumen_io::{IoBackend, Mono};
+use flumen_io::Mono;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-type Sleep = Pin<Box<dyn Future<Output = ()>>>;
+/// On a slow drive every write sets it again, so it keeps its allocation.
+pub(super) struct IdleTimer<S, F> {
+    start_sleep: S,
+    sleep: Pin<Box<Option<F>>>,
+    set_for: Mono,
+}
 
-#[derive(Default)]
-pub(super) struct IdleTimer(Option<(Mono, Sleep)>);
+impl<S: Fn(Duration) -> F, F: Future<Output = ()>> IdleTimer<S, F> {
+    pub(super) fn new(start_sleep: S) -> Self {
+        IdleTimer { start_sleep, sleep: Box::pin(None), set_for: Mono::default() }
+    }
 
-impl IdleTimer {
     pub(super) fn cancel(&mut self) {
-        self.0 = None;
+        self.sleep.set(None);
     }
 
     /// Waits until `due`, which never decreases.
-    pub(super) fn poll(&mut self, backend: &impl IoBackend, due: Mono, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.take_if(|(set_for, _)| due.since(*set_for) > set_for.since(backend.recent()));
+    pub(super) fn poll(&mut self, now: Mono, due: Mono, cx: &mut Context<'_>) -> Poll<()> {
+        if due.since(self.set_for) > self.set_for.since(now) {
+            self.cancel();
+        }
         loop {
-            let (_, sleep) =
-                self.0.get_or_insert_with(|| (due, Box::pin(backend.sleep(due.since(backend.recent())))));
-            ready!(sleep.as_mut().poll(cx));
-            if self.0.take().is_some_and(|(set_for, _)| set_for == due) {
+            let Some(sleep) = self.sleep.as_mut().as_pin_mut() else {
+                self.sleep.set(Some((self.start_sleep)(due.since(now))));
+                self.set_for = due;
+                continue;
+            };
+            ready!(sleep.poll(cx));
+            self.cancel();
+            if self.set_for == due {
                 return Poll::Ready(());
             }
         }

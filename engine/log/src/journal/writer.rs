@@ -288,7 +288,8 @@ impl<B: IoBackend> Journal<B> {
     ) -> Result<()> {
         let _running = Running::new(&self.state);
         let mut scratch = Scratch::default();
-        let (mut ready, mut idle) = (None, Default::default());
+        let mut ready = None;
+        let mut idle = [(); 2].map(|()| IdleTimer::new(|wait| self.backend.sleep(wait)));
         loop {
             if let Some(error) = &self.state.borrow().failed {
                 return Err(error.clone());
@@ -327,9 +328,9 @@ impl<B: IoBackend> Journal<B> {
     }
 
     /// Waits for the writer's next action.
-    async fn next_work(
+    async fn next_work<F: Future<Output = ()>>(
         &self,
-        [early, late]: &mut [IdleTimer; 2],
+        [early, late]: &mut [IdleTimer<impl Fn(Duration) -> F, F>; 2],
         is_redundant: &impl Fn() -> bool,
     ) -> WriterAction {
         let wants_mark = self.state.borrow().wants_mark();
@@ -351,13 +352,17 @@ impl<B: IoBackend> Journal<B> {
             may_wait = may_wait || (self.is_mostly_idle() && is_safe());
             let is_due = self.state.borrow().is_mark_due;
             if is_due || !may_wait {
-                ready!(early.poll(&self.backend, idle_at, cx));
+                ready!(early.poll(self.backend.recent(), idle_at, cx));
                 self.state.borrow_mut().burst_writes = 0;
                 may_wait = !is_due && is_safe();
             }
             if may_wait {
                 early.cancel();
-                ready!(late.poll(&self.backend, since.plus(LATE_MARK_FACTOR * self.spec.mark_idle), cx));
+                ready!(late.poll(
+                    self.backend.recent(),
+                    since.plus(LATE_MARK_FACTOR * self.spec.mark_idle),
+                    cx
+                ));
             }
             Poll::Ready(WriterAction::Mark)
         })
