@@ -204,6 +204,8 @@ pub struct ShardLog<B: IoBackend> {
     due: RefCell<BTreeSet<RaftGroupId>>,
     /// The data directory is known to belong to a cluster member.
     pub(crate) is_member: Cell<bool>,
+    /// Another node has seen the journal in a later state than the one that was recovered.
+    pub has_lost_writes: Cell<bool>,
     /// The data directory is known to have the compaction feature.
     has_compaction: Cell<bool>,
     /// The ticket of the latest Raft group removal, until it is durable.
@@ -239,6 +241,7 @@ impl<B: IoBackend> ShardLog<B> {
             flush_queue: RefCell::default(),
             cache_order: RefCell::new(EvictionOrder::new()),
             cached_bytes: Cell::new(0),
+            has_lost_writes: Cell::new(false),
             flush_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
             capacity_freed: Notify::new(),

@@ -2,6 +2,7 @@
 //! reports its journals' positions in its heartbeats, and the others return them when it restarts.
 
 mod positions;
+mod recent;
 
 use crate::assembly::NodeContext;
 use crate::directory::{DriveRecords, drive_ids};
@@ -9,16 +10,17 @@ use crate::state_file;
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
-use flumen_io::local::{Notify, timeout};
+use flumen_io::local::{Notify, select2, timeout};
 use flumen_log::superblock::{FEATURES_KNOWN, Superblock};
 use flumen_model::{Lsn, NodeId, Result, ShardId};
 use flumen_peers::Roster;
 use positions::{Gap, Position, PositionExchange};
+use recent::RecentPositions;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,17 +34,19 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a shard's core publishes of its journal.
+/// What a shard's core and the check tell each other about the shard's journal.
 #[derive(Default)]
 pub(crate) struct JournalProgress {
     skipped: OnceLock<Option<Range<Lsn>>>,
     proven_end: AtomicU64,
+    has_lost_writes: AtomicBool,
 }
 
 impl JournalProgress {
     pub(crate) fn publish<B: IoBackend>(&self, shard: &Shard<B>) {
         self.proven_end.store(shard.log().journal().proven_end().0, Relaxed);
         self.skipped.get_or_init(|| shard.log().journal().skipped());
+        shard.log().has_lost_writes.set(self.has_lost_writes.load(Relaxed));
     }
 }
 
@@ -56,6 +60,8 @@ pub(crate) struct OldCopyCheck<B: IoBackend> {
     start_id: Cell<u32>,
     exchange: RefCell<PositionExchange>,
     wake: Notify,
+    /// The exchange has found a shard behind recent positions.
+    found_behind: Notify,
     has_ended: Cell<bool>,
 }
 
@@ -70,6 +76,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
             start_id: Cell::new(0),
             exchange: RefCell::default(),
             wake: Notify::new(),
+            found_behind: Notify::new(),
             has_ended: Cell::new(false),
         });
         drop(backend.spawn(check.clone().run()));
@@ -95,6 +102,8 @@ impl<B: IoBackend> OldCopyCheck<B> {
         }
         if self.is_outdated() {
             self.wake.notify_one();
+        } else if !self.exchange.borrow().behind_recent.is_empty() {
+            self.found_behind.notify_one();
         }
     }
 
@@ -129,6 +138,10 @@ impl<B: IoBackend> OldCopyCheck<B> {
         !self.exchange.borrow().outdated.is_empty()
     }
 
+    fn drives_of(&self, shards: &BTreeSet<usize>) -> BTreeSet<usize> {
+        shards.iter().map(|shard| self.superblock.layout.directory_of(ShardId(*shard as u16))).collect()
+    }
+
     async fn run(self: Rc<Self>) {
         while self.journals.iter().any(|journal| journal.skipped.get().is_none()) {
             if self.context.handle.is_stopped() {
@@ -137,13 +150,12 @@ impl<B: IoBackend> OldCopyCheck<B> {
             self.backend.sleep(POLL_INTERVAL).await;
         }
         match self.load().await {
-            Ok(()) => self.keep_saving().await,
+            Ok(()) => drop(select2(self.keep_saving(), Box::pin(RecentPositions::new(&self).run())).await),
             Err(error) => {
                 tracing::warn!(%error, "failed to check that the data directory is not an old copy")
             }
         }
-        let drive_of = |shard: &usize| self.superblock.layout.directory_of(ShardId(*shard as u16));
-        let outdated = BTreeSet::from_iter(self.exchange.borrow().outdated.iter().map(drive_of));
+        let outdated = self.drives_of(&self.exchange.borrow().outdated);
         let paths = self.context.config.data.all();
         for index in &outdated {
             if let Err(error) = drive_ids::mark_old(&self.backend, &paths[*index]).await {
@@ -186,7 +198,8 @@ impl<B: IoBackend> OldCopyCheck<B> {
             }
         };
         let saved = state_file::read(backend, data, FILE).await;
-        let exchange = PositionExchange::new((0..ids.len()).map(gap).collect(), &saved);
+        let mut exchange = PositionExchange::new((0..ids.len()).map(gap).collect(), &saved);
+        exchange.restore_recent(&state_file::read(backend, data, recent::FILE).await);
         // A full drive must not prevent the check.
         if state_file::write(backend, data, FILE, &exchange.save()).await.is_ok() {
             self.start_id.set(start_id);

@@ -33,10 +33,15 @@ pub(crate) async fn write<B: IoBackend>(
     bytes: &[u8],
 ) -> io::Result<()> {
     let temporary = data.join(format!("{name}.new"));
-    let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
-    buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
-    let file = backend.open(&temporary, Access::DURABLE).await?;
-    file.write_at(buf, 0, Durability::Background).await.0?;
+    overwrite(backend, &temporary, bytes).await?;
     backend.rename(&temporary, &data.join(name)).await?;
     backend.sync_dir(data).await
+}
+
+/// Replaces a file's start with one write, which a power cut can tear.
+pub(crate) async fn overwrite<B: IoBackend>(backend: &B, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
+    buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
+    let file = backend.open(path, Access::DURABLE).await?;
+    file.write_at(buf, 0, Durability::Background).await.0.map(drop)
 }

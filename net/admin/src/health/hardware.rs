@@ -30,6 +30,18 @@ pub(super) fn slow_drives<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeS
     shards.filter(|shard| shard["cluster"]["drive_slow"] == true).filter_map(warning).collect()
 }
 
+/// One warning for each directory that has started on a recent copy.
+pub(super) fn lost_writes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
+    let warning = |shard: &Value| {
+        let (directory, node) = (shard["directory"].as_str()?, &shard["node_id"]);
+        Some(format!(
+            "{directory} on node {node} is an old copy, so its sole replicas may lack acknowledged records: see \"An old \
+             copy of a node\" in docs/operate.md"
+        ))
+    };
+    shards.filter(|shard| shard["cluster"]["lost_writes"] == true).filter_map(warning).collect()
+}
+
 pub(super) fn layout_warnings(cluster: &Cluster) -> impl Iterator<Item = String> {
     let maintenance = cluster.nodes.iter().filter(|node| node.maintenance).map(|node| {
         format!("node {0} is in maintenance: end it with `flumen cluster maintenance {0} --end`", node.node)

@@ -170,6 +170,16 @@ fn a_diverged_replica_fails_the_check() {
 }
 
 #[test]
+fn a_directory_that_lacks_recent_writes_is_a_warning() {
+    let cluster = cluster(|all| {
+        all[1]["cluster"]["lost_writes"] = true.into();
+        all[1]["directory"] = "/data".into();
+    });
+    assert_eq!(results(&cluster), (true, vec![1, 2, 3]));
+    assert!(cluster.warnings()[0].starts_with("/data on node 2 is an old copy"));
+}
+
+#[test]
 fn a_replica_names_its_partition_if_the_routes_still_have_a_leader() {
     let cluster = cluster(|all| all[2]["cluster"]["without_leader"] = json!(["moved/0"]));
     assert_eq!(cluster.without_leader, ["moved/0"]);

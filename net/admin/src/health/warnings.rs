@@ -63,6 +63,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(mismatches)
         .chain(limits)
         .chain(hardware::slow_drives(shards()))
+        .chain(hardware::lost_writes(shards()))
         .chain(super::tiering::warnings(&Vec::from_iter(shards())))
         .chain(clocks)
         .chain(held)

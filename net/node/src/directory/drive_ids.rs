@@ -1,4 +1,4 @@
-//! The id under which other nodes remember the journals of a drive, and the marker of a drive that is an old copy.
+//! The id under which other nodes remember the journals of a drive, and the markers of a drive that is an old copy.
 
 use super::{failed, list, sync_dir};
 use flumen_io::{Access, IoBackend};
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 /// Each empty file with this prefix changes the id.
 const PREFIX: &str = "journal-id.";
 const MARKER: &str = "old-copy";
+const WARNING_MARKER: &str = "lost-writes";
 
 async fn create<B: IoBackend>(backend: &B, dir: &Path, name: &str) -> Result<()> {
     backend
@@ -32,6 +33,16 @@ pub(crate) async fn change<B: IoBackend>(backend: &B, dir: &Path) -> Result<()> 
 pub(crate) async fn mark_old<B: IoBackend>(backend: &B, dir: &Path) -> Result<()> {
     create(backend, dir, MARKER).await?;
     change(backend, dir).await
+}
+
+/// Keeps a warning in the status until an operator deletes the marker.
+pub(crate) async fn mark_lost_writes<B: IoBackend>(backend: &B, dir: &Path) -> Result<()> {
+    create(backend, dir, WARNING_MARKER).await
+}
+
+/// A drive that cannot be listed has failed, which the status already says.
+pub(crate) async fn has_lost_writes<B: IoBackend>(backend: &B, dir: &Path) -> bool {
+    list(backend, dir).await.is_ok_and(|names| names.iter().any(|name| name == WARNING_MARKER))
 }
 
 pub(crate) fn old_copy_error(dir: &Path) -> Error {

@@ -39,19 +39,44 @@ fn take_list<'a, T: FromBytes + Immutable>(bytes: &mut &'a [u8]) -> Option<&'a [
     Some(list)
 }
 
+type PositionsByNode = BTreeMap<NodeId, Vec<Position>>;
+
+fn put_by_node(out: &mut Vec<u8>, positions: &PositionsByNode) {
+    out.put_u32_le(positions.len() as u32);
+    for (node, list) in positions {
+        out.put_u32_le(node.0);
+        put_list(out, list);
+    }
+}
+
+fn take_by_node(bytes: &mut &[u8]) -> Option<PositionsByNode> {
+    let count = bytes.try_get_u32_le().ok()?;
+    (0..count).map(|_| Some((NodeId(bytes.try_get_u32_le().ok()?), take_list(bytes)?.to_vec()))).collect()
+}
+
+/// Whether `rest`, the unread end of `saved`, begins with the CRC of what precedes it.
+fn is_intact(saved: &[u8], mut rest: &[u8]) -> bool {
+    let crc = crc32c::crc32c(&saved[..saved.len() - rest.len()]);
+    rest.try_get_u32_le().is_ok_and(|stored| stored == crc)
+}
+
 /// One node's side of the exchange. Each list has a position for each shard.
 #[derive(Default)]
 pub(super) struct PositionExchange {
     /// The gaps of this node's starts, the current one first.
     starts: Vec<Vec<Gap>>,
     /// What the other nodes have last reported.
-    remembered: BTreeMap<NodeId, Vec<Position>>,
+    remembered: PositionsByNode,
+    /// Later reports from before this node's crash. Snapshots of a whole cluster can be behind them, so they only warn.
+    recent: PositionsByNode,
     /// The nodes that have seen no later state of this one. Only they get its positions, which replace their evidence.
     confirmed_by: BTreeSet<NodeId>,
     /// The nodes whose last heartbeat had positions, so that they need no reminder.
     reporting: BTreeSet<NodeId>,
     /// The shards that another node has seen in a later state.
     pub(super) outdated: BTreeSet<usize>,
+    /// The shards that are behind another node's `recent` positions, until the caller has recorded that.
+    pub(super) behind_recent: BTreeSet<usize>,
 }
 
 impl PositionExchange {
@@ -61,6 +86,16 @@ impl PositionExchange {
         exchange.starts.insert(0, gaps);
         exchange.starts.truncate(STARTS_KEPT);
         exchange
+    }
+
+    /// Adds what [`Self::save_recent`] has returned, unless it is corrupt.
+    pub(super) fn restore_recent(&mut self, saved: &[u8]) {
+        let mut rest = saved;
+        self.recent = take_by_node(&mut rest).filter(|_| is_intact(saved, rest)).unwrap_or_default();
+    }
+
+    fn shards_behind(&self, seen: &[Position]) -> Vec<usize> {
+        (0..seen.len()).filter(|shard| self.lacks(*shard, seen[*shard])).collect()
     }
 
     /// Whether a shard had never written up to exactly this position before the current start.
@@ -83,6 +118,7 @@ impl PositionExchange {
         put_list(&mut out, if self.confirmed_by.contains(&node) { own } else { &[] });
         if !self.reporting.contains(&node) {
             put_list(&mut out, self.remembered.get(&node).map_or(&[], Vec::as_slice));
+            self.recent.get(&node).into_iter().for_each(|recent| put_list(&mut out, recent));
         }
         out.into()
     }
@@ -92,15 +128,13 @@ impl PositionExchange {
             [] => self.expect_restart(node),
             theirs => {
                 theirs.clone_into(self.remembered.entry(node).or_default());
+                self.recent.remove(&node);
                 self.reporting.insert(node);
             }
         }
         if let Some(seen) = take_list(&mut message).filter(|_| !self.confirmed_by.contains(&node)) {
-            for (shard, seen) in seen.iter().enumerate() {
-                if self.lacks(shard, *seen) {
-                    self.outdated.insert(shard);
-                }
-            }
+            self.outdated.extend(self.shards_behind(seen));
+            self.behind_recent.extend(self.shards_behind(take_list(&mut message).unwrap_or_default()));
             self.confirmed_by.extend(self.outdated.is_empty().then_some(node));
         }
     }
@@ -110,26 +144,30 @@ impl PositionExchange {
     }
 
     pub(super) fn save(&self) -> Vec<u8> {
-        let mut out = Vec::from((self.remembered.len() as u32).to_le_bytes());
-        for (node, list) in &self.remembered {
-            out.put_u32_le(node.0);
-            put_list(&mut out, list);
-        }
+        let mut out = Vec::new();
+        put_by_node(&mut out, &self.remembered);
         out.put_u16_le(self.starts.len() as u16);
         self.starts.iter().for_each(|gaps| put_list(&mut out, gaps));
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
 
+    /// The latest positions of each other node.
+    pub(super) fn save_recent(&self) -> Vec<u8> {
+        let (mut out, mut latest) = (Vec::new(), self.remembered.clone());
+        latest.extend(self.recent.clone());
+        put_by_node(&mut out, &latest);
+        out.put_u32_le(crc32c::crc32c(&out));
+        out
+    }
+
     fn restore(saved: &[u8]) -> Option<Self> {
-        let (mut rest, mut all) = (saved, Self::default());
-        for _ in 0..rest.try_get_u32_le().ok()? {
-            all.remembered.insert(NodeId(rest.try_get_u32_le().ok()?), take_list(&mut rest)?.to_vec());
-        }
+        let mut rest = saved;
+        let mut all = PositionExchange { remembered: take_by_node(&mut rest)?, ..Self::default() };
         for _ in 0..rest.try_get_u16_le().ok()? {
             all.starts.push(take_list(&mut rest)?.to_vec());
         }
-        (crc32c::crc32c(&saved[..saved.len() - rest.len()]) == rest.try_get_u32_le().ok()?).then_some(all)
+        is_intact(saved, rest).then_some(all)
     }
 }
 

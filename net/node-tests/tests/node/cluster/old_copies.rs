@@ -27,6 +27,23 @@ impl Nodes {
         self.start(node);
     }
 
+    async fn shard_status(&self, node: usize, shard: u16) -> String {
+        let address = self.machine(node).address(NATIVE);
+        let client = NativeClient::connect_newest_to(&self.backend, address, shard).await;
+        client.call(&flumen_wire::StatusRequest {}).await.unwrap().json
+    }
+
+    /// The nodes whose status warns of lost writes, some seconds after a start.
+    async fn warned_of_lost_writes(&self) -> Vec<usize> {
+        self.backend.sleep(ms(3_000)).await;
+        self.wait_ready().await;
+        let mut warned = Vec::new();
+        for node in 0..3 {
+            warned.extend(self.shard_status(node, 0).await.contains(r#""lost_writes":true"#).then_some(node));
+        }
+        warned
+    }
+
     /// The node of a new sole replica, and a copy of its disk that lacks one record.
     async fn outdate_sole_replica(&self) -> (usize, MemWorld) {
         self.create("t", 1, 1).await;
@@ -92,6 +109,33 @@ fn the_other_nodes_recognize_an_old_copy_after_their_own_restart() {
 }
 
 #[test]
+fn a_copy_from_just_before_a_crash_of_all_nodes_warns_until_the_operator_accepts_it() {
+    for is_copy in [true, false] {
+        each(2, move |nodes| async move {
+            let (old, copy) = nodes.outdate_sole_replica().await;
+            nodes.backend.sleep(ms(3_000)).await;
+            (0..3).for_each(|node| nodes.lose_power(node));
+            let disk = nodes.machine(old).world();
+            if is_copy {
+                disk.copy_disk_from(&copy);
+            }
+            for _ in 0..2 {
+                (0..3).for_each(|node| nodes.start(node));
+                assert_eq!(nodes.warned_of_lost_writes().await, Vec::from_iter(is_copy.then_some(old)));
+                nodes.backend.sleep(ms(3_000)).await;
+                (0..3).for_each(|node| nodes.lose_power(node));
+            }
+            if is_copy {
+                (0..3).for_each(|node| nodes.start(node));
+                assert_eq!(nodes.warned_of_lost_writes().await, [old]);
+                disk.remount(nodes.config(old).data.join("lost-writes"), "/accepted").unwrap();
+                assert!(nodes.warned_of_lost_writes().await.is_empty());
+            }
+        });
+    }
+}
+
+#[test]
 fn snapshots_of_all_nodes_from_the_same_minute_start() {
     each(1, |nodes| async move {
         nodes.create("t", 1, 3).await;
@@ -126,10 +170,8 @@ fn a_replica_whose_records_an_undetected_copy_has_lost_stays_out_and_counts_as_n
         nodes.produce("t", 0, "v").await;
         nodes.start(0);
         nodes.backend.sleep(ms(12_000)).await;
-        let leader = nodes.machine(nodes.partition_leaders("t").await[0].0);
         let shard = nodes.partition_of("t").await.shard.0;
-        let client = NativeClient::connect_newest_to(&nodes.backend, leader.address(NATIVE), shard).await;
-        let status = client.call(&flumen_wire::StatusRequest {}).await.unwrap().json;
+        let status = nodes.shard_status(nodes.partition_leaders("t").await[0].0, shard).await;
         assert!(status.contains(r#""essential_nodes":{"2":1,"3":1}"#), "{status}");
 
         // After this, the leader can only send a snapshot.
