@@ -12,13 +12,14 @@ import itertools
 import json
 import os
 import re
+import shutil
 import ssl
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import median
 
 from brokers import HERE, TARGET, built
 from cluster_counts import cluster_counts
@@ -36,9 +37,9 @@ Loads = Iterator[tuple[str, Callable[[], float]]]
 
 
 @contextlib.contextmanager
-def node(command: list[str], *flags: str) -> Iterator[tuple[int, dict[str, str]]]:
+def node(command: list[str], *flags: str, folder: str | None = None) -> Iterator[tuple[int, dict[str, str]]]:
     """Starts a node, and returns its pid and the fields of its ready line."""
-    with tempfile.TemporaryDirectory(dir=f"{TARGET}/peers") as data:
+    with tempfile.TemporaryDirectory(dir=folder or f"{TARGET}/peers") as data:
         command = [*command, "start", "--data", data, "--log-level", "error", "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0"]
         command += [*flags, *(f"--set={setting}" for setting in SETTINGS)]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
@@ -90,14 +91,23 @@ def instructions(flumen: str, scratch: Path) -> Counts:
         yield from measure("instructions per KiB", total, batches(KafkaClient(ready["kafka"])))
 
 
+def memory_folder() -> str | None:
+    """A tmpfs with space for a node, if the machine has one that supports direct I/O."""
+    with contextlib.suppress(OSError), tempfile.NamedTemporaryFile(dir="/dev/shm") as probe:
+        os.close(os.open(probe.name, os.O_WRONLY | os.O_DIRECT))
+        return "/dev/shm" if shutil.disk_usage("/dev/shm").free > 1 << 30 else None
+    return None
+
+
 def counts(flumen: str, scratch: Path, only_allocations: bool) -> Counts:
     memory = MemoryCounter(scratch)
     command = [*memory.command, flumen]
-    with node(command, "--io-backend=plain") as (_, ready):
-        # Timers allocate too, more often on a slow machine. So this is the lower quartile of single requests.
+    # Timers, idle marks and stalls allocate too, beside most requests on a slow drive or a busy machine. So this avoids
+    # the drive, and takes the cheapest request. A tmpfs needs a separate fsync, which is one allocation, so a drive gets it too.
+    with node(command, "--io-backend=plain", "--set=durable_write=flush", folder=memory_folder()) as (_, ready):
         for name, request in single_records(ready, 1):
             totals = [memory.allocations() for _ in range(500) if request()]
-            yield f"{name}: allocations", quantiles(after - before for before, after in itertools.pairwise(totals))[0]
+            yield f"{name}: allocations", min(after - before for before, after in itertools.pairwise(totals))
     if only_allocations:
         return
     with node(command) as (_, ready):
