@@ -18,6 +18,7 @@ pub mod fuzz_targets;
 mod handler;
 mod health;
 mod isr;
+mod leader_calls;
 mod leaders;
 mod leadership_updates;
 pub mod mirror;
@@ -44,10 +45,11 @@ pub use leadership_updates::{NodeLeaderships, PollLeaderships};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CommittedEnds,
-    CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes,
-    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords,
-    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
-    Producers, READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request, TransferLeadership,
+    CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps,
+    DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource,
+    FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    OffsetsByTime, PartitionDescription, Producers, READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request,
+    TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};

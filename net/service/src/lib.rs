@@ -15,6 +15,7 @@ mod drive;
 mod fetch;
 mod partition_requests;
 mod queue;
+mod queue_offsets;
 mod read_ahead;
 mod sequence_gaps;
 mod service;

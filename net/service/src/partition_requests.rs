@@ -1,6 +1,7 @@
 //! Handlers for the requests other than appends and fetches. Each calls the shard, one partition at a time.
 
 use crate::ShardService;
+use crate::queue_offsets::raise_to_log_start;
 use bytes::Bytes;
 use flumen_engine::health::HealthReport;
 use flumen_engine::producers::ProducerState;
@@ -10,10 +11,10 @@ use flumen_io::IoBackend;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Code, Offset, Result, UnixMillis};
 use flumen_rpc::{
-    CommittedEnds, CompactedRecords, DeleteRecords, DescribeHealth, DescribePartitions, DiskBytes,
-    ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot, ForceReconfigure, HoldRecords, LeaderEpochs,
-    MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync, OutOfSyncReport, PartitionDescription,
-    PollLeaderships, Producers, TransferLeadership,
+    CommittedEnds, CompactedRecords, DeleteRecords, DescribeGaps, DescribeHealth, DescribePartitions,
+    DiskBytes, ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot, ForceReconfigure, HoldRecords,
+    LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync, OutOfSyncReport,
+    PartitionDescription, PollLeaderships, Producers, TransferLeadership,
 };
 use std::rc::Rc;
 
@@ -88,6 +89,13 @@ impl<B: IoBackend> ShardService<B> {
             CommittedRecords::of(&self.shard, &self.shard.partition(raft_group)?).end().await
         })
         .await
+    }
+
+    pub(crate) async fn describe_gaps(
+        self: Rc<Self>,
+        request: DescribeGaps,
+    ) -> Result<Vec<Result<Vec<(Offset, Offset)>>>> {
+        self.each(request.0, async |raft_group| Ok(self.shard.partition(raft_group)?.offset_gaps().0)).await
     }
 
     pub(crate) async fn delete_records(
@@ -228,6 +236,15 @@ impl<B: IoBackend> ShardService<B> {
                 let deleted =
                     self.each(request.groups, async |group| Box::pin(self.delete_group(group)).await).await;
                 deleted.map(groups::AnyGroupResponse::DeleteGroups)
+            }
+            groups::AnyGroupRequest::FetchOffsets(request) => {
+                let group = request.group.clone();
+                let mut response =
+                    self.shard.require_group_coordinator()?.handle_request(request.into()).await?;
+                if let groups::AnyGroupResponse::FetchOffsets(offsets) = &mut response {
+                    raise_to_log_start(&*self.router()?, &self.shard.view(), &group, offsets).await;
+                }
+                Ok(response)
             }
             request => self.shard.require_group_coordinator()?.handle_request(request).await,
         }

@@ -10,6 +10,7 @@ mod hold;
 mod markers;
 mod timers;
 
+use crate::queue_offsets::raise_to_log_start;
 use flumen_engine::groups::CommitOffsets;
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::Commit;
@@ -219,7 +220,10 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         self: Rc<Self>,
         request: FetchStableOffsets,
     ) -> Result<StableOffsets> {
-        self.groups().fetch_stable_offsets(request.0).await
+        let group = request.0.group.clone();
+        let (mut offsets, unstable) = self.groups().fetch_stable_offsets(request.0).await?;
+        raise_to_log_start(&*self.router()?, &self.shard.view(), &group, &mut offsets).await;
+        Ok((offsets, unstable))
     }
 }
 

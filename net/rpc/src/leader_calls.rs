@@ -1,0 +1,39 @@
+//! A request to the leaders of many partitions, for a result that is useful even if some leaders do not respond.
+
+use crate::request::Request;
+use crate::router::Router;
+use flumen_engine::metadata::MetadataView;
+use flumen_io::IoBackend;
+use flumen_io::local::timeout;
+use flumen_model::{RaftGroupId, Result};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+impl<B: IoBackend> Router<B> {
+    /// Sends one request to each shard that leads some of the partitions. It leaves out those without a known leader, and
+    /// those whose leader has not responded in time.
+    pub async fn call_known_leaders<T: 'static, R: Request<Response = Vec<Result<T>>>>(
+        &self,
+        view: &MetadataView,
+        raft_groups: &[RaftGroupId],
+        request: impl Fn(Vec<RaftGroupId>) -> R,
+        limit: Duration,
+    ) -> BTreeMap<RaftGroupId, Result<T>> {
+        let (backend, mut by_leader) = (self.backend(), BTreeMap::<_, Vec<_>>::new());
+        for raft_group in raft_groups {
+            if let Some(leader) = self.leader_of(view, *raft_group) {
+                by_leader.entry(leader).or_default().push(*raft_group);
+            }
+        }
+        let calls = by_leader.into_iter().map(|((node, shard), some)| {
+            (backend.spawn(self.call_node(node, shard, request(some.clone()))), some)
+        });
+        let (mut results, deadline) = (BTreeMap::new(), backend.now().plus(limit));
+        for (call, some) in Vec::from_iter(calls) {
+            if let Ok(Ok(responses)) = timeout(backend, deadline.since(backend.now()), call).await {
+                results.extend(some.into_iter().zip(responses));
+            }
+        }
+        results
+    }
+}
