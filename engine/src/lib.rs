@@ -36,8 +36,8 @@ pub mod tiering;
 
 pub use flumen_log::superblock::Feature;
 pub use flumen_state::{
-    groups, metadata, mirrored, offsets, open_transactions, partition_snapshot, producers, security, shares,
-    tiered, transactions,
+    groups, metadata, mirrored, offset_gaps, offsets, open_transactions, partition_snapshot, producers,
+    security, shares, tiered, transactions,
 };
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};

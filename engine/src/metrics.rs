@@ -1,11 +1,13 @@
 //! Connection metrics of one shard, in counters that are local to its core. Only the metrics endpoint reads
 //! them. They use no clock, and memory for client names is bounded.
 
+use crate::offset_gaps::OffsetGaps;
 use flumen_model::node::latency::LatencyHistogram;
 use flumen_model::node::limits::CLOSED_NAMES_MAX;
 use flumen_model::{Code, Error, Offset};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// The label for client software names beyond the limit.
@@ -13,9 +15,9 @@ const OTHERS: &str = "other";
 
 /// A consumer's lag in a partition: the next offset that it will read, and the number of records from there.
 /// Records that were deleted unread do not count.
-pub fn unread(committed_offset: Offset, log_start: Offset, high_watermark: Offset) -> (Offset, u64) {
-    let next = committed_offset.max(log_start);
-    (next, high_watermark.0.saturating_sub(next.0))
+pub fn unread(committed_offset: Offset, log: Range<Offset>, gaps: Option<&OffsetGaps>) -> (Offset, u64) {
+    let next = committed_offset.max(log.start);
+    (next, gaps.unwrap_or(&OffsetGaps::default()).count(next..log.end))
 }
 
 /// The stages of an append, from request to response.
@@ -140,7 +142,7 @@ mod tests {
     #[test]
     fn lag_counts_only_records_that_still_exist() {
         let unread = |committed_offset, start, end| {
-            let (next, records) = unread(Offset(committed_offset), Offset(start), Offset(end));
+            let (next, records) = unread(Offset(committed_offset), Offset(start)..Offset(end), None);
             (next.0, records)
         };
         assert_eq!(unread(7, 0, 10), (7, 3));

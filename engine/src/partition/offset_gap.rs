@@ -11,10 +11,7 @@ use crate::partition_name::log_partition;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_replication::{Driver, EntryKind, Term};
-
-/// Offsets skipped for each [`Term::LOSS_STEP`]. A lost log is assumed to have had fewer records than half of
-/// this.
-const OFFSET_STEP: u64 = 1_000_000_000_000;
+use flumen_state::offset_gaps::{GAP_OFFSETS_MIN, OFFSET_STEP, OffsetGaps};
 
 /// Where the log resumes in `term`, if data was lost after its last batch. The result grows with the term,
 /// and so also exceeds the gaps of the lost log.
@@ -42,6 +39,17 @@ pub(super) fn after_gap(end: Offset) -> Offset {
 }
 
 impl<B: IoBackend> Partition<B> {
+    /// The gaps among the local records.
+    pub fn offset_gaps(&self) -> OffsetGaps {
+        let start = self.log.log_start();
+        let segments = self.log.segments().filter(|_| OffsetGaps::may_be_in(start..self.high_watermark()));
+        let gaps = segments.into_iter().flat_map(|segments| segments.gaps(start, GAP_OFFSETS_MIN));
+        // A promotion ends its gap with a placeholder.
+        OffsetGaps(
+            gaps.map(|(from, to)| (from, to.plus((to.0 + 1).is_multiple_of(OFFSET_STEP).into()))).collect(),
+        )
+    }
+
     fn resume_offset(&self, term: Term) -> Option<Offset> {
         let state = self.log.state();
         let last_batch_term = state.epochs.last().map_or(Term(0), |(term, _)| *term);

@@ -353,15 +353,15 @@ impl<B: IoBackend> SharePartitions<B> {
     /// # Errors
     /// The errors of a read on a follower.
     pub fn share_counts(&self, partition: &Partition<B>, share: &str) -> Result<Option<(Counts, Offset)>> {
-        let start = partition.log_start();
+        let (start, gaps) = (partition.log_start(), partition.offset_gaps());
         let counts =
             partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, rules| {
-                (acquisitions.counts(bounds, rules), bounds.start.max(start))
+                (acquisitions.counts(bounds, rules, &gaps), bounds.start.max(start))
             })?;
         if self.has_share(partition, share) {
             return Ok(counts);
         }
-        let ready = partition.last_stable_offset().0.saturating_sub(start.0);
+        let ready = gaps.count(start..partition.last_stable_offset());
         Ok(self.is_owner(partition, share).then_some((Counts { ready, ..Counts::default() }, start)))
     }
 }

@@ -45,12 +45,12 @@ impl<B: IoBackend> SharePartitions<B> {
             let _ = indexer.wait(&self.shard.backend, || false).await;
         }
         let (mut counts, mut first) = self.share_counts(partition, &owner.name)?.unwrap_or_default();
-        let (mut held, mut due) = (HeldJobs::default(), UnixMillis(0));
+        let (mut held, mut due, gaps) = (HeldJobs::default(), UnixMillis(0), partition.offset_gaps());
         partition.with_acquisitions(&owner.name, self.delivery_time(), |acquisitions, bounds, rules| {
             if let Some(jobs) = acquisitions.indexed(bounds, rules) {
                 (held, (first, due)) = (jobs.held(), jobs.oldest());
                 // Both counts must be of the same moment.
-                counts = acquisitions.counts(bounds, rules);
+                counts = acquisitions.counts(bounds, rules, &gaps);
             }
         })?;
         let oldest = self.shard.first_committed(partition, first).await;

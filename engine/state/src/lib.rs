@@ -9,6 +9,7 @@ pub mod fair_share;
 pub mod groups;
 pub mod metadata;
 pub mod mirrored;
+pub mod offset_gaps;
 pub mod offsets;
 pub mod open_transactions;
 pub mod partition_snapshot;

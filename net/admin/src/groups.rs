@@ -2,9 +2,12 @@
 
 use crate::node_client::NodeClient;
 use flumen_engine::metrics::unread;
+use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, RaftGroupId, Result, TopicId};
-use flumen_wire::node::{AssignedTopicsRequest, FEATURE_HEALTH};
+use flumen_wire::node::{
+    AssignedTopicsRequest, DescribeGapsRequest, FEATURE_GAPS, FEATURE_HEALTH, HEALTH_PARTITIONS_MAX,
+};
 use flumen_wire::{
     CommittedOffset, FetchOffsetsRequest, PartitionDescription, PartitionMetadata, ReadersReply,
     ReadersRequest, TopicMetadata,
@@ -35,6 +38,7 @@ pub struct GroupSummary {
 /// The members and the lag of some groups.
 pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<GroupSummary>> {
     let (topics, mut states, mut all) = (node_client.topics()?, BTreeMap::new(), Vec::new());
+    let mut gaps = BTreeMap::new();
     for name in names {
         let (committed_offsets, ReadersReply { members, readers, is_group }) =
             (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
@@ -42,6 +46,7 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
         let read = consumed_partitions(&topics, &committed_offsets, &assigned, is_group);
         let mut new = node_client
             .describe(read.iter().map(|(_, _, one)| *one).filter(|one| !states.contains_key(&one.group)))?;
+        gaps.append(&mut offset_gaps(node_client, &new)?);
         states.append(&mut new);
         let mut lags = Vec::from_iter(read.iter().filter_map(|(topic, number, one)| {
             let state: &PartitionDescription =
@@ -51,7 +56,12 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
                 topic.name.clone(),
                 *number,
                 offset.map(|offset| offset.0),
-                unread(offset.unwrap_or_default(), state.log_start, state.high_watermark).1,
+                unread(
+                    offset.unwrap_or_default(),
+                    state.log_start..state.high_watermark,
+                    gaps.get(&one.group),
+                )
+                .1,
             ))
         }));
         lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
@@ -68,6 +78,27 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
             topics: read.iter().map(|(topic, _, _)| topic.name.clone()).collect(),
             slowest: lags.iter().take(SLOWEST_PARTITIONS_MAX).cloned().collect(),
         });
+    }
+    Ok(all)
+}
+
+/// The gaps in the offsets of those partitions that have any. Releases before 0.1.3 report none.
+pub fn offset_gaps(
+    node_client: &mut NodeClient,
+    states: &BTreeMap<RaftGroupId, PartitionDescription>,
+) -> Result<BTreeMap<RaftGroupId, OffsetGaps>> {
+    let long = states.values().filter(|state| OffsetGaps::may_be_in(state.log_start..state.high_watermark));
+    let (long, mut all) = (Vec::from_iter(long.map(|state| state.group)), BTreeMap::new());
+    if node_client.require(FEATURE_GAPS).is_ok() {
+        for some in long.chunks(HEALTH_PARTITIONS_MAX) {
+            for one in node_client.call_node(&DescribeGapsRequest { raft_groups: some.to_vec() })?.partitions
+            {
+                all.insert(
+                    one.raft_group,
+                    OffsetGaps(one.gaps.iter().map(|gap| (gap.start, gap.end)).collect()),
+                );
+            }
+        }
     }
     Ok(all)
 }

@@ -67,11 +67,12 @@ impl LagTracker {
                 let (Some(partition), Some(known)) = (partitions.get(&key), self.ends.get(&key)) else {
                     continue;
                 };
-                let (next, waiting) = unread(committed, partition.log_start, partition.high_watermark);
+                let gaps = reports.iter().find_map(|core| core.offset_gaps.get(&key));
+                let (next, waiting) = unread(committed, partition.log_start..partition.high_watermark, gaps);
                 records += waiting;
                 *by_topic.entry(key.0).or_default() += waiting;
                 measured += 1;
-                time = time.max(age(known, now, next));
+                time = time.max(if waiting > 0 { age(known, now, next) } else { Duration::ZERO });
             }
             let unknown_partitions = group.partitions.saturating_sub(measured);
             let named = by_topic

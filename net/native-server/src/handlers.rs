@@ -224,6 +224,10 @@ impl<B: IoBackend> Connection<B> {
                 correlation,
                 &partition_health::describe_health(context, request).await?,
             )),
+            AnyRequest::DescribeGaps(request) => Ok(reply::<node::DescribeGapsRequest>(
+                correlation,
+                &partition_health::describe_gaps(context, request).await?,
+            )),
             AnyRequest::Activity(request) => Ok(reply::<ActivityRequest>(
                 correlation,
                 &operations::activity_page(context, request.from).await,

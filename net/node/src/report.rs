@@ -3,6 +3,7 @@
 
 mod committed_ends;
 mod groups;
+mod offset_gaps;
 mod transactions;
 
 pub use transactions::TransactionMetrics;
@@ -13,6 +14,7 @@ use flumen_engine::compaction::CompactionMetrics;
 use flumen_engine::group_coordinator::LimitUsage;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::metrics::Counts;
+use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_engine::stalls::StallCounts;
 use flumen_engine::tiering::StoreHealth;
 use flumen_engine::tiering::api::TierTotals;
@@ -23,6 +25,7 @@ use flumen_log::journal::Stats;
 use flumen_mirror::api::MirrorStatus;
 use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
 use flumen_rpc::Router;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -39,6 +42,8 @@ pub struct CoreReport {
     pub remote_partitions: Vec<PartitionEnd>,
     /// The offset after the last committed record of the groups' partitions. Empty before the first transaction.
     pub committed_ends: Vec<((TopicId, PartitionNumber), Offset)>,
+    /// The gaps in the partitions that groups consume.
+    pub offset_gaps: BTreeMap<(TopicId, PartitionNumber), OffsetGaps>,
     /// The state of transactions, on the core of shard 0 only.
     pub transactions: Option<TransactionMetrics>,
     /// The use of the coordinator's limits, on the core of shard 0 only.

@@ -206,6 +206,7 @@ kinds! {
     58 DescribeTiers;
     59 CountJobs;
     60 RunTierTask;
+    61 DescribeGaps;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

@@ -38,7 +38,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         CompactedRecords Compact DescribeCompaction JoinTransaction WriteMarkers OpenTransactions InitTransactions
         AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions DescribeTransaction
         FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
-        DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask
+        DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
     });
     samples
 }

@@ -160,6 +160,10 @@ pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CommittedEnds(pub Vec<RaftGroupId>);
 
+/// Requests the [gaps](flumen_engine::offset_gaps::OffsetGaps) of partitions.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct DescribeGaps(pub Vec<RaftGroupId>);
+
 /// Deletes the records of partitions before an offset; `None` means the high watermark. The result is the new
 /// log start offset.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -380,6 +384,7 @@ requests! {
     DescribeHealth(DescribeHealth) -> Vec<Result<HealthReport>>;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
     CommittedEnds(CommittedEnds) -> Vec<Result<Offset>>;
+    DescribeGaps(DescribeGaps) -> Vec<Result<Vec<(Offset, Offset)>>>;
     CompactedRecords(CompactedRecords) -> CompactedChunk;
     HoldRecords(HoldRecords) -> Option<(u64, u64)>;
     Compact(Compact) -> Vec<Result<(Offset, Offset)>>;

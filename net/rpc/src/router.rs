@@ -123,7 +123,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Allocates the id of a new fetch.
-    pub(crate) fn next_fetch_id(&self) -> FetchId {
+    pub fn next_fetch_id(&self) -> FetchId {
         self.fetches.set(self.fetches.get() + 1);
         FetchId { node: self.node(), core: self.core, number: self.fetches.get() }
     }

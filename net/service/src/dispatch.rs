@@ -39,6 +39,7 @@ dispatch! {
         EpochEnds => epoch_ends,
         EpochsAt => epochs_at,
         CommittedEnds => committed_ends,
+        DescribeGaps => describe_gaps,
         DeleteRecords => delete_records,
         Producers => producers,
         DescribePartitions => describe,

@@ -1,9 +1,9 @@
 //! The messages behind the views of health and lag, with [`crate::node::FEATURE_HEALTH`].
 
 use crate::message::message;
-use flumen_model::{NodeId, RaftGroupId, TopicId};
+use flumen_model::{NodeId, Offset, RaftGroupId, TopicId};
 
-/// The most partitions that one [`DescribeHealthRequest`] may name.
+/// The most partitions that one [`DescribeHealthRequest`] or [`DescribeGapsRequest`] may name.
 pub const HEALTH_PARTITIONS_MAX: usize = 2_000;
 
 message! {
@@ -27,6 +27,30 @@ message! {
         isr: Vec<NodeId>,
         /// The offline nodes among its replicas.
         offline: Vec<NodeId>,
+    }
+    /// Requests the gaps that data losses have left in the offsets of partitions. It needs [`crate::node::FEATURE_GAPS`].
+    struct DescribeGapsRequest {
+        /// The partitions.
+        raft_groups: Vec<RaftGroupId>,
+    }
+    /// The gaps of the partitions that have a leader, and that the client may describe.
+    struct DescribeGapsReply {
+        /// In any order.
+        partitions: Vec<PartitionGaps>,
+    }
+    /// The gaps of one partition.
+    struct PartitionGaps {
+        /// The partition.
+        raft_group: RaftGroupId,
+        /// In ascending order.
+        gaps: Vec<OffsetGap>,
+    }
+    /// A large range of offsets without records.
+    struct OffsetGap {
+        /// The first offset.
+        start: Offset,
+        /// The offset after the last.
+        end: Offset,
     }
     /// Requests the topics of which a consumer group's members were assigned partitions.
     struct AssignedTopicsRequest {

@@ -46,6 +46,8 @@ pub const FEATURE_MIRRORS: u64 = 512;
 pub const FEATURE_TIERING: u64 = 1024;
 /// The feature bit of a node that knows CountJobs and DescribeMembers.
 pub const FEATURE_MEMBERS: u64 = 2048;
+/// The feature bit of a node that knows DescribeGaps.
+pub const FEATURE_GAPS: u64 = 4096;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -59,7 +61,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_RIGHTS
     | FEATURE_MIRRORS
     | FEATURE_TIERING
-    | FEATURE_MEMBERS;
+    | FEATURE_MEMBERS
+    | FEATURE_GAPS;
 
 kinds! {
     requests {
@@ -131,6 +134,8 @@ kinds! {
         CountJobs = 68, CountJobsRequest => CountJobsReply, Answered, Any, since 1;
         /// Returns a group's state, members and assignments.
         DescribeMembers = 69, DescribeMembersRequest => DescribeMembersReply, Answered, First, since 1;
+        /// Returns the gaps in the offsets of partitions.
+        DescribeGaps = 70, DescribeGapsRequest => DescribeGapsReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -325,6 +325,20 @@ impl<B: IoBackend> Segments<B> {
         Offset(sealed.or_else(active).or_else(pending).unwrap_or(inner.end_offset.max(inner.trimmed_below)))
     }
 
+    /// The ranges of at least `offsets_min` offsets after `start` that lie between segments or unflushed batches.
+    pub fn gaps(&self, start: Offset, offsets_min: u64) -> Vec<(Offset, Offset)> {
+        let inner = self.inner();
+        let sealed = inner.sealed.iter().map(|segment| (segment.base_offset, segment.end_offset));
+        let active = inner.active.iter().map(|active| (active.base_offset, active.end_offset()));
+        let pending = inner.cache.pending().map(|batch| (batch.base_offset, batch.last_offset + 1));
+        let (mut gaps, mut next) = (Vec::new(), start.0);
+        for (base, end) in sealed.chain(active).chain(pending) {
+            gaps.extend((base.saturating_sub(next) >= offsets_min).then_some((Offset(next), Offset(base))));
+            next = next.max(end);
+        }
+        gaps
+    }
+
     /// The Raft index and term of the last pushed batch; 0 if there is none.
     pub fn covered(&self) -> (u64, u32) {
         self.inner().covered

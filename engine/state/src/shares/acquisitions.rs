@@ -10,6 +10,7 @@ use super::gaps::WindowGaps;
 use super::job_index::JobIndex;
 use super::{Acknowledge, DeadLetterReason, JobOrder, Ledger, RecordState, Rules, StoredOffsets};
 use crate::groups::Now;
+use crate::offset_gaps::OffsetGaps;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use rangemap::RangeMap;
 use std::ops::Range;
@@ -475,11 +476,10 @@ impl Acquisitions {
     }
 
     /// Counts the records by state.
-    pub fn counts(&self, bounds: &PartitionBounds, rules: &Rules) -> Counts {
-        let fresh = bounds.end.0.saturating_sub(self.next.max(bounds.log_start).0);
-        let waiting =
-            self.delayed(bounds, rules).map_or(0, |(first, _)| bounds.end.0.saturating_sub(first.0));
-        let mut counts = Counts { ready: fresh - waiting, waiting, ..Counts::default() };
+    pub fn counts(&self, bounds: &PartitionBounds, rules: &Rules, gaps: &OffsetGaps) -> Counts {
+        let fresh = gaps.count(self.next.max(bounds.log_start)..bounds.end);
+        let waiting = self.delayed(bounds, rules).map_or(0, |(first, _)| gaps.count(first..bounds.end));
+        let mut counts = Counts { ready: fresh.saturating_sub(waiting), waiting, ..Counts::default() };
         for (range, slot) in self.slots.iter() {
             let place = match slot {
                 slot if slot.is_free(bounds.now.wall) => &mut counts.ready,
@@ -487,7 +487,7 @@ impl Acquisitions {
                 Slot::Acquired { .. } | Slot::Committing(_) => &mut counts.acquired,
                 Slot::Dead { .. } => &mut counts.dead,
             };
-            *place += range.end.0.saturating_sub(range.start.max(bounds.log_start).0);
+            *place += gaps.count(range.start.max(bounds.log_start)..range.end);
         }
         self.count_index(&mut counts);
         counts

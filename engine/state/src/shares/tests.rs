@@ -230,7 +230,7 @@ impl Model {
                 self.acquisitions = Acquisitions::new(self.ledger(), &Rules::KAFKA);
             }
         }
-        let counts = self.acquisitions.counts(&self.bounds(), &RULES);
+        let counts = self.acquisitions.counts(&self.bounds(), &RULES, &Default::default());
         let all = counts.ready + counts.acquired + counts.waiting + counts.dead;
         assert!(all <= RECORDS - self.ledger().start().0, "no record is counted twice");
     }

@@ -15,6 +15,7 @@ use flumen_admin::groups::{
 use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_engine::metrics::unread;
+use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{
@@ -179,6 +180,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
     let assigned = assigned_topics(node_client, name, members.len())?;
     let read = consumed_partitions(&topics, &committed_offsets, &assigned, is_group);
     let states = node_client.describe(read.iter().map(|(_, _, partition)| *partition))?;
+    let gaps = flumen_admin::groups::offset_gaps(node_client, &states)?;
     let lag_unit = if read.iter().any(|(topic, ..)| is_compacted(topic)) { "offset" } else { "record" };
     let mut lags = Vec::with_capacity(read.len());
     for (topic, number, partition) in read {
@@ -189,6 +191,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
             number as u32,
             partition,
             state,
+            gaps.get(&partition.group),
             committed_offsets.get(&partition.group),
         )?);
     }
@@ -213,10 +216,11 @@ fn lag(
     number: u32,
     partition: &PartitionMetadata,
     state: &PartitionDescription,
+    gaps: Option<&OffsetGaps>,
     committed: Option<&CommittedOffset>,
 ) -> Result<PartitionLag> {
     let offset = committed.map_or(state.log_start, |committed| committed.offset);
-    let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
+    let (next, lag_records) = unread(offset, state.log_start..state.high_watermark, gaps);
     let oldest = OldestUnread::find(node_client, partition, next..state.high_watermark)?;
     Ok(PartitionLag {
         topic: topic.to_owned(),

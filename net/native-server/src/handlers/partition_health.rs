@@ -1,27 +1,60 @@
-//! The handler of DescribeHealth, which collects the reports of the partitions' leaders.
+//! The handlers of DescribeHealth and DescribeGaps, which collect the reports of the partitions' leaders.
 
 use crate::context::RequestContext;
 use crate::fan_out::Calls;
 use flumen_engine::health::{HealthReport, PartitionStatus};
 use flumen_engine::metadata::{MetadataView, Partition};
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, Result};
-use flumen_rpc::DescribeHealth;
-use flumen_wire::node::{DescribeHealthReply, DescribeHealthRequest, HEALTH_PARTITIONS_MAX, PartitionHealth};
+use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_rpc::{DescribeGaps, DescribeHealth};
+use flumen_wire::node::{
+    DescribeGapsReply, DescribeGapsRequest, DescribeHealthReply, DescribeHealthRequest,
+    HEALTH_PARTITIONS_MAX, OffsetGap, PartitionGaps, PartitionHealth,
+};
 use std::collections::BTreeSet;
+
+/// The partitions that exist, and that the client may describe.
+fn visible<'a, B: IoBackend>(
+    context: &RequestContext<B>,
+    view: &'a MetadataView,
+    raft_groups: Vec<RaftGroupId>,
+) -> Result<Vec<&'a Partition>> {
+    if raft_groups.len() > HEALTH_PARTITIONS_MAX {
+        let message = format!("the request may name at most {HEALTH_PARTITIONS_MAX} partitions; split it");
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    let known = BTreeSet::from_iter(raft_groups).into_iter().filter_map(|id| view.partition(id));
+    Ok(known
+        .filter(|(topic, _)| context.may_describe(topic.name.as_str(), false))
+        .map(|(_, one)| one)
+        .collect())
+}
+
+pub(crate) async fn describe_gaps<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: DescribeGapsRequest,
+) -> Result<DescribeGapsReply> {
+    let (view, mut calls) = (context.shard.view(), Calls::new());
+    for partition in visible(context, &view, request.raft_groups)? {
+        if let Ok(leader) = context.leader_of(partition) {
+            calls.entry(leader).or_default().push((partition.raft_group, partition.raft_group));
+        }
+    }
+    let found =
+        context.call_shards(calls, DescribeGaps).await.into_iter().filter_map(|(raft_group, _, gaps)| {
+            let gaps = gaps.ok()?.into_iter().map(|(start, end)| OffsetGap { start, end }).collect();
+            Some(PartitionGaps { raft_group, gaps })
+        });
+    Ok(DescribeGapsReply { partitions: found.collect() })
+}
 
 pub(crate) async fn describe_health<B: IoBackend>(
     context: &RequestContext<B>,
     request: DescribeHealthRequest,
 ) -> Result<DescribeHealthReply> {
-    if request.raft_groups.len() > HEALTH_PARTITIONS_MAX {
-        let message = format!("the request may name at most {HEALTH_PARTITIONS_MAX} partitions; split it");
-        return Err(Error::new(Code::InvalidRequest, message));
-    }
     let view = context.shard.view();
     let (mut calls, mut partitions) = (Calls::new(), Vec::new());
-    let known = BTreeSet::from_iter(request.raft_groups).into_iter().filter_map(|id| view.partition(id));
-    for (_, partition) in known.filter(|(topic, _)| context.may_describe(topic.name.as_str(), false)) {
+    for partition in visible(context, &view, request.raft_groups)? {
         match context.leader_of(partition) {
             Ok(leader) => calls.entry(leader).or_default().push((partition, partition.raft_group)),
             Err(error) => partitions.push(health(&view, partition, Err(error))),

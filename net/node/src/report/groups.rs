@@ -38,6 +38,7 @@ pub(super) async fn add<B: IoBackend>(
         report.groups.push(of_group(&view, (name.as_str(), subscription), &mut topics, &mut pacer).await);
     }
     report.remote_partitions = remote_ends(backend, router, shard, &topics).await;
+    report.offset_gaps = super::offset_gaps::request(router, shard, &topics, &report.remote_partitions).await;
     if all.transactions().is_used() {
         report.committed_ends = super::committed_ends::request(router, shard, &topics).await;
     }

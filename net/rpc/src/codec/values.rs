@@ -13,9 +13,9 @@ use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
-    CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
-    FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion, MissingRecords,
-    NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
+    CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes, EpochEnds,
+    EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion,
+    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -101,10 +101,10 @@ archived! {
     CommittedEnds, DescribeDrive, DescribeHealth, HoldRecords,
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
-    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask,
+    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     // Responses.
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
-    Vec<Result<Option<TaskResult>>>,
+    Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,
     Option<(u64, u64)>, StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
     Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,

@@ -13,10 +13,10 @@ use crate::mirror::*;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
-    CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch,
-    FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs,
-    MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers,
-    TransferLeadership,
+    CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes, EpochEnds,
+    EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords,
+    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
+    Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -129,7 +129,7 @@ wrappers! {
     LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
     TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
-    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers CountJobs
+    ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers CountJobs DescribeGaps
 }
 structs! {
     CompactionReport {

@@ -101,6 +101,11 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
     (FrameKind::Tiering, "01000000 31", "0000 01000000 32"),
     (FrameKind::CountJobs, "00000000", "0000 00000000 0100000000000000 0200000000000000"),
     (FrameKind::DescribeMembers, "01000000 67", "0000 01000000 31 01000000 32 01000000 33 04000000 00000000"),
+    (
+        FrameKind::DescribeGaps,
+        "01000000 1100000000000000",
+        "0000 01000000 1100000000000000 01000000 0200000000000000 0300000000000000",
+    ),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -308,6 +313,11 @@ fn the_messages_about_health_have_these_bytes() {
     let (raft_group, isr, offline) = (flumen_model::RaftGroupId(17), vec![NodeId(1)], vec![NodeId(3)]);
     let partitions = vec![PartitionHealth { raft_group, status: "full".into(), isr, offline }];
     check(DescribeHealthRequest { raft_groups: vec![raft_group] }, DescribeHealthReply { partitions });
+    let gaps = vec![OffsetGap { start: flumen_model::Offset(2), end: flumen_model::Offset(3) }];
+    check(
+        DescribeGapsRequest { raft_groups: vec![raft_group] },
+        DescribeGapsReply { partitions: vec![PartitionGaps { raft_group, gaps }] },
+    );
     check(AssignedTopicsRequest { group: "g".into() }, AssignedTopicsReply { topics: Vec::new() });
 }
 

@@ -110,6 +110,9 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Settle => {
             needs(R::Settle(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }), &worker)
         }
+        K::DescribeGaps => {
+            on_topic(R::DescribeGaps(node::DescribeGapsRequest { raft_groups: vec![group] }), Describe)
+        }
         K::CountJobs => {
             needs(R::CountJobs(node::CountJobsRequest { groups: vec![queue] }), &[(Describe, Topic, "q")])
         }
@@ -291,6 +294,9 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
         ),
         K::DescribeHealth => {
             missing(node::decode_reply::<node::DescribeHealthRequest>(reply).unwrap().partitions.is_empty())
+        }
+        K::DescribeGaps => {
+            missing(node::decode_reply::<node::DescribeGapsRequest>(reply).unwrap().partitions.is_empty())
         }
         K::Describe => decode_reply::<DescribeRequest>(reply).unwrap().groups[0].error,
         K::CountJobs => node::decode_reply::<node::CountJobsRequest>(reply).unwrap().queues[0].error,

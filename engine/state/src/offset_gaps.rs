@@ -1,0 +1,48 @@
+//! The gaps that a data loss or a forced promotion leaves in a partition's offsets, which are no jobs and no lag.
+
+use flumen_model::Offset;
+use std::ops::Range;
+
+/// A log resumes at a multiple of this after a loss. A lost log is assumed to have had fewer records than half of it.
+pub const OFFSET_STEP: u64 = 1_000_000_000_000;
+/// A segment cannot span this many offsets, so the segments show every such gap.
+pub const GAP_OFFSETS_MIN: u64 = 1 << 32;
+
+/// The known gaps of a partition, each with its first offset and the offset after it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OffsetGaps(pub Vec<(Offset, Offset)>);
+
+impl OffsetGaps {
+    /// Whether a range is long enough to have one.
+    pub fn may_be_in(range: Range<Offset>) -> bool {
+        range.end.0.saturating_sub(range.start.0) >= GAP_OFFSETS_MIN
+    }
+
+    /// The offsets in a range that are in no gap. If the start of a gap is unknown, as among tiered records, only those
+    /// after it count.
+    pub fn count(&self, Range { start, end }: Range<Offset>) -> u64 {
+        let overlap = |(from, to): &(Offset, Offset)| end.min(*to).0.saturating_sub(start.max(*from).0);
+        let count = self.0.iter().map(overlap).fold(end.0.saturating_sub(start.0), u64::saturating_sub);
+        if count < OFFSET_STEP / 2 - GAP_OFFSETS_MIN { count } else { count.min(end.0 % OFFSET_STEP) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_counts_as_no_records_whether_or_not_its_start_is_known() {
+        let count = |gaps: &OffsetGaps, start, end| gaps.count(Offset(start)..Offset(end));
+        let (known, unknown) = (OffsetGaps(vec![(Offset(10), Offset(OFFSET_STEP))]), OffsetGaps::default());
+        assert_eq!(
+            [4, 10, 25, OFFSET_STEP + 1].map(|start| count(&known, start, OFFSET_STEP + 2)),
+            [8, 2, 2, 1]
+        );
+        assert_eq!(
+            [count(&known, 4, 9), count(&known, 9, 4), count(&unknown, 4, OFFSET_STEP + 2)],
+            [5, 0, 2]
+        );
+        assert_eq!(count(&unknown, OFFSET_STEP - 3, OFFSET_STEP + 2), 5, "a log can grow past the step");
+    }
+}
