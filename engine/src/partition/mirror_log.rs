@@ -10,12 +10,12 @@ use flumen_model::node::limits::OPEN_TRANSACTIONS_PER_PARTITION_MAX;
 use flumen_model::node::transactions::{Decision, ProducerEpoch, TransactionNumber, marker};
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 use flumen_replication::Term;
-use flumen_state::mirrored::{MirrorCommand, MirroredState};
+use flumen_state::mirrored::{MirrorCommand, MirroredState, SourceState};
 use flumen_state::open_transactions::{OpenTransaction, OpenTransactions, TransactionCommand};
 use std::cell::{Cell, RefCell, RefMut};
 
 pub(super) const READ_ONLY: &str =
-    "the topic is a read-only mirror; produce to its source, or run `flumen mirror promote`";
+    "the topic is a read-only mirror; produce to its source, or promote it; see `flumen mirror list`";
 
 pub(super) const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
 
@@ -84,6 +84,25 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         self.state_mut().apply(command);
         self.transactions().apply_mirrored(command);
         Ok(())
+    }
+
+    /// Stores the source's leader epoch of the batch that is appended next.
+    pub fn note_source_epoch(&self, leader_epoch: i32, epoch_start: Offset) -> Result<()> {
+        match (self.state().source.unwrap_or(SourceState::UNKNOWN), leader_epoch.into()) {
+            (known, leader_epoch) if known.leader_epoch == leader_epoch => Ok(()),
+            (known, leader_epoch) => {
+                self.command(MirrorCommand::Source(SourceState { leader_epoch, epoch_start, ..known }))
+            }
+        }
+    }
+
+    /// Stores the source's end, if a forced promotion could otherwise reuse its offsets.
+    pub fn note_source_end(&self, end: Offset) -> Result<()> {
+        let known = self.state().source.unwrap_or(SourceState::UNKNOWN);
+        match after_gap(end) > after_gap(known.end.max(self.partition.log_end())) {
+            true => self.command(MirrorCommand::Source(SourceState { end, ..known })),
+            false => Ok(()),
+        }
     }
 
     /// Proposes a new log start offset, which is at most the log end offset.
@@ -195,9 +214,10 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         self.abort_open(now)?;
         let copy_end = self.state().copy_end.unwrap_or(end);
         if has_loss || self.partition.log_end() > copy_end {
-            self.skip_to(after_gap(copy_end), now)?;
+            let resume = after_gap(copy_end.max(self.state().source.unwrap_or(SourceState::UNKNOWN).end));
+            self.skip_to(resume, now)?;
             if self.partition.log_start() >= copy_end {
-                self.move_log_start(after_gap(copy_end))?;
+                self.move_log_start(resume)?;
             }
         }
         self.command(MirrorCommand::Promote)
@@ -239,7 +259,7 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
 
 fn missing_marker(open: OpenTransaction) -> Error {
     let message = format!(
-        "the source no longer has the abort marker of the transaction at offset {}; delete the topic here to copy it again",
+        "the source no longer has the abort marker of the transaction at offset {}",
         open.first_offset
     );
     Error::new(Code::InvalidBatch, message)

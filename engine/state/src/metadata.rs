@@ -36,7 +36,8 @@ pub use drives::{DriveChange, DriveState};
 pub use factor::ReplicationFactor;
 pub use leader_policy::LeaderPolicy;
 pub use mirrors::{
-    LinkPhase, MIRRORS_MAX, Mirror, MirrorChange, MirrorId, MirrorLink, MirrorPhase, MirrorSource,
+    LinkPhase, MIRRORS_MAX, Mirror, MirrorChange, MirrorId, MirrorLink, MirrorOptions, MirrorPhase,
+    MirrorSource,
 };
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
 pub use settings::{SettingOverrides, SettingsChange};

@@ -10,6 +10,7 @@ const SYNCED: u16 = 9;
 const RELEASE_COMMITTED: u16 = 10;
 const PROMOTE: u16 = 11;
 const END_COPY: u16 = 12;
+const SOURCE: u16 = 15;
 const READING: ReadContext = ReadContext { what: "mirror command of a partition", malformed: Code::Corrupt };
 
 /// What identifies a copied batch, so that a leader can verify that the source still has the same log.
@@ -36,6 +37,34 @@ impl Fingerprint {
     }
 }
 
+/// What a later leader must know of the source partition, even if the source is truncated or lost by then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SourceState {
+    /// The source's leader epoch of the copied batches from `epoch_start` on; −1 if it is unknown.
+    pub leader_epoch: i64,
+    /// The base offset of the first of them, which may not be copied yet.
+    pub epoch_start: Offset,
+    /// An offset that the source has reached. It is stored again only if the gap of a promotion must end later.
+    pub end: Offset,
+}
+
+impl SourceState {
+    /// Nothing is known.
+    pub const UNKNOWN: SourceState = SourceState { leader_epoch: -1, epoch_start: Offset(0), end: Offset(0) };
+
+    fn fields(self) -> [u64; 3] {
+        [self.leader_epoch as u64, self.epoch_start.0, self.end.0]
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<SourceState> {
+        Ok(SourceState {
+            leader_epoch: reader.i64()?,
+            epoch_start: Offset(reader.u64()?),
+            end: Offset(reader.u64()?),
+        })
+    }
+}
+
 /// A partition command of a mirror. It takes no offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MirrorCommand {
@@ -56,6 +85,8 @@ pub enum MirrorCommand {
     EndCopy(Offset),
     /// Makes the partition writable, and clears its transactions.
     Promote,
+    /// Stores what is known of the source. It needs `Feature::MirrorOptions`.
+    Source(SourceState),
 }
 
 impl MirrorCommand {
@@ -69,6 +100,7 @@ impl MirrorCommand {
             MirrorCommand::ReleaseCommitted => (RELEASE_COMMITTED, &[]),
             MirrorCommand::EndCopy(end) => (END_COPY, &[end.0]),
             MirrorCommand::Promote => (PROMOTE, &[]),
+            MirrorCommand::Source(source) => (SOURCE, &source.fields()),
         };
         let mut out = BytesMut::with_capacity(32);
         put_head(&mut out, kind, 1);
@@ -92,6 +124,7 @@ impl MirrorCommand {
             (RELEASE_COMMITTED, 1) => MirrorCommand::ReleaseCommitted,
             (END_COPY, 1) => MirrorCommand::EndCopy(Offset(reader.u64()?)),
             (PROMOTE, 1) => MirrorCommand::Promote,
+            (SOURCE, 1) => MirrorCommand::Source(SourceState::read(&mut reader)?),
             _ => return Ok(None),
         };
         reader.end().map(|()| Some(command))
@@ -113,6 +146,8 @@ pub struct MirroredState {
     pub copy_end: Option<Offset>,
     /// Whether the partition accepts producers.
     pub is_promoted: bool,
+    /// `None` until it is stored.
+    pub source: Option<SourceState>,
 }
 
 impl MirroredState {
@@ -120,12 +155,20 @@ impl MirroredState {
     pub fn apply(&mut self, command: MirrorCommand) {
         match command {
             MirrorCommand::Begin { generation, log_start, time } => {
-                *self = MirroredState { generation, log_start, synced_at: time, ..MirroredState::default() }
+                let source = self.source.filter(|_| self.generation == generation);
+                *self = MirroredState {
+                    generation,
+                    log_start,
+                    synced_at: time,
+                    source,
+                    ..MirroredState::default()
+                }
             }
             MirrorCommand::Synced(time) => self.synced_at = time,
             MirrorCommand::ReleaseCommitted => {}
             MirrorCommand::EndCopy(end) => self.copy_end = self.copy_end.or(Some(end)),
             MirrorCommand::Promote => self.is_promoted = true,
+            MirrorCommand::Source(source) => self.source = Some(source),
         }
     }
 
@@ -145,6 +188,7 @@ impl MirroredState {
         });
         put_option(out, self.copy_end, |out, end| out.put_u64_le(end.0));
         out.put_u8(self.is_promoted.into());
+        self.source.into_iter().flat_map(SourceState::fields).for_each(|field| out.put_u64_le(field));
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<MirroredState> {
@@ -158,6 +202,7 @@ impl MirroredState {
             })?,
             copy_end: reader.option(Reader::u64)?.map(Offset),
             is_promoted: reader.flag()?,
+            source: (!reader.is_at_end()).then(|| SourceState::read(reader)).transpose()?,
         })
     }
 }

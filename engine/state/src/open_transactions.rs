@@ -153,7 +153,7 @@ impl OpenTransactions {
                 self.open.retain(|_, open| open.number != TransactionNumber::MIRRORED_COMMIT);
                 self.by_offset.retain(|(_, producer)| self.open.contains_key(producer));
             }
-            MirrorCommand::Synced(_) | MirrorCommand::EndCopy(_) => {}
+            MirrorCommand::Synced(_) | MirrorCommand::EndCopy(_) | MirrorCommand::Source(_) => {}
         }
     }
 

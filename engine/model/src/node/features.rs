@@ -103,6 +103,9 @@ features! {
     StoreClaims = 33554432, Cluster, "the claim on the object store";
     /// The replicas of a new partition get the same shard number. All nodes must compute the same placement.
     AlignedShards = 67108864, Cluster, "placement on aligned shards";
+    /// The options of mirrors in the metadata, and what a mirrored partition has stored about its source.
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    MirrorOptions = 134217728, Cluster, "the options and the source's state of mirrors";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -66,6 +66,9 @@ pub const QUEUE_SCHEDULE_ENABLE: &str = "queue.schedule.enable";
 /// The name of a queue's dead-letter topic is this prefix followed by the queue's name.
 pub const DEAD_LETTER_PREFIX: &str = "dlq.";
 
+/// This prefix and a dead-letter topic's id name the subscription that has the offsets at which a redrive starts.
+pub const REDRIVE_GROUP_PREFIX: &str = "flumen-redrive.";
+
 /// The name under which 0.1.0 exported [`DEAD_LETTER_PREFIX`].
 pub const DEAD_LETTERS_BEFORE: &str = DEAD_LETTER_PREFIX;
 

@@ -361,7 +361,7 @@ impl Command {
             (35, 1) => Command::Shards(ShardsChange::read(&mut reader)?),
             (36, 1) => Command::Drive(DriveChange::read(&mut reader)?),
             (42..=45, 1) => Command::Tiering(TieringChange::read(&mut reader, kind)?),
-            (37..=41, 1) => Command::Mirror(Box::new(MirrorChange::read(&mut reader, kind)?)),
+            (37..=41 | 46..=48, 1) => Command::Mirror(Box::new(MirrorChange::read(&mut reader, kind)?)),
             (_, 1) if security::COMMAND_KINDS.contains(&kind) => {
                 Command::Security(SecurityChange::read(&mut reader, kind)?)
             }

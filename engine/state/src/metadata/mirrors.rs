@@ -5,6 +5,7 @@ mod codec;
 use super::{CreateTopic, MetadataView, Topic};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -26,6 +27,25 @@ pub struct MirrorSource {
     pub topics: Vec<String>,
     /// Regular expressions for whole group names.
     pub groups: Vec<String>,
+}
+
+/// The part of a mirror's definition that needs `Feature::MirrorOptions`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorOptions {
+    /// Regular expressions for the topics that are left out.
+    pub excluded_topics: Vec<String>,
+    /// Regular expressions for the groups that are left out.
+    pub excluded_groups: Vec<String>,
+    /// The addresses of the brokers that the source has had, for when its bootstrap servers are gone.
+    pub brokers: Vec<String>,
+    /// When the mirror was created; 0 if that was not stored.
+    pub created: UnixMillis,
+    /// It removes the copied offsets that the source has deleted.
+    pub drops_deleted_groups: bool,
+    /// It keeps adding the source's ACLs, and removes its own when the source has.
+    pub follows_acls: bool,
+    /// The same for users and quotas.
+    pub follows_users: bool,
 }
 
 /// The state of a mirror.
@@ -52,6 +72,10 @@ pub struct Mirror {
     pub source_cluster: String,
     /// Its state.
     pub phase: MirrorPhase,
+    /// Its options.
+    pub options: MirrorOptions,
+    /// The digests of the ACLs, users and quotas that it has created. It changes no others.
+    pub created_entries: Arc<BTreeSet<u64>>,
 }
 
 /// The state of a mirrored topic. It only advances.
@@ -106,6 +130,10 @@ pub enum MirrorChange {
     CreateTopic(CreateTopic, MirrorLink),
     /// Sets a topic's link, and these of its settings.
     Link(TopicId, MirrorLink, TopicSettings),
+    /// Replaces a mirror's definition.
+    Alter(MirrorId, MirrorSource, MirrorOptions),
+    /// Adds the first list to a mirror's `created_entries`, and removes the second.
+    Entries(MirrorId, Vec<u64>, Vec<u64>),
 }
 
 impl MirrorChange {
@@ -131,7 +159,7 @@ impl Topic {
     pub fn check_not_mirrored(&self, code: Code, change: &str) -> Result<()> {
         let Some(_) = self.active_link() else { return Ok(()) };
         let message = format!(
-            "topic {} is mirrored; {change} at its source, or run `flumen mirror promote` first",
+            "topic {} is mirrored; {change} at its source, or promote it first; see `flumen mirror list`",
             self.name
         );
         Err(Error::new(code, message))

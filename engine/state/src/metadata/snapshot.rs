@@ -96,6 +96,9 @@ impl Metadata {
             }
             if Feature::Mirroring.is_in(tables.features) {
                 put_list(&mut out, &tables.mirrors, |out, mirror| mirror.put(out));
+                if Feature::MirrorOptions.is_in(tables.features) {
+                    tables.mirrors.iter().for_each(|mirror| mirror.put_options(&mut out));
+                }
                 put_list(&mut out, &Vec::from_iter(self.links()), |out, (topic, link)| {
                     out.put_slice(topic.0.as_bytes());
                     link.put(out);
@@ -164,7 +167,10 @@ impl Metadata {
                 )?);
             }
             if Feature::Mirroring.is_in(head.features.get()) {
-                let mirrors = reader.sorted(Mirror::read, |mirror| &mirror.name)?;
+                let mut mirrors = reader.sorted(Mirror::read, |mirror| &mirror.name)?;
+                if Feature::MirrorOptions.is_in(head.features.get()) {
+                    mirrors.iter_mut().try_for_each(|mirror| mirror.read_options(&mut reader))?;
+                }
                 let links = reader
                     .sorted(|reader| Ok((reader.topic_id()?, MirrorLink::read(reader)?)), |row| &row.0)?;
                 restoring.mirrors(mirrors, links).map_err(|why| reader.malformed(why))?;

@@ -50,7 +50,8 @@ impl Metadata {
                 mirror.phase = MirrorPhase::Paused;
             }
             tables.mirrors = Arc::new(mirrors);
-            tables.features |= Feature::Mirroring.bit();
+            tables.features |=
+                Feature::Mirroring.bit() | (self.tables.features & Feature::MirrorOptions.bit());
         }
         let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
             let replica = Replica {

@@ -212,5 +212,6 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
                 .into_iter()
                 .flatten(),
         )
+        .chain(Some(Feature::MirrorOptions).filter(|options| has_mirrors && options.is_in(view.features())))
         .chain((!view.settings().is_empty()).then_some(Feature::LiveSettings))
 }

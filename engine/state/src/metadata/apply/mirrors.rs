@@ -13,6 +13,15 @@ impl Metadata {
         let mut mirrors = Vec::clone(&self.tables.mirrors);
         match change {
             MirrorChange::Create(new) => add(&mut mirrors, new)?,
+            MirrorChange::Alter(id, source, options) => {
+                let mirror = find(&mut mirrors, *id)?;
+                (mirror.source, mirror.options) = (source.clone(), options.clone());
+            }
+            MirrorChange::Entries(id, added, removed) => {
+                let entries = Arc::make_mut(&mut find(&mut mirrors, *id)?.created_entries);
+                entries.extend(added);
+                removed.iter().for_each(|digest| _ = entries.remove(digest));
+            }
             MirrorChange::SetPhase(id, phase) => {
                 let mirror = find(&mut mirrors, *id)?;
                 if mirror.phase == MirrorPhase::Promoted && *phase != mirror.phase {
@@ -29,7 +38,8 @@ impl Metadata {
                     self.view().topics_of_mirror(*id).find(|(_, link)| link.phase != LinkPhase::Promoted)
                 {
                     return Err(invalid(format!(
-                        "topic {} is not promoted; run `flumen mirror promote {name}` first, or pass --accept-loss",
+                        "topic {} is not promoted; run `flumen mirror promote {name}` first. With --accept-loss, all topics of \
+                         mirror {name} are promoted as they are, and never get the records and offsets that they lack",
                         topic.name
                     )));
                 }
@@ -57,6 +67,11 @@ impl Metadata {
             }
         }
         let tables = self.tables_mut();
+        if mirrors.iter().any(|mirror| mirror.has_options() || !mirror.created_entries.is_empty())
+            || matches!(change, MirrorChange::Alter(..))
+        {
+            tables.features |= Feature::MirrorOptions.bit();
+        }
         tables.mirrors = Arc::new(mirrors);
         tables.features |= Feature::Mirroring.bit();
         Ok(Outcome::MirrorsChanged)

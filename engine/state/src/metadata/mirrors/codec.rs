@@ -1,12 +1,15 @@
 //! The encoding of mirrors and their changes. The crate's `FORMAT.md` has the layouts.
 
-use super::{LinkPhase, Mirror, MirrorChange, MirrorId, MirrorLink, MirrorPhase, MirrorSource};
+use super::{
+    LinkPhase, Mirror, MirrorChange, MirrorId, MirrorLink, MirrorOptions, MirrorPhase, MirrorSource,
+};
 use crate::metadata::ReplicationFactor;
 use crate::metadata::command::{put_create, read_create};
 use crate::metadata::flat::{Reader, put_list, put_string};
 use bytes::{BufMut, BytesMut};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, Result, UnixMillis};
+use std::sync::Arc;
 
 const MIRROR_PHASES: [MirrorPhase; 3] = [MirrorPhase::Running, MirrorPhase::Paused, MirrorPhase::Promoted];
 const LINK_PHASES: [LinkPhase; 4] =
@@ -23,16 +26,73 @@ fn read_text(reader: &mut Reader<'_>) -> Result<String> {
     reader.string().map(str::to_owned)
 }
 
+fn put_numbers(out: &mut BytesMut, numbers: &[u64]) {
+    put_list(out, numbers, |out, number| out.put_u64_le(*number));
+}
+
+impl MirrorSource {
+    fn put(&self, out: &mut BytesMut) {
+        put_string(out, &self.credentials);
+        for list in [&self.servers, &self.topics, &self.groups] {
+            put_list(out, list, |out, text| put_string(out, text));
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<MirrorSource> {
+        Ok(MirrorSource {
+            credentials: read_text(reader)?,
+            servers: reader.list(read_text)?,
+            topics: reader.list(read_text)?,
+            groups: reader.list(read_text)?,
+        })
+    }
+}
+
+impl MirrorOptions {
+    fn put(&self, out: &mut BytesMut) {
+        for list in [&self.excluded_topics, &self.excluded_groups, &self.brokers] {
+            put_list(out, list, |out, text| put_string(out, text));
+        }
+        out.put_i64_le(self.created.0);
+        out.put_slice(&[self.drops_deleted_groups, self.follows_acls, self.follows_users].map(u8::from));
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<MirrorOptions> {
+        Ok(MirrorOptions {
+            excluded_topics: reader.list(read_text)?,
+            excluded_groups: reader.list(read_text)?,
+            brokers: reader.list(read_text)?,
+            created: UnixMillis(reader.i64()?),
+            drops_deleted_groups: reader.flag()?,
+            follows_acls: reader.flag()?,
+            follows_users: reader.flag()?,
+        })
+    }
+}
+
 impl Mirror {
+    pub(crate) fn has_options(&self) -> bool {
+        self.options != MirrorOptions::default()
+    }
+
+    /// What a snapshot with `Feature::MirrorOptions` adds.
+    pub(crate) fn put_options(&self, out: &mut BytesMut) {
+        self.options.put(out);
+        put_numbers(out, &Vec::from_iter(self.created_entries.iter().copied()));
+    }
+
+    pub(crate) fn read_options(&mut self, reader: &mut Reader<'_>) -> Result<()> {
+        self.options = MirrorOptions::read(reader)?;
+        self.created_entries = Arc::new(reader.sorted(Reader::u64, |digest| digest)?.into_iter().collect());
+        Ok(())
+    }
+
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.put_u64_le(self.id.0);
         out.put_u8(self.phase as u8);
-        for text in [&self.name, &self.source_cluster, &self.source.credentials] {
-            put_string(out, text);
-        }
-        for list in [&self.source.servers, &self.source.topics, &self.source.groups] {
-            put_list(out, list, |out, text| put_string(out, text));
-        }
+        put_string(out, &self.name);
+        put_string(out, &self.source_cluster);
+        self.source.put(out);
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Mirror> {
@@ -41,12 +101,9 @@ impl Mirror {
             phase: read_phase(reader, &MIRROR_PHASES)?,
             name: read_text(reader)?,
             source_cluster: read_text(reader)?,
-            source: MirrorSource {
-                credentials: read_text(reader)?,
-                servers: reader.list(read_text)?,
-                topics: reader.list(read_text)?,
-                groups: reader.list(read_text)?,
-            },
+            source: MirrorSource::read(reader)?,
+            options: MirrorOptions::default(),
+            created_entries: Arc::default(),
         })
     }
 }
@@ -78,17 +135,35 @@ impl MirrorLink {
 impl MirrorChange {
     pub(crate) fn kind(&self) -> u16 {
         match self {
+            MirrorChange::Create(mirror) if mirror.has_options() => 46,
             MirrorChange::Create(_) => 37,
             MirrorChange::SetPhase(..) => 38,
             MirrorChange::Delete(_) => 39,
             MirrorChange::CreateTopic(..) => 40,
             MirrorChange::Link(..) => 41,
+            MirrorChange::Alter(..) => 47,
+            MirrorChange::Entries(..) => 48,
         }
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         match self {
-            MirrorChange::Create(mirror) => mirror.put(out),
+            MirrorChange::Create(mirror) => {
+                mirror.put(out);
+                if mirror.has_options() {
+                    mirror.options.put(out);
+                }
+            }
+            MirrorChange::Alter(id, source, options) => {
+                out.put_u64_le(id.0);
+                source.put(out);
+                options.put(out);
+            }
+            MirrorChange::Entries(id, added, removed) => {
+                out.put_u64_le(id.0);
+                put_numbers(out, added);
+                put_numbers(out, removed);
+            }
             MirrorChange::SetPhase(id, phase) => {
                 out.put_u64_le(id.0);
                 out.put_u8(*phase as u8);
@@ -115,6 +190,22 @@ impl MirrorChange {
             38 => MirrorChange::SetPhase(MirrorId(reader.u64()?), read_phase(reader, &MIRROR_PHASES)?),
             39 => MirrorChange::Delete(MirrorId(reader.u64()?)),
             40 => MirrorChange::CreateTopic(read_create(reader, 2)?, MirrorLink::read(reader)?),
+            46 => match (Mirror::read(reader)?, MirrorOptions::read(reader)?) {
+                (_, options) if options == MirrorOptions::default() => {
+                    return Err(reader.malformed("a mirror without options is kind 37"));
+                }
+                (mirror, options) => MirrorChange::Create(Mirror { options, ..mirror }),
+            },
+            47 => MirrorChange::Alter(
+                MirrorId(reader.u64()?),
+                MirrorSource::read(reader)?,
+                MirrorOptions::read(reader)?,
+            ),
+            48 => MirrorChange::Entries(
+                MirrorId(reader.u64()?),
+                reader.list(Reader::u64)?,
+                reader.list(Reader::u64)?,
+            ),
             _ => MirrorChange::Link(
                 reader.topic_id()?,
                 MirrorLink::read(reader)?,
