@@ -6,6 +6,7 @@ mod acls;
 mod apply;
 mod change;
 mod codec;
+mod export;
 pub mod principals;
 mod quotas;
 #[cfg(test)]

@@ -170,6 +170,28 @@ impl<B: IoBackend> Access<B> {
             && self.shard.with_view(|view| matches!(view.security().mode(), None | Some(SecurityMode::Off)))
     }
 
+    /// Checks that the client may read the users' credentials: in every mode, only a super user over TLS may.
+    ///
+    /// # Errors
+    /// `ClusterAuthorizationFailed`.
+    pub fn authorize_credentials(&self) -> Result<()> {
+        let has_tls = self.node().is_some_and(|node| node.tls().is_some());
+        let check = |session: &mut Session, tables: &SecurityTables| {
+            let is_permitted = has_tls && session.is_tls && session.is_super_user(tables);
+            if !is_permitted {
+                session.audit_denial(Operation::All, Resource::Cluster, self.now());
+            }
+            is_permitted
+        };
+        match self.with_session(check) {
+            Some(true) => Ok(()),
+            _ => Err(Error::new(
+                Code::ClusterAuthorizationFailed,
+                "only a super user may read credentials, and only over TLS",
+            )),
+        }
+    }
+
     /// Checks an operation that bypasses the ACLs, such as a backup.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 mod broker;
 mod group;
 mod live;
+mod mirrors;
 pub(super) mod resources;
 mod security;
 mod throttles;
@@ -14,7 +15,6 @@ use crate::handlers::{outcome, text};
 use bytes::Bytes;
 use flumen_connection::TopicChange;
 use flumen_engine::metadata::Topic;
-use flumen_engine::metadata::{LinkPhase, MirrorLink};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;
 use flumen_kafka::messages::describe_configs_response::{
@@ -176,9 +176,15 @@ async fn requested_settings<B: IoBackend>(
             let topic = context.topic(&TopicRef::Name(name.to_owned())).map_err(|_| unknown_topic(name))?;
             if matches!(resource.configuration_keys.as_deref(), Some([key]) if key.as_str() == MIRROR_ORIGIN)
             {
-                return Ok(topic.link.as_deref().map_or_else(Vec::new, mirror_origin));
+                return Ok(topic.link.as_deref().map_or_else(Vec::new, mirrors::origin));
             }
             Ok(settings_of(context, &topic).into_iter().map(ConfigEntry::of_topic).collect())
+        }
+        BROKER
+            if let Some([key]) = resource.configuration_keys.as_deref()
+                && let Some(known) = mirrors::known_version(key) =>
+        {
+            mirrors::users(context, known)
         }
         BROKER => {
             let view = context.view();
@@ -200,19 +206,6 @@ async fn requested_settings<B: IoBackend>(
         GROUP => group::group_settings(context, name).await,
         other => Err(unsupported(other)),
     }
-}
-
-/// See [`MIRROR_ORIGIN`].
-fn mirror_origin(link: &MirrorLink) -> Vec<ConfigEntry> {
-    let ends = link.ends.iter().filter(|_| link.phase == LinkPhase::Promoted).map(ToString::to_string);
-    let entry = |value| ConfigEntry {
-        name: MIRROR_ORIGIN.to_owned(),
-        setting_type: SettingType::String,
-        values: vec![(MIRROR_ORIGIN.to_owned(), source_of(Source::Topic), value)],
-        about: "",
-        read_only: true,
-    };
-    std::iter::once(format!("{} {}", link.source_topic, link.since.0)).chain(ends).map(entry).collect()
 }
 
 /// Brokers, and resources of unsupported types, belong to the cluster.
