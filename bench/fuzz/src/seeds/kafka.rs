@@ -31,6 +31,12 @@ fn responses() -> Vec<Seed> {
     use flumen_kafka::messages::*;
     use flumen_kafka::source::{self, SourceRequest};
     fn of<R: SourceRequest>(response: impl flumen_kafka::client::Encodable) -> Vec<Seed> {
+        in_versions::<R>(response, R::VERSIONS)
+    }
+    fn in_versions<R: SourceRequest>(
+        response: impl flumen_kafka::client::Encodable,
+        versions: &[i16],
+    ) -> Vec<Seed> {
         let encode = |&version: &i16| {
             let bytes =
                 flumen_kafka::encode_reply(Header { api: R::API, version, correlation: 0 }, &response)
@@ -38,7 +44,7 @@ fn responses() -> Vec<Seed> {
             assert!(source::decode::<R>(&bytes, version, 0).is_ok(), "a mirror reads {:?} {version}", R::API);
             seed("kafka_response", format!("{}-{version}", R::API.row().name), &bytes)
         };
-        R::VERSIONS.iter().map(encode).collect()
+        versions.iter().map(encode).collect()
     }
     macro_rules! nested {
         ($type:ty: $($list:ident).+) => {{
@@ -63,7 +69,10 @@ fn responses() -> Vec<Seed> {
         of::<source::DescribeAcls>(nested!(DescribeAclsResponse: resources.acls)),
         of::<source::LogStart<'_>>(nested!(ListOffsetsResponse: topics.partitions)),
         of::<source::ListGroups>(nested!(ListGroupsResponse: groups)),
-        of::<source::OffsetFetch<'_>>(nested!(OffsetFetchResponse: topics.partitions)),
+        of::<source::FindCoordinator<'_>>(FindCoordinatorResponse::default()),
+        of::<source::EpochEnd<'_>>(nested!(OffsetForLeaderEpochResponse: topics.partitions)),
+        in_versions::<source::OffsetFetch<'_>>(nested!(OffsetFetchResponse: topics.partitions), &[7, 5]),
+        in_versions::<source::OffsetFetch<'_>>(nested!(OffsetFetchResponse: groups.topics.partitions), &[8]),
         of::<source::ShareOffsets<'_>>(nested!(DescribeShareGroupOffsetsResponse: groups.topics.partitions)),
     ];
     all.into_iter().flatten().collect()

@@ -11,7 +11,11 @@ use uuid::Uuid;
 /// with the offset at which the copy ended.
 pub const MIRROR_ORIGIN: &str = "flumen.mirror.origin";
 
-const TOPIC_RESOURCE: i8 = 2;
+/// The prefix of a key of the brokers that Flumen describes only if it is requested alone, and only to a super user over
+/// TLS. The version of the security tables that the client knows follows it. The first entry is the current version, a
+/// space, and the number of further entries. If the version is higher, those are the users and quotas.
+pub const MIRROR_USERS: &str = "flumen.mirror.users.after.";
+
 const DEFAULT_CONFIG_SOURCE: i8 = 5;
 const ANY: i8 = 1;
 
@@ -55,6 +59,8 @@ pub struct SourcePartition {
     pub leader_epoch: i32,
     /// The replication factor.
     pub replicas: usize,
+    /// Whether a replica is offline.
+    pub has_offline_replica: bool,
 }
 
 impl SourceRequest for Metadata<'_> {
@@ -91,9 +97,15 @@ impl SourceRequest for Metadata<'_> {
                 partitions: from.list(|from| {
                     let (_error, number, leader, leader_epoch) =
                         (from.0.i16()?, from.0.i32()?, from.0.i32()?, from.0.i32()?);
-                    let (replicas, _isr, _offline) =
+                    let (replicas, _isr, offline) =
                         (from.count_brokers()?, from.count_brokers()?, from.count_brokers()?);
-                    Ok(SourcePartition { number, leader, leader_epoch, replicas })
+                    Ok(SourcePartition {
+                        number,
+                        leader,
+                        leader_epoch,
+                        replicas,
+                        has_offline_replica: offline > 0,
+                    })
                 })?,
             };
             topic.partitions.sort_unstable_by_key(|partition| partition.number);
@@ -103,8 +115,22 @@ impl SourceRequest for Metadata<'_> {
     }
 }
 
-/// Requests a topic's effective settings, or one of them. The response has an error code too.
-pub struct DescribeConfigs<'a>(pub &'a str, pub Option<&'a str>);
+/// What has settings.
+#[derive(Clone, Copy)]
+pub enum ResourceKind {
+    /// A topic.
+    Topic = 2,
+    /// A broker, or with an empty name all.
+    Broker = 4,
+    /// A consumer group or a share group.
+    Group = 32,
+}
+
+/// Requests the effective settings of some resources, or one key of each. The response has each name with its settings.
+pub struct DescribeConfigs<'a>(pub ResourceKind, pub &'a [&'a str], pub Option<&'a str>);
+
+/// The error code and the settings of one resource.
+pub type SourceSettings = (i16, Vec<SourceSetting>);
 
 /// An effective setting at a source.
 #[derive(Debug)]
@@ -120,26 +146,27 @@ pub struct SourceSetting {
 impl SourceRequest for DescribeConfigs<'_> {
     const API: Api = Api::DescribeConfigs;
     const VERSIONS: &'static [i16] = &[1];
-    type Response = (i16, Vec<SourceSetting>);
+    type Response = Vec<(String, SourceSettings)>;
 
     fn put(&self, out: &mut Encoder, _: i16) {
-        out.i32(1).i8(TOPIC_RESOURCE).text(self.0);
-        match self.1 {
-            Some(key) => out.i32(1).text(key),
-            None => out.null_list(),
-        };
+        out.list(self.1, |out, name| match (out.i8(self.0 as i8).text(*name), self.2) {
+            (out, Some(key)) => out.i32(1).text(key),
+            (out, None) => out.null_list(),
+        });
         // include_synonyms
         out.i8(0);
     }
 
     fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
-        let (_count, error) = (from.skip_throttle_time()?.0.i32()?, from.0.i16()?);
-        let settings = from.skip_text()?.skip(1)?.skip_text()?.list(|from| {
+        let setting = |from: &mut Decoder<'_>| {
             let (key, value, _read_only, source) = (from.text()?, from.text()?, from.0.i8()?, from.0.i8()?);
             let _synonyms = from.skip(1)?.list(|from| from.skip_text()?.skip_text()?.0.i8())?;
             Ok(SourceSetting { key, value, is_default: source == DEFAULT_CONFIG_SOURCE })
-        })?;
-        Ok((error, settings))
+        };
+        from.skip_throttle_time()?.list(|from| {
+            let (error, name) = (from.0.i16()?, from.skip_text()?.skip(1)?.text()?);
+            Ok((name, (error, from.list(setting)?)))
+        })
     }
 }
 

@@ -37,20 +37,23 @@ impl SourceRequest for SaslHandshake {
     }
 }
 
-/// One step of a login. The response has an error code, its message, and the server's step.
+/// One step of a login. The response has an error code, its message, the server's step, and the session's lifetime in ms
+/// or 0 (KIP-368).
 pub struct SaslAuthenticate(pub Vec<u8>);
 
 impl SourceRequest for SaslAuthenticate {
     const API: Api = Api::SaslAuthenticate;
-    const VERSIONS: &'static [i16] = &[0];
-    type Response = (i16, String, Vec<u8>);
+    const VERSIONS: &'static [i16] = &[1, 0];
+    type Response = (i16, String, Vec<u8>, i64);
 
     fn put(&self, out: &mut Encoder, _: i16) {
         out.0.length(self.0.len());
         out.0.out.extend_from_slice(&self.0);
     }
 
-    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
-        Ok((from.0.i16()?, from.text()?, from.0.blob()?.unwrap_or_default().to_vec()))
+    fn read(from: &mut Decoder<'_>, version: i16) -> Result<Self::Response> {
+        let (error, message, step) =
+            (from.0.i16()?, from.text()?, from.0.blob()?.unwrap_or_default().to_vec());
+        Ok((error, message, step, if version >= 1 { from.0.i64()? } else { 0 }))
     }
 }

@@ -10,6 +10,7 @@ use uuid::Uuid;
 const CONSUMER: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
 
 /// The first version of Fetch that names topics by id.
 pub const FETCH_BY_ID: i16 = 13;
@@ -155,5 +156,63 @@ impl SourceRequest for LogStart<'_> {
         let error = from.skip_throttle_time()?.skip(4)?.skip_text()?.skip(8)?.0.i16()?;
         let (_timestamp, offset) = (from.0.i64()?, from.0.i64()?);
         Ok((error, offset))
+    }
+}
+
+/// An offset that each partition has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Bound {
+    /// The log start offset.
+    Start,
+    /// The last stable offset.
+    Stable,
+    /// The high watermark.
+    End,
+}
+
+/// Requests a bound of partitions, by topic. The response has each partition's number, error code and offset.
+pub struct ListOffsets<'a>(pub Bound, pub &'a [(&'a str, Vec<i32>)]);
+
+impl SourceRequest for ListOffsets<'_> {
+    const API: Api = Api::ListOffsets;
+    const VERSIONS: &'static [i16] = &[2];
+    type Response = Vec<(String, Vec<(i32, i16, i64)>)>;
+
+    fn put(&self, out: &mut Encoder, _: i16) {
+        let time = if self.0 == Bound::Start { EARLIEST } else { LATEST };
+        out.i32(CONSUMER).i8(if self.0 == Bound::Stable { READ_COMMITTED } else { 0 });
+        out.list(self.1, |out, (topic, numbers)| {
+            out.text(*topic).list(numbers, |out, number| out.i32(*number).i64(time))
+        });
+    }
+
+    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
+        let partition = |from: &mut Decoder<'_>| Ok((from.0.i32()?, from.0.i16()?, from.skip(8)?.0.i64()?));
+        from.skip_throttle_time()?.list(|from| Ok((from.text()?, from.list(partition)?)))
+    }
+}
+
+/// Requests where a leader epoch ends (KIP-320). The response is an error code, the latest epoch up to that one, and its end.
+pub struct EpochEnd<'a> {
+    /// The partition and its current leader epoch. The offset is not sent.
+    pub position: FetchPosition<'a>,
+    /// The epoch to look up.
+    pub epoch: i32,
+}
+
+impl SourceRequest for EpochEnd<'_> {
+    const API: Api = Api::OffsetForLeaderEpoch;
+    const VERSIONS: &'static [i16] = &[2];
+    type Response = (i16, i32, i64);
+
+    fn put(&self, out: &mut Encoder, _: i16) {
+        let FetchPosition { topic, partition, leader_epoch, .. } = self.position;
+        out.i32(1).text(topic).i32(1).i32(partition).i32(leader_epoch).i32(self.epoch);
+    }
+
+    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
+        // The response has one topic with one partition.
+        let error = from.skip_throttle_time()?.skip(4)?.skip_text()?.skip(4)?.0.i16()?;
+        Ok((error, from.skip(4)?.0.i32()?, from.0.i64()?))
     }
 }
