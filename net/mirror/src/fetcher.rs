@@ -1,12 +1,13 @@
 //! A shard's fetcher. It keeps a copy for each mirrored partition that the shard leads, and carries out promotions.
 
+mod batches;
 mod broker;
 mod copy;
 mod pacer;
 mod progress;
 mod reader;
 
-pub(crate) use copy::next_batch;
+pub(crate) use batches::{AbortedProducers, next_batch, offset_of};
 
 use crate::Context;
 use copy::PartitionCopy;
@@ -60,8 +61,10 @@ impl<B: IoBackend> Fetcher<B> {
                 continue;
             }
             let kept = old.remove(&partition.raft_group()).filter(|copy| copy.continues(partition, link));
-            let copy =
-                kept.unwrap_or_else(|| PartitionCopy::new(&self.pacer, partition, topic.name.as_str(), link));
+            let mirror = view.mirror(link.mirror).map_or("", |mirror| &mirror.name);
+            let copy = kept.unwrap_or_else(|| {
+                PartitionCopy::new(&self.pacer, partition, (mirror, topic.name.as_str()), link)
+            });
             copy.link.replace(link.clone());
             copies.insert(partition.raft_group(), copy);
         }
@@ -70,7 +73,10 @@ impl<B: IoBackend> Fetcher<B> {
             self.pacer.look_for_producers();
         }
         readers.retain(|id, reader| {
-            let is_running = view.mirror(*id).is_some_and(|mirror| mirror.phase == MirrorPhase::Running);
+            // After a change of the source, the next update starts another reader.
+            let is_running = view.mirror(*id).is_some_and(|mirror| {
+                mirror.phase == MirrorPhase::Running && mirror.source == reader.definition
+            });
             reader.assign(
                 copies
                     .values()

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod advice;
 pub mod api;
 mod fetcher;
 mod manager;
@@ -16,8 +17,7 @@ pub use source::{SourceAccess, SourceSecurity};
 use api::MirrorStatus;
 use arc_swap::ArcSwap;
 use fetcher::Fetcher;
-use flumen_engine::Shard;
-use flumen_engine::metadata::MirrorSource;
+use flumen_engine::{Feature, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{Mono, Result, UnixMillis};
 use flumen_rpc::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
@@ -32,6 +32,11 @@ use std::time::Duration;
 
 /// How often a shard with mirrors looks for changes of its leaderships and of the metadata.
 const TICK: Duration = Duration::from_millis(100);
+
+/// The bounds of the time for which a fetch waits at the source.
+const FETCH_WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(4));
+/// Within those bounds, all shards together send an idle source this many fetches a second.
+const IDLE_FETCHES_PER_SECOND: u32 = 25;
 
 /// What the shards of a node share about mirrors.
 #[derive(Debug, Default)]
@@ -74,8 +79,17 @@ impl<B: IoBackend> Context<B> {
         self.router.upgrade().ok_or_else(shutting_down)
     }
 
-    fn source(&self, source: &MirrorSource, cluster: Option<&str>) -> Source<B> {
-        Source::new(self.backend().clone(), self.access.clone(), source, cluster)
+    /// Whether the metadata and the partitions may store what an earlier release cannot read.
+    fn has_options(&self) -> bool {
+        self.shard.with_view(|view| Feature::MirrorOptions.is_in(view.features()))
+    }
+
+    /// Each shard has a fetch waiting at each broker. New records end the wait.
+    fn fetch_wait(&self, source: &Source<B>) -> Duration {
+        let shards: u32 =
+            self.shard.with_view(|view| view.nodes().iter().map(|node| u32::from(node.shards)).sum());
+        let fetches = u64::from(shards) * source.broker_count() as u64;
+        (Duration::from_secs(fetches) / IDLE_FETCHES_PER_SECOND).clamp(FETCH_WAIT.0, FETCH_WAIT.1)
     }
 }
 
@@ -138,7 +152,7 @@ impl<B: IoBackend> MirrorService<B> {
 
     /// Handles [`CheckSource`].
     pub async fn check_source(self: Rc<Self>, request: CheckSource) -> Result<()> {
-        self.context.source(&request.0, None).connect_to_any().await.map(drop)
+        Source::new(&self.context, &request.0).connect_to_any().await.map(drop)
     }
 
     /// Handles [`MirrorAdmin`].

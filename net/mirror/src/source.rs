@@ -4,11 +4,12 @@ mod connection;
 
 pub(crate) use connection::Connection;
 
-use flumen_engine::metadata::MirrorSource;
+use crate::{Context, advice};
+use flumen_engine::metadata::{Mirror, MirrorSource};
 use flumen_io::IoBackend;
 use flumen_io::local::{Semaphore, timeout};
 use flumen_kafka::codes;
-use flumen_kafka::source::{Metadata, SourceMetadata, error_name};
+use flumen_kafka::source::{Metadata, SourceMetadata, SourceSettings, error_name};
 use flumen_model::{Code, Error, Result};
 use flumen_sasl::Credentials;
 use flumen_tls::rustls::{ClientConfig, pki_types::ServerName};
@@ -20,6 +21,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Kafka's error code. It also stands for an item that a response lacks.
+pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
 /// The timeout of a name lookup, and of a TCP handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of TLS and the login together.
@@ -78,6 +81,11 @@ pub(crate) fn check_code(code: i16, right: &str) -> Result<()> {
     }
 }
 
+/// The settings in the response for one resource.
+pub(crate) fn only(mut response: Vec<(String, SourceSettings)>) -> SourceSettings {
+    response.pop().map_or((UNKNOWN_SERVER_ERROR, Vec::new()), |(_, settings)| settings)
+}
+
 /// Adds the context to an error. A source's text can be long, so the result is cut.
 pub(crate) fn within(context: impl std::fmt::Display, error: Error) -> Error {
     Error::new(error.code, format!("{:.300}: {:.400}", context.to_string(), error.message))
@@ -88,30 +96,44 @@ pub(crate) struct Source<B: IoBackend> {
     access: Option<Arc<dyn SourceAccess>>,
     credentials: String,
     servers: Vec<Address>,
-    /// `None` accepts any.
-    cluster: Option<String>,
+    /// The mirror's name and its source's cluster id. `None` accepts any cluster.
+    expected: Option<(String, String)>,
     brokers: RefCell<BTreeMap<i32, Address>>,
     turn: Cell<usize>,
     large_responses: Rc<Semaphore>,
 }
 
 impl<B: IoBackend> Source<B> {
-    pub(crate) fn new(
-        backend: B,
-        access: Option<Arc<dyn SourceAccess>>,
-        source: &MirrorSource,
-        cluster: Option<&str>,
-    ) -> Self {
+    pub(crate) fn new(context: &Context<B>, source: &MirrorSource) -> Self {
         Source {
-            backend,
-            access,
+            backend: context.backend().clone(),
+            access: context.access.clone(),
             credentials: source.credentials.clone(),
             servers: source.servers.iter().flat_map(|server| parse_address(server)).collect(),
-            cluster: cluster.map(str::to_owned),
+            expected: None,
             brokers: RefCell::default(),
             turn: Cell::new(0),
             large_responses: Rc::new(Semaphore::new(LARGE_RESPONSES_MAX)),
         }
+    }
+
+    /// It also tries the brokers that the mirror has stored, and checks the cluster id once that is known.
+    pub(crate) fn of(context: &Context<B>, mirror: &Mirror) -> Self {
+        let mut this = Source::new(context, &mirror.source);
+        let stored = mirror.options.brokers.iter().flat_map(|broker| parse_address(broker));
+        this.servers.extend(Vec::from_iter(stored.filter(|broker| !this.servers.contains(broker))));
+        this.expected =
+            Some((mirror.name.clone(), mirror.source_cluster.clone())).filter(|(_, id)| !id.is_empty());
+        this
+    }
+
+    pub(crate) fn broker_count(&self) -> usize {
+        self.brokers.borrow().len()
+    }
+
+    /// The addresses of the online brokers, as [`parse_address`] reads them.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.brokers.borrow().values().map(|(host, port)| format!("{host}:{port}")).collect()
     }
 
     /// The online brokers of the latest metadata.
@@ -163,7 +185,7 @@ impl<B: IoBackend> Source<B> {
         .await
     }
 
-    async fn connect(&self, address @ (host, port): &Address) -> Result<Connection<B>> {
+    pub(crate) async fn connect(&self, address @ (host, port): &Address) -> Result<Connection<B>> {
         let security = match (self.credentials.clone(), self.access.clone()) {
             (name, _) if name.is_empty() => SourceSecurity::default(),
             (name, Some(access)) => self.backend.compute(move || access.security(&name)).await?,
@@ -174,12 +196,13 @@ impl<B: IoBackend> Source<B> {
             let mut connection =
                 Connection::open(&self.backend, socket, host, security, self.large_responses.clone()).await?;
             let found = connection.call(&Metadata(Some(&[]))).await?.cluster;
-            match self.cluster.as_ref().filter(|expected| **expected != found) {
+            match self.expected.as_ref().filter(|(_, expected)| *expected != found) {
                 None => Ok(connection),
-                Some(expected) => Err(Error::new(
+                Some((mirror, expected)) => Err(Error::new(
                     Code::InvalidRequest,
                     format!(
-                        "it belongs to cluster {found:.64}, and not to {expected}; restore the source, or promote with --accept-loss"
+                        "it belongs to cluster {found:.64}, and not to {expected}; name brokers of that cluster with {}",
+                        advice::command("mirror alter", &[mirror], "--from HOST:PORT")
                     ),
                 )),
             }

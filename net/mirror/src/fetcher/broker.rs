@@ -1,13 +1,15 @@
 //! The fetch loop for one broker of a source. It requests the next records while the last ones are being written.
 
 use super::copy::PartitionCopy;
-use super::progress::{RequestTime, Route, TombstoneRetention};
+use super::progress::{EpochEnd, RequestTime, Route, TombstoneRetention};
 use super::reader::SourceReader;
-use crate::source::{Connection, check_code, within};
+use crate::source::{Connection, check_code, only, within};
 use bytes::{Buf, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_kafka::source::{DescribeConfigs, FETCH_BY_ID, Fetch, FetchPosition, Fetched, LogStart};
+use flumen_kafka::source::{
+    self, DescribeConfigs, FETCH_BY_ID, Fetch, FetchPosition, Fetched, LogStart, ResourceKind,
+};
 use flumen_model::{Code, Error, Mono, Offset, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,7 +17,6 @@ use std::time::Duration;
 use uuid::Uuid;
 
 const FETCH_BYTES: usize = 4 << 20;
-const WAIT_MS: i32 = 500;
 const THROTTLE_MS_MAX: i32 = 30_000;
 /// The shortest time from one fetch to the next, unless the first was large. It saves both clusters tiny requests.
 const FETCH_INTERVAL: Duration = Duration::from_millis(5);
@@ -90,10 +91,14 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
         let (context, mut connection) =
             (&self.reader.context, self.reader.source.connect_to(self.broker).await?);
         while !context.is_closed.get() && self.update_members(&connection)? {
-            let requested = RequestTime { mono: context.now(), wall: context.wall() };
+            let requested = RequestTime {
+                mono: context.now(),
+                wall: context.wall(),
+                wait: context.fetch_wait(&self.reader.source),
+            };
             let bytes_max =
                 if requested.mono < self.small_fetches_until { SMALL_FETCH_BYTES } else { FETCH_BYTES };
-            self.send(&mut connection, bytes_max).await?;
+            self.send(&mut connection, bytes_max, requested.wait).await?;
             let (response, mut frame) = connection.receive::<Fetch<'_>>(self.session.version).await?;
             let interval = if frame.bytes.len() < bytes_max / 8 { FETCH_INTERVAL } else { Duration::ZERO };
             let throttle = Duration::from_millis(response.throttle_ms.clamp(0, THROTTLE_MS_MAX) as u64);
@@ -118,6 +123,7 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
                     .unwrap_or_else(|error| copy.fail(error));
             }
             self.read_tombstone_retention(&mut connection).await?;
+            self.read_epoch_ends(&mut connection).await?;
             if next > context.now() {
                 context.backend().sleep(next.since(context.now())).await;
             }
@@ -131,7 +137,9 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
             if copy.progress.borrow().tombstone_retention != TombstoneRetention::Needed {
                 continue;
             }
-            let (error, settings) = connection.call(&DescribeConfigs(&copy.topic, Some(KEY))).await?;
+            let (error, settings) = only(
+                connection.call(&DescribeConfigs(ResourceKind::Topic, &[&copy.topic], Some(KEY))).await?,
+            );
             let ms = settings
                 .iter()
                 .find(|setting| setting.key == KEY)
@@ -141,6 +149,30 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
             } else if copy.has_route(*route) {
                 copy.progress.borrow_mut().tombstone_retention =
                     TombstoneRetention::Known(ms.unwrap_or(u64::MAX));
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_epoch_ends(&self, connection: &mut Connection<B>) -> Result<()> {
+        for Member { copy, route, .. } in &self.members {
+            let EpochEnd::Needed(epoch) = copy.progress.borrow().epoch_end else { continue };
+            let Route { topic_id, leader_epoch, .. } = *route;
+            let position = FetchPosition {
+                topic: &copy.topic,
+                topic_id,
+                partition: copy.number(),
+                leader_epoch,
+                offset: 0,
+            };
+            let (error, _, end) = match connection.has_api(flumen_kafka::Api::OffsetForLeaderEpoch) {
+                true => connection.call(&source::EpochEnd { position, epoch }).await?,
+                false => (0, -1, -1),
+            };
+            if let Err(error) = check_code(error, "Describe on the topic") {
+                copy.fail(error);
+            } else if copy.has_route(*route) {
+                copy.progress.borrow_mut().epoch_end = EpochEnd::Known(u64::try_from(end).ok().map(Offset));
             }
         }
         Ok(())
@@ -177,7 +209,7 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
         Ok(!self.members.is_empty())
     }
 
-    async fn send(&mut self, connection: &mut Connection<B>, bytes_max: usize) -> Result<()> {
+    async fn send(&mut self, connection: &mut Connection<B>, bytes_max: usize, wait: Duration) -> Result<()> {
         let Session { id, epoch, version, .. } = self.session;
         let mut positions = Vec::new();
         for Member { copy, route, offset } in &mut self.members {
@@ -198,7 +230,7 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
         if epoch <= 0 && self.first < positions.len() {
             positions.rotate_left(self.first);
         }
-        let wait_ms = if epoch == FINAL_EPOCH { 0 } else { WAIT_MS };
+        let wait_ms = if epoch == FINAL_EPOCH { 0 } else { wait.as_millis() as i32 };
         connection
             .send(
                 &Fetch { wait_ms, bytes_max: bytes_max as i32, session: (id, epoch), positions: &positions },

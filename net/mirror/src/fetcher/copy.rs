@@ -1,32 +1,29 @@
 //! The copy of one partition, for one term of its leader: where to fetch, and what to append from a response.
 
+use super::batches::{AbortedProducers, next_batch, offset_of};
 use super::broker::not_committed;
 use super::pacer::Pacer;
-use super::progress::{LOSS, Progress, RequestTime, Route, TombstoneRetention, diverged};
-use crate::Context;
+use super::progress::{LOSS, Progress, RequestTime, Route, TombstoneRetention};
 use crate::source::{check_code, within};
+use crate::{Context, advice};
 use bytes::BytesMut;
 use flumen_engine::Partition;
 use flumen_engine::metadata::MirrorLink;
 use flumen_engine::mirrored::{MirrorCommand, MirroredState};
+use flumen_engine::offset_gaps::OFFSET_STEP;
 use flumen_engine::partition::MirrorLog;
 use flumen_io::IoBackend;
 use flumen_kafka::source::FetchedPartition;
-use flumen_model::batch::{BATCH_MAGIC, BatchView};
+use flumen_model::batch::BatchView;
 use flumen_model::node::transactions::Decision;
-use flumen_model::{Code, Error, Offset, ProducerId, Result};
+use flumen_model::{Code, Error, Offset, Result};
 use std::cell::{Cell, RefCell};
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// It leaves offsets for the gap of a promotion, and for what follows.
-const OFFSET_MAX: u64 = 1 << 62;
 /// Only a forced promotion or a recovery at the source skips this many offsets.
-const RECOVERY_GAP_MIN: u64 = 500_000_000_000;
-/// Where every message format has its version.
-const MAGIC_POSITION: usize = 16;
+const RECOVERY_GAP_MIN: u64 = OFFSET_STEP / 2;
 /// The bounds of the interval at which the time of the last complete copy is replicated.
 const SYNCED_INTERVAL_MS: (u64, u64) = (10_000, 300_000);
 
@@ -35,6 +32,7 @@ pub(super) struct PartitionCopy<B: IoBackend> {
     pacer: Rc<Pacer<B>>,
     pub(super) partition: Rc<Partition<B>>,
     epoch: u32,
+    mirror: String,
     pub(super) topic: String,
     pub(super) link: RefCell<Arc<MirrorLink>>,
     pub(super) progress: RefCell<Progress>,
@@ -45,17 +43,18 @@ impl<B: IoBackend> PartitionCopy<B> {
     pub(super) fn new(
         pacer: &Rc<Pacer<B>>,
         partition: &Rc<Partition<B>>,
-        topic: &str,
+        (mirror, topic): (&str, &str),
         link: &Arc<MirrorLink>,
     ) -> Rc<Self> {
         let (state, mut progress) =
             (pacer.context.shard.jobs().mirrors.committed(partition), Progress::default());
-        progress.synced_at = if state.generation == link.generation { state.synced_at } else { link.since };
+        progress.start_at(if state.generation == link.generation { state.synced_at } else { link.since });
         Rc::new(PartitionCopy {
             context: pacer.context.clone(),
             pacer: pacer.clone(),
             partition: partition.clone(),
             epoch: partition.leader_epoch().0,
+            mirror: mirror.to_owned(),
             topic: topic.to_owned(),
             link: RefCell::new(link.clone()),
             progress: RefCell::new(progress),
@@ -84,6 +83,19 @@ impl<B: IoBackend> PartitionCopy<B> {
         }
     }
 
+    /// The error of a copy that cannot continue.
+    pub(super) fn ended(&self, code: Code, cause: &str) -> Error {
+        Error::new(code, format!("{cause}; {}", advice::keep_or_delete(&self.mirror, &self.topic)))
+    }
+
+    fn diverged(&self, how: &str) -> Error {
+        self.ended(Code::InvalidBatch, &format!("the source was truncated, and {how}"))
+    }
+
+    fn lost(&self, cause: &str) -> Error {
+        Error::new(LOSS, format!("{cause}; {}", advice::skip_or_delete(&self.mirror, &self.topic)))
+    }
+
     fn with_log<T>(&self, access: impl FnOnce(&MirrorLog<'_, B>) -> Result<T>) -> Result<T> {
         self.context.shard.jobs().mirrors.with_log(&self.partition, self.epoch, access)
     }
@@ -91,12 +103,21 @@ impl<B: IoBackend> PartitionCopy<B> {
     /// The partition's state; `None` until the copy has begun.
     fn state(&self) -> Result<Option<MirroredState>> {
         let (link, end) = (self.link.borrow(), self.partition.log_end());
-        let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
         self.with_log(|log| match (log.state(), link.end_of(self.partition.number())) {
             (state, _) if state.generation == link.generation && state.copy_end.is_none() => Ok(Some(state)),
-            (state, _) if state.generation >= link.generation => refuse("it is already promoted; run `flumen mirror promote --accept-loss`".into()),
-            (_, expected) if (end == expected || end == Offset(0)) && log.open_transactions() == 0 => Ok(None),
-            (_, expected) => refuse(format!("it has local records from offset {expected} on; save them, then delete the topic here to copy it again")),
+            (state, _) if state.generation >= link.generation => {
+                Err(self.ended(Code::InvalidRequest, "this partition is already promoted"))
+            }
+            (_, expected) if (end == expected || end == Offset(0)) && log.open_transactions() == 0 => {
+                Ok(None)
+            }
+            (_, expected) => {
+                let message = format!(
+                    "it has local records from offset {expected} on; {}",
+                    advice::delete(&self.topic)
+                );
+                Err(Error::new(Code::InvalidRequest, message))
+            }
         })
     }
 
@@ -123,7 +144,7 @@ impl<B: IoBackend> PartitionCopy<B> {
             return Ok(());
         }
         progress.was_truncated = true;
-        Err(diverged(&format!("ends before offset {offset}")))
+        Err(self.diverged(&format!("ends before offset {offset}")))
     }
 
     pub(super) async fn apply(
@@ -142,21 +163,12 @@ impl<B: IoBackend> PartitionCopy<B> {
         let at_end = |error| {
             within(format_args!("failed to copy offset {}", self.partition.log_end().max(start)), error)
         };
-        let first = next_batch(&records).map_err(at_end)?;
-        {
-            let mut progress = self.progress.borrow_mut();
-            (progress.source_start, progress.is_isolated) = (start, false);
-            progress.observe(source_end, offset_of(part.last_stable)?, self.context.now());
-            if source_end < end {
-                // A new leader's high watermark can be behind for a moment.
-                return Err(Error::new(
-                    Code::NotReady,
-                    diverged(&format!("ends at offset {source_end} instead of {end}")).message,
-                ));
-            }
-            if !progress.is_verified {
-                progress.verify(self.state()?.and_then(|state| state.last), first)?;
-            }
+        if !self.continues_source(
+            start..source_end,
+            offset_of(part.last_stable)?,
+            next_batch(&records).map_err(at_end)?,
+        )? {
+            return Ok(());
         }
         let (mut aborted, mut last_time) = (AbortedProducers::new(part.aborted), requested.wall);
         let (mirrors, mut reached) =
@@ -165,7 +177,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         let has_earlier_records = end > self.partition.log_start();
         while let Some(batch) = next_batch(&records).map_err(at_end)? {
             let (offsets, bytes) = (batch.base_offset()..batch.next_offset(), batch.total_bytes());
-            let (is_aborted, has_gaps) = (aborted.advance(&batch), batch.has_gaps());
+            let (is_aborted, has_gaps, epoch) =
+                (aborted.advance(&batch), batch.has_gaps(), batch.leader_epoch());
             // Some clients cannot skip the empty batches that Kafka's cleaner leaves.
             let has_records = !batch.is_control() && batch.record_count() > 0;
             let is_stored = has_records || (batch.is_control() && Decision::of_marker(&batch).is_some());
@@ -187,7 +200,13 @@ impl<B: IoBackend> PartitionCopy<B> {
                     return Ok(());
                 }
                 self.prepare(offsets.start, requested)?;
-                mirrors.copy(&self.partition, self.epoch, batch, is_aborted)?;
+                self.note_source(epoch, offsets.start)?;
+                mirrors.copy(&self.partition, self.epoch, batch, is_aborted).map_err(
+                    |error| match error.code {
+                        Code::InvalidBatch => self.ended(error.code, &error.message),
+                        _ => error,
+                    },
+                )?;
                 self.progress.borrow_mut().clear_problem();
             }
         }
@@ -205,18 +224,58 @@ impl<B: IoBackend> PartitionCopy<B> {
         self.confirm(requested)
     }
 
+    /// Takes the bounds and the first batch of a response. Returns whether the source is known to have the copy's history.
+    fn continues_source(
+        &self,
+        log: Range<Offset>,
+        stable: Offset,
+        first: Option<BatchView<'_>>,
+    ) -> Result<bool> {
+        let (mut progress, end, now) =
+            (self.progress.borrow_mut(), self.partition.log_end(), self.context.now());
+        (progress.source_start, progress.is_isolated) = (log.start, false);
+        progress.observe(log.end, stable, now);
+        if log.end < end {
+            let how = format!("ends at offset {} instead of {end}", log.end);
+            return Err(match progress.has_doubt_lasted(now) {
+                true => self.diverged(&how),
+                false => {
+                    Error::new(Code::NotReady, format!("the source {how}, as a new leader can for a moment"))
+                }
+            });
+        }
+        if !progress.is_verified {
+            progress.verify(self.state()?.unwrap_or_default(), first).map_err(|how| self.diverged(&how))?;
+        }
+        Ok(progress.is_verified)
+    }
+
+    /// Stores what the next leader needs for a batch of the source's leader epoch at `next`.
+    fn note_source(&self, leader_epoch: i32, next: Offset) -> Result<()> {
+        let source_end = self.progress.borrow().source_end.unwrap_or_default();
+        match self.context.has_options() {
+            true => self.with_log(|log| {
+                log.note_source_end(source_end).and_then(|()| log.note_source_epoch(leader_epoch, next))
+            }),
+            false => Ok(()),
+        }
+    }
+
     /// Prepares the log for a batch at `next`.
     fn prepare(&self, next: Offset, requested: RequestTime) -> Result<()> {
-        let (has_begun, end, mut progress) =
-            (self.state()?.is_some(), self.partition.log_end(), self.progress.borrow_mut());
+        let (state, end, mut progress) =
+            (self.state()?, self.partition.log_end(), self.progress.borrow_mut());
         if next < end {
-            return Err(diverged(&format!("has a batch at offset {next} that overlaps the copy")));
+            return Err(self.diverged(&format!("has a batch at offset {next} that overlaps the copy")));
         }
         let (start, generation) = (progress.source_start, self.link.borrow().generation);
         let is_overtaken = start.min(next) > end;
+        // A copy that began at offset 0 has missed the records below the source's log start, even if it is empty.
+        let has_missed =
+            is_overtaken && !progress.may_skip && state.is_some_and(|state| state.log_start == Offset(0));
         self.with_log(|log| {
-            if end == Offset(0) || (is_overtaken && self.follows_log_start()) {
-                progress.synced_at = requested.wall;
+            if (end == Offset(0) && !has_missed) || (is_overtaken && self.follows_log_start()) {
+                progress.start_at(requested.wall);
                 log.move_log_start(end)?;
                 return log.command(MirrorCommand::Begin {
                     generation,
@@ -224,14 +283,14 @@ impl<B: IoBackend> PartitionCopy<B> {
                     time: requested.wall,
                 });
             }
-            if !has_begun {
+            if state.is_none() {
                 log.command(MirrorCommand::Begin {
                     generation,
                     log_start: Offset(0),
-                    time: progress.synced_at,
+                    time: progress.complete.at,
                 })?;
             }
-            if !is_overtaken {
+            if !is_overtaken || self.is_gap_of_promotion(end..start) {
                 return Ok(());
             }
             log.release_committed()?;
@@ -239,10 +298,16 @@ impl<B: IoBackend> PartitionCopy<B> {
             if progress.may_skip && end.plus(log.open_transactions() as u64) <= start.min(next) {
                 return log.abort_open(requested.wall);
             }
-            Err(lost(&format!(
+            Err(self.lost(&format!(
                 "the source deleted the offsets from {end} to {start} before they were copied"
             )))
         })
+    }
+
+    /// Whether the source was promoted from this log at the start of the range, and has skipped its offsets.
+    fn is_gap_of_promotion(&self, offsets: Range<Offset>) -> bool {
+        let promoted_at = self.link.borrow().ends.get(self.number() as usize).copied();
+        promoted_at == Some(offsets.start) && offsets.end.0.is_multiple_of(OFFSET_STEP)
     }
 
     /// Only their consumers delete the records of a queue, and of a repartition topic of Kafka Streams.
@@ -272,10 +337,10 @@ impl<B: IoBackend> PartitionCopy<B> {
             return Ok(false);
         };
         let kept_ms = current_ms.min(self.tombstone_ms().unwrap_or(u64::MAX));
-        let lag_ms = self.context.wall().0.saturating_sub(progress.synced_at.0).max(0) as u64;
+        let lag_ms = self.context.wall().0.saturating_sub(progress.stable.at.0).max(0) as u64;
         if lag_ms > kept_ms && !progress.may_skip {
-            return Err(lost(&format!(
-                "the copy is behind by more than the source's delete.retention.ms of {kept_ms}, so it may miss deleted keys"
+            return Err(self.lost(&format!(
+                "the copy is behind by more than the source's delete.retention.ms of {kept_ms}, so it may miss tombstones, and keep deleted keys"
             )));
         }
         Ok(true)
@@ -288,7 +353,19 @@ impl<B: IoBackend> PartitionCopy<B> {
             return Ok(());
         }
         progress.confirm(end, requested);
-        let Some(state) = self.state()?.filter(|_| self.context.shard.admits(0)) else { return Ok(()) };
+        if !self.context.shard.admits(0) {
+            return Ok(());
+        }
+        let Some(state) = self.state()? else {
+            let (generation, time) = (self.link.borrow().generation, progress.complete.at);
+            // From now on, the copy of an empty partition must get all of its records.
+            return match progress.source_end == Some(Offset(0)) {
+                true => self.with_log(|log| {
+                    log.command(MirrorCommand::Begin { generation, log_start: Offset(0), time })
+                }),
+                false => Ok(()),
+            };
+        };
         let log_start =
             if self.follows_log_start() { progress.source_start } else { state.log_start }.min(end);
         let interval =
@@ -298,63 +375,13 @@ impl<B: IoBackend> PartitionCopy<B> {
                 log.move_log_start(log_start)?;
                 self.proposed_log_start.set(log_start);
             }
-            if progress.synced_at.0.abs_diff(state.synced_at.0) >= interval {
-                log.command(MirrorCommand::Synced(progress.synced_at))?;
+            if progress.complete.at.0.abs_diff(state.synced_at.0) >= interval {
+                log.command(MirrorCommand::Synced(progress.complete.at))?;
+            }
+            if let Some(source_end) = progress.source_end.filter(|_| self.context.has_options()) {
+                log.note_source_end(source_end)?;
             }
             if progress.source_end == Some(end) { log.release_committed() } else { Ok(()) }
         })
     }
-}
-
-/// Finds the aborted batches of a response, as Kafka's consumer does.
-struct AbortedProducers {
-    /// The transactions that have not begun yet, the latest first.
-    later: Vec<(ProducerId, i64)>,
-    current: BTreeSet<ProducerId>,
-}
-
-impl AbortedProducers {
-    fn new(mut later: Vec<(ProducerId, i64)>) -> Self {
-        later.sort_unstable_by_key(|(_, first_offset)| Reverse(*first_offset));
-        AbortedProducers { later, current: BTreeSet::new() }
-    }
-
-    /// Takes the next batch, and returns whether its producer is in an aborted transaction.
-    fn advance(&mut self, batch: &BatchView<'_>) -> bool {
-        while let Some((producer, _)) =
-            self.later.pop_if(|(_, first_offset)| *first_offset < batch.next_offset().0 as i64)
-        {
-            self.current.insert(producer);
-        }
-        batch.producer_id().is_some_and(|id| {
-            if batch.is_control() { self.current.remove(&id) } else { self.current.contains(&id) }
-        })
-    }
-}
-
-/// `None` at the end, and for the partial batch that can end a response.
-pub(crate) fn next_batch(records: &[u8]) -> Result<Option<BatchView<'_>>> {
-    if let Some(format @ ..BATCH_MAGIC) = records.get(MAGIC_POSITION).copied() {
-        let message = format!(
-            "the source has records in message format {format}; let its retention delete them, or use MirrorMaker 2"
-        );
-        return Err(Error::new(Code::InvalidBatch, message));
-    }
-    BatchView::peek(records)?.map(|batch| offset_of(batch.base_offset().0 as i64).map(|_| batch)).transpose()
-}
-
-fn offset_of(number: i64) -> Result<Offset> {
-    let offset = u64::try_from(number).ok().filter(|offset| *offset < OFFSET_MAX);
-    offset.map(Offset).ok_or_else(|| {
-        Error::new(Code::InvalidBatch, format!("the source has sent the invalid offset {number}"))
-    })
-}
-
-fn lost(cause: &str) -> Error {
-    Error::new(
-        LOSS,
-        format!(
-            "{cause}; continue with `flumen mirror resume --accept-loss`, or delete the topic here to copy it again"
-        ),
-    )
 }

@@ -1,8 +1,8 @@
 //! What a leader knows about its source partition. It is not replicated: the next leader finds it out again.
 
-use flumen_engine::mirrored::Fingerprint;
+use flumen_engine::mirrored::{Fingerprint, MirroredState};
 use flumen_model::batch::BatchView;
-use flumen_model::{Code, Error, Kind, Mono, Offset, Result, UnixMillis};
+use flumen_model::{Code, Error, Kind, Mono, Offset, UnixMillis};
 use flumen_rpc::mirror::CopyReport;
 use std::time::Duration;
 use uuid::Uuid;
@@ -11,8 +11,10 @@ use uuid::Uuid;
 const STOPPED_AFTER: Duration = Duration::from_secs(10);
 /// A stopped partition is tried again at this interval, so it continues by itself if the cause goes away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// A complete copy has no lag for this long, since a fetch waits at the source.
-const FRESH_MS: u64 = 1500;
+/// A doubt about the source that was not renewed for this long has ended.
+const DOUBT_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// A complete copy has no lag for this many times the wait of a fetch at the source.
+const FRESH_WAITS: u32 = 3;
 
 /// The code of a stop that `--accept-loss` can end.
 pub(super) const LOSS: Code = Code::OffsetOutOfRange;
@@ -32,6 +34,36 @@ pub(super) struct Route {
 pub(super) struct RequestTime {
     pub(super) mono: Mono,
     pub(super) wall: UnixMillis,
+    /// How long it may wait there.
+    pub(super) wait: Duration,
+}
+
+/// The end of the source's leader epoch that has the last copied batch (KIP-320).
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum EpochEnd {
+    #[default]
+    Unknown,
+    Needed(i32),
+    /// `None` if the source cannot tell.
+    Known(Option<Offset>),
+}
+
+/// The last time at which the copy had everything that the source had below one of its bounds.
+#[derive(Default)]
+pub(super) struct CatchUp {
+    pub(super) at: UnixMillis,
+    /// The next such time, and the offset that the copy must reach for it.
+    next: Option<(UnixMillis, Offset)>,
+}
+
+impl CatchUp {
+    fn confirm(&mut self, end: Offset, bound: Offset, requested: UnixMillis) {
+        let (time, offset) = self.next.filter(|_| end < bound).unwrap_or((requested, bound));
+        match end >= offset {
+            true => (self.at, self.next) = (time, None),
+            false => self.next = Some((time, offset)),
+        }
+    }
 }
 
 /// The source's `delete.retention.ms`. It can change during an outage, so the first gap after each one reads it again.
@@ -55,15 +87,19 @@ pub(super) struct Progress {
     /// An operator has accepted losses until the copy is complete again.
     pub(super) may_skip: bool,
     pub(super) tombstone_retention: TombstoneRetention,
+    pub(super) epoch_end: EpochEnd,
     pub(super) source_start: Offset,
     pub(super) source_end: Option<Offset>,
     source_stable: Offset,
     moved_at: Mono,
     confirmed_at: Mono,
-    /// The copy has everything that the source had at this time.
-    pub(super) synced_at: UnixMillis,
-    /// The next such time, and the offset that the copy must reach for it.
-    next_sync: Option<(UnixMillis, Offset)>,
+    fetch_wait: Duration,
+    /// For the high watermark, which a failover is measured against.
+    pub(super) complete: CatchUp,
+    /// For the last stable offset, beyond which the source compacts nothing.
+    pub(super) stable: CatchUp,
+    /// When the source first and last seemed to have lost the partition's end or the topic.
+    doubt: Option<(Mono, Mono)>,
     /// The offsets that the source has added and that are not copied yet. They do not count as backlog.
     growth: u64,
     /// The latest error, and the time of the first.
@@ -79,7 +115,21 @@ impl Progress {
 
     pub(super) fn disconnect(&mut self) {
         (self.route, self.is_verified) = (None, false);
-        self.tombstone_retention = TombstoneRetention::Unknown;
+        (self.tombstone_retention, self.epoch_end) = Default::default();
+    }
+
+    pub(super) fn start_at(&mut self, at: UnixMillis) {
+        (self.complete.at, self.stable.at) = (at, at);
+    }
+
+    /// Records a sign of a loss at the source. An election or a broker's start gives the same for a moment.
+    pub(super) fn has_doubt_lasted(&mut self, now: Mono) -> bool {
+        let since = self
+            .doubt
+            .filter(|(_, last)| now.since(*last) <= DOUBT_PAUSE_MAX)
+            .map_or(now, |(since, _)| since);
+        self.doubt = Some((since, now));
+        now.since(since) >= STOPPED_AFTER
     }
 
     /// Returns whether the partition has stopped with this error.
@@ -98,9 +148,14 @@ impl Progress {
         self.retry_at = Mono::default();
     }
 
-    /// Compares the last copied batch with the first one that the source returns from its offset.
-    pub(super) fn verify(&mut self, last: Option<Fingerprint>, theirs: Option<BatchView<'_>>) -> Result<()> {
-        if let Some(last) = last {
+    /// Compares the last copied batch with the first one that the source returns from its offset. An error says how they
+    /// differ. The copy stays unverified if that needs another request.
+    pub(super) fn verify(
+        &mut self,
+        state: MirroredState,
+        theirs: Option<BatchView<'_>>,
+    ) -> Result<(), String> {
+        if let Some(last) = state.last {
             if theirs.is_none() && self.source_start < last.next_offset {
                 return Ok(());
             }
@@ -110,8 +165,25 @@ impl Progress {
                 .and_then(Fingerprint::of)
                 .filter(|found| found.base_offset < last.next_offset);
             let is_comparable = last.digest.is_some() && found.is_some_and(|found| found.digest.is_some());
+            let differs = || Err(format!("has other records at offset {}", last.base_offset));
             if found != Some(last) && (is_comparable || self.was_truncated) {
-                return Err(diverged(&format!("has other records at offset {}", last.base_offset)));
+                return differs();
+            }
+            // Leader epochs show a truncation that compaction has hidden.
+            let source = state.source.filter(|_| !is_comparable && self.source_start < last.next_offset);
+            if let Some(source) = source.filter(|source| source.leader_epoch >= 0) {
+                let is_older =
+                    |batch: BatchView<'_>| (0..source.leader_epoch).contains(&batch.leader_epoch().into());
+                if source.epoch_start < last.next_offset && theirs.is_some_and(is_older) {
+                    return differs();
+                }
+                let EpochEnd::Known(end) = self.epoch_end else {
+                    self.epoch_end = EpochEnd::Needed(source.leader_epoch as i32);
+                    return Ok(());
+                };
+                if let Some(end) = end.filter(|end| *end < last.next_offset) {
+                    return Err(format!("has other records from offset {end} on"));
+                }
             }
         }
         (self.is_verified, self.was_truncated) = (true, false);
@@ -135,19 +207,17 @@ impl Progress {
 
     /// Records a successful fetch, after which the copy ends at `end`.
     pub(super) fn confirm(&mut self, end: Offset, requested: RequestTime) {
-        self.confirmed_at = requested.mono;
+        (self.confirmed_at, self.fetch_wait) = (requested.mono, requested.wait);
         if end >= self.source_stable {
-            (self.next_sync, self.may_skip) = (None, false);
+            self.may_skip = false;
             self.clear_problem();
         }
-        let (time, offset) = *self.next_sync.get_or_insert((requested.wall, self.source_stable));
-        if end >= offset {
-            (self.synced_at, self.next_sync) = (time, None);
-        }
+        self.stable.confirm(end, self.source_stable, requested.wall);
+        self.complete.confirm(end, self.source_end.unwrap_or_default(), requested.wall);
     }
 
     pub(super) fn clear_problem(&mut self) {
-        (self.problem, self.is_stopped, self.is_isolated) = (None, false, false);
+        (self.problem, self.doubt, self.is_stopped, self.is_isolated) = (None, None, false, false);
     }
 
     pub(super) fn describe(&self, report: &mut CopyReport, now: Mono, wall: UnixMillis) {
@@ -158,18 +228,12 @@ impl Progress {
         report.source_epoch = self.route.map_or(-1, |route| route.leader_epoch);
         report.age_ms = now.since(self.confirmed_at).as_millis() as u64;
         report.quiet_ms = self.confirmed_at.since(self.moved_at).as_millis() as u64;
-        if self.source_end != Some(report.end) || report.age_ms > FRESH_MS {
-            report.lag_ms = wall.0.saturating_sub(self.synced_at.0).max(0) as u64;
+        if self.source_end != Some(report.end) || now.since(self.confirmed_at) > FRESH_WAITS * self.fetch_wait
+        {
+            report.lag_ms = wall.0.saturating_sub(self.complete.at.0).max(0) as u64;
         }
         report.has_open_transaction |= Some(self.source_stable) < self.source_end;
         report.problem = self.problem.as_ref().map(|(error, _)| error.message.clone());
         report.is_stopped = self.is_stopped;
     }
-}
-
-pub(super) fn diverged(how: &str) -> Error {
-    let message = format!(
-        "the source was truncated, and {how}; keep the copy with `flumen mirror promote --accept-loss`, or delete the topic here to copy it again"
-    );
-    Error::new(Code::InvalidBatch, message)
 }

@@ -5,7 +5,7 @@ use super::copy::PartitionCopy;
 use super::progress::Route;
 use crate::Context;
 use crate::source::{Source, check_code};
-use flumen_engine::metadata::Mirror;
+use flumen_engine::metadata::{Mirror, MirrorSource};
 use flumen_io::IoBackend;
 use flumen_kafka::codes;
 use flumen_kafka::source::SourceTopic;
@@ -23,6 +23,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct SourceReader<B: IoBackend> {
     pub(super) context: Rc<Context<B>>,
+    pub(super) definition: MirrorSource,
     pub(super) source: Source<B>,
     copies: RefCell<Vec<Rc<PartitionCopy<B>>>>,
     /// The brokers that have a fetch loop.
@@ -34,10 +35,10 @@ pub(super) struct SourceReader<B: IoBackend> {
 impl<B: IoBackend> SourceReader<B> {
     pub(super) fn new(context: &Rc<Context<B>>, mirror: &Mirror) -> Rc<Self> {
         let (copies, fetching, is_looking_up) = Default::default();
-        let source = context.source(&mirror.source, Some(&mirror.source_cluster));
         Rc::new(SourceReader {
             context: context.clone(),
-            source,
+            definition: mirror.source.clone(),
+            source: Source::of(context, mirror),
             copies,
             fetching,
             is_looking_up,
@@ -115,11 +116,11 @@ impl<B: IoBackend> SourceReader<B> {
     }
 
     fn route_of(&self, copy: &PartitionCopy<B>, topic: Option<&SourceTopic>) -> Result<Route> {
-        let gone = |event| {
-            let message = format!(
-                "the topic was {event} at the source; keep the copy with `flumen mirror promote --accept-loss`, or delete it"
-            );
-            Error::new(Code::UnknownTopic, message)
+        let gone = |event| match copy.progress.borrow_mut().has_doubt_lasted(self.context.now()) {
+            true => copy.ended(Code::UnknownTopic, &format!("the topic was {event} at the source")),
+            false => {
+                Error::new(Code::UnknownTopic, format!("a broker of the source reports the topic as {event}"))
+            }
         };
         let topic = topic
             .filter(|topic| topic.error != codes::UNKNOWN_TOPIC_OR_PARTITION)

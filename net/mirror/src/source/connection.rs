@@ -8,11 +8,12 @@ use flumen_io::local::{Semaphore, SemaphorePermit, timeout};
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::source::{ApiVersions, SaslAuthenticate, SaslHandshake, SourceRequest, decode, encode};
 use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Code, Error, Mono, Result};
 use flumen_sasl::{ClientExchange, Credentials};
 use flumen_tls::rustls::pki_types::ServerName;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 /// The longest wait for the next bytes, and for a whole response.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Kafka closes a connection that logs in again within a second.
+const LOGIN_INTERVAL_MS: (i64, i64) = (1100, 86_400_000);
 const HINT: &str = "check that the address is a Kafka listener, and that --source-credentials has the TLS and login that it needs";
 
 pub(crate) struct Connection<B: IoBackend> {
@@ -34,6 +37,8 @@ pub(crate) struct Connection<B: IoBackend> {
     sent: i32,
     completed: i32,
     large_responses: Rc<Semaphore>,
+    /// When to log in again, if the broker limits the session (KIP-368).
+    next_login: Option<(Mono, Credentials)>,
 }
 
 /// The bytes of a response.
@@ -68,15 +73,16 @@ impl<B: IoBackend> Connection<B> {
             sent: 0,
             completed: 0,
             large_responses,
+            next_login: None,
         };
         this.versions = this.call(&ApiVersions).await?.into_iter().collect();
-        if let Some(credentials) = &security.credentials {
+        if let Some(credentials) = security.credentials {
             this.log_in(credentials).await?;
         }
         Ok(this)
     }
 
-    async fn log_in(&mut self, credentials: &Credentials) -> Result<()> {
+    async fn log_in(&mut self, credentials: Credentials) -> Result<()> {
         let (mechanism, refused) =
             (credentials.mechanism().name(), |message| Err(Error::new(Code::AuthenticationFailed, message)));
         let (error, enabled) = self.call(&SaslHandshake(mechanism)).await?;
@@ -86,17 +92,25 @@ impl<B: IoBackend> Connection<B> {
                 enabled.join(", ")
             ));
         }
-        let (mut exchange, first) = ClientExchange::start(credentials, flumen_tls::random_bytes());
-        let mut next = Ok(Some(first));
+        let (mut exchange, first) = ClientExchange::start(&credentials, flumen_tls::random_bytes());
+        let (mut next, mut session_ms) = (Ok(Some(first)), 0);
         while let Some(step) = next? {
-            let (error, cause, challenge) = self.call(&SaslAuthenticate(step)).await?;
+            let (error, cause, challenge, lifetime_ms) = self.call(&SaslAuthenticate(step)).await?;
+            session_ms = lifetime_ms;
             if error != 0 {
                 return refused(format!("the login was refused: {cause}"));
             }
             // SCRAM takes milliseconds.
             (next, exchange) = self.backend.compute(move || (exchange.step(&challenge), exchange)).await;
         }
+        let wait =
+            Duration::from_millis((session_ms / 2).clamp(LOGIN_INTERVAL_MS.0, LOGIN_INTERVAL_MS.1) as u64);
+        self.next_login = (session_ms > 0).then(|| (self.backend.now().plus(wait), credentials));
         Ok(())
+    }
+
+    pub(crate) fn has_api(&self, api: flumen_kafka::Api) -> bool {
+        self.versions.contains_key(&api.row().key)
     }
 
     /// The best version up to `max` that both sides have.
@@ -126,6 +140,12 @@ impl<B: IoBackend> Connection<B> {
 
     /// Responses arrive in the order of their requests.
     pub(crate) async fn send<R: SourceRequest>(&mut self, request: &R, version: i16) -> Result<()> {
+        if self.sent == self.completed
+            && let Some((_, credentials)) = self.next_login.take_if(|(due, _)| *due <= self.backend.now())
+        {
+            let login: Pin<Box<dyn Future<Output = Result<()>>>> = Box::pin(self.log_in(credentials));
+            login.await?;
+        }
         self.sent = self.sent.wrapping_add(1);
         self.write(encode(request, version, self.sent)).await
     }
