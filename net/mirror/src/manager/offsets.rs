@@ -1,254 +1,215 @@
-//! Copies the committed offsets of consumer groups, and the start offsets of share groups, up to the high watermark.
+//! The rounds that copy where the source's consumers continue: committed offsets, the start offsets of share groups and
+//! queues, and the settings of groups.
 
-use super::{Manager, refusal, status};
+mod activity;
+mod consumers;
+mod deleted;
+mod outcome;
+mod queues;
+mod selection;
+mod settings;
+mod shares;
+
+pub(super) use activity::QUIET_WITH_MEMBERS;
+pub(super) use outcome::Outcome;
+pub(super) use selection::check_limits;
+pub(super) use settings::{GroupSettings, read as read_group_settings};
+
+use super::client::{SourceClient, SourceView};
+use super::{Manager, status};
 use crate::Context;
-use crate::source::{check_code, within};
-use flumen_engine::groups::{AlterShareGroup, CommitOffsets, DescribeShareGroups, FetchOffsets, ShareChange};
+use crate::api::{GroupKind, GroupState};
+use crate::source::within;
+use activity::Activity;
+use deleted::DeletedGroups;
+use flumen_engine::groups::SHARE;
 use flumen_engine::metadata::Topic;
-use flumen_engine::offsets::{Entry, check_metadata};
 use flumen_io::IoBackend;
-use flumen_kafka::source::{GroupOffsets, OffsetFetch, ShareOffsets};
-use flumen_model::node::topic::check_name;
-use flumen_model::{Code, Offset, RaftGroupId, Result};
-use flumen_rpc::{CountShared, ResetShared};
+use flumen_kafka::source::{GroupOffsets, SourceGroup};
+use flumen_model::{Offset, RaftGroupId, Result};
+use outcome::GroupOutcome;
+use queues::QueueSync;
+use settings::SettingsSync;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
-/// The stored leader epoch of a copied offset, which clients see as −1. A mirror follows a rewind at its source only for
-/// such an offset, and never moves back one that a local consumer has committed.
-const COPIED: i32 = -2;
-const SHARE_PROTOCOL: &str = "share";
+/// A round in the background looks up this many groups that no broker lists any more.
+const CONFIRMED_PER_ROUND: usize = 10;
+
+/// A group that has had offsets in the mirror's topics.
+#[derive(Clone)]
+struct KnownGroup {
+    listing: SourceGroup,
+    activity: Activity,
+    /// For a share group, the start offsets that this cluster last had in common with the source.
+    share_starts: BTreeMap<RaftGroupId, Offset>,
+}
 
 #[derive(Default)]
 pub(super) struct OffsetSync {
-    /// The groups with offsets in the mirror's topics.
-    pub(super) groups: Cell<u64>,
-    /// All matching groups.
-    listed: Cell<usize>,
-    /// The first error of the last round.
-    pub(super) failure: RefCell<Option<String>>,
+    rounds: Cell<usize>,
+    known: RefCell<BTreeMap<String, KnownGroup>>,
+    settings: SettingsSync,
+    queues: QueueSync,
+    deleted: DeletedGroups,
+    latest: RefCell<Rc<Outcome>>,
+}
+
+/// What the steps of one round share.
+struct Round<'a, B: IoBackend> {
+    context: &'a Context<B>,
+    client: &'a SourceClient<B>,
+    source: &'a SourceView,
+    topics: BTreeMap<&'a str, &'a Topic>,
+    reports: status::Reports,
+    number: usize,
+    /// It reads everything, and an offset that an open transaction may change is an error.
+    is_final: bool,
 }
 
 impl OffsetSync {
-    /// A failed group or broker does not keep the others from being copied. With `is_final`, an offset that may still
-    /// change is an error.
+    /// The outcome of the last round.
+    pub(super) fn latest(&self) -> Rc<Outcome> {
+        self.latest.borrow().clone()
+    }
+
+    /// A failed group or broker does not keep the others from being copied.
     pub(super) async fn run<B: IoBackend>(
         &self,
         manager: &Manager<B>,
+        source: &SourceView,
         topics: &[Arc<Topic>],
         is_final: bool,
-    ) -> Result<()> {
-        let mut round = Round {
+    ) -> Result<Rc<Outcome>> {
+        let (client, mut outcome) = (manager.client(), Outcome::default());
+        let round = Round {
             context: &manager.context,
+            client: &client,
+            source,
             topics: topics.iter().map(|topic| (topic.name.as_str(), &**topic)).collect(),
             reports: status::reports(&manager.context, topics, false).await?,
+            number: self.rounds.replace(self.rounds.get() + 1),
             is_final,
-            groups: 0,
-            listed: 0,
-            result: Ok(()),
         };
-        for broker in manager.client.source.brokers() {
-            let result = Box::pin(round.copy_from(manager, broker)).await;
-            round.note("the groups", result);
+        outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
+        outcome.note(source.coordinators.clone().map(drop));
+        let mut listed = Vec::new();
+        for broker in client.source.brokers().into_iter().filter(|_| !client.mirror.source.groups.is_empty())
+        {
+            match client.groups(broker).await {
+                Ok(groups) => listed.push((broker, groups)),
+                Err(error) => outcome.note(Err(error)),
+            }
         }
-        if is_final && round.listed < self.listed.get() {
-            // No broker lists a group while its coordinator changes.
-            round.note("the groups", Err(refusal("the source lists fewer groups than a moment ago; retry")));
+        Box::pin(self.queues.run(&round, &listed, &mut outcome)).await;
+        listed.iter_mut().for_each(|(_, groups)| groups.retain(|group| client.matches_group(&group.name)));
+        let all = Vec::from_iter(listed.iter().flat_map(|(_, groups)| groups));
+        outcome.note(Box::pin(self.settings.run(&round, &all)).await);
+        for (broker, groups) in &listed {
+            let copy = async |group: &SourceGroup, found| {
+                outcome.groups.extend(Box::pin(self.copy(&round, group, found)).await)
+            };
+            let result = Box::pin(client.offsets(*broker, groups, is_final, copy)).await;
+            outcome.note(result);
         }
-        self.listed.set(round.listed);
-        if !is_final && round.result.is_ok() {
-            self.groups.set(round.groups);
+        if outcome.failure.is_none() {
+            let names = BTreeSet::from_iter(all.iter().map(|group| group.name.as_str()));
+            Box::pin(self.look_up_unlisted(&round, &names, &mut outcome)).await;
+            Box::pin(self.deleted.run(&round, &names, &mut outcome)).await;
         }
-        self.failure.replace(round.result.as_ref().err().map(|error| error.message.clone()));
-        round.result
-    }
-}
-
-struct Round<'a, B: IoBackend> {
-    context: &'a Context<B>,
-    topics: BTreeMap<&'a str, &'a Topic>,
-    reports: status::Reports,
-    is_final: bool,
-    groups: u64,
-    listed: usize,
-    result: Result<()>,
-}
-
-type Offsets = BTreeMap<RaftGroupId, Entry>;
-
-impl<B: IoBackend> Round<'_, B> {
-    fn note(&mut self, owner: &str, result: Result<()>) {
-        if self.result.is_ok() {
-            self.result =
-                result.map_err(|error| within(format_args!("failed to copy the offsets of {owner}"), error));
-        }
+        outcome.groups.sort_by(|one, other| {
+            (one.status.state, &one.status.name).cmp(&(other.status.state, &other.status.name))
+        });
+        self.latest.replace(Rc::new(outcome));
+        Ok(self.latest())
     }
 
-    async fn copy_from(&mut self, manager: &Manager<B>, broker: i32) -> Result<()> {
-        let (shared, consumers): (Vec<_>, Vec<_>) = manager
-            .client
-            .groups(broker)
-            .await?
-            .into_iter()
-            .partition(|(_, protocol)| protocol == SHARE_PROTOCOL);
-        self.listed += shared.len() + consumers.len();
-        let requests = Vec::from_iter(
-            consumers.iter().map(|(group, _)| OffsetFetch { group, require_stable: self.is_final }),
+    /// Copies the known groups that no broker has listed, unless their coordinator confirms that they are deleted.
+    async fn look_up_unlisted<B: IoBackend>(
+        &self,
+        round: &Round<'_, B>,
+        listed: &BTreeSet<&str>,
+        outcome: &mut Outcome,
+    ) {
+        self.known.borrow_mut().retain(|name, _| round.client.matches_group(name));
+        let unlisted = Vec::from_iter(
+            self.known
+                .borrow()
+                .iter()
+                .filter(|(name, _)| !listed.contains(name.as_str()))
+                .map(|(_, known)| known.listing.clone()),
         );
-        manager
-            .client
-            .call_each(Some(broker), &requests, async |at, found| self.copy(&consumers[at], found).await)
-            .await?;
-        let requests = Vec::from_iter(shared.iter().map(|(group, _)| ShareOffsets(group)));
-        manager
-            .client
-            .call_each(Some(broker), &requests, async |at, found| self.copy(&shared[at], found).await)
-            .await
-    }
-
-    async fn copy(&mut self, (group, protocol): &(String, String), found: GroupOffsets) {
-        let result = match self.select(group, found) {
-            Ok(offsets) if offsets.is_empty() => return,
-            Ok(offsets) if protocol == SHARE_PROTOCOL => {
-                Box::pin(self.reset_share_group(group, offsets)).await
-            }
-            // A native subscription has no protocol, and must not start to expire.
-            Ok(offsets) => {
-                Box::pin(self.commit(
-                    group,
-                    protocol.is_empty() && check_name("group", group).is_ok(),
-                    offsets,
-                ))
-                .await
-            }
-            Err(error) => Err(error),
-        };
-        self.groups += 1;
-        self.note(&format!("group {group}"), result);
-    }
-
-    /// The offsets in mirrored partitions. Those of a queue's own group are its log start offsets, which the fetchers copy.
-    fn select(&self, group: &str, found: GroupOffsets) -> Result<Offsets> {
-        check_code(found.error, "Describe on the group")?;
-        let mut selected = Offsets::new();
-        for (name, offsets) in found.topics {
-            let is_own_queue = |topic: &Topic| {
-                name == group && topic.active_link().is_some_and(|link| link.source_settings.is_queue())
-            };
-            let Some(topic) = self.topics.get(name.as_str()).filter(|topic| !is_own_queue(topic)) else {
-                continue;
-            };
-            for one in offsets {
-                check_code(one.error, "Describe on the topic")?;
-                check_metadata(&one.metadata)?;
-                let (Some(partition), Ok(offset)) =
-                    (topic.partitions.get(one.partition as usize), u64::try_from(one.offset))
-                else {
-                    continue;
-                };
-                let offset = match &self.reports[&partition.raft_group] {
-                    // Offset 0 would be out of range once the partition has the source's log start offset.
-                    Ok(report) if report.end > Offset(0) || report.source_end == Some(report.end) => {
-                        report.end.min(Offset(offset))
-                    }
-                    Err(error) if self.is_final => return Err(error.clone()),
-                    _ => continue,
-                };
-                let entry = Entry {
-                    topic: topic.id,
-                    partition: partition.number,
-                    offset,
-                    leader_epoch: COPIED,
-                    metadata: one.metadata.into(),
-                };
-                selected.insert(partition.raft_group, entry);
-            }
-        }
-        Ok(selected)
-    }
-
-    async fn commit(&self, group: &str, is_native: bool, offsets: Offsets) -> Result<()> {
-        let router = self.context.router()?;
-        let local =
-            router.call_coordinator(FetchOffsets { group: group.to_owned(), partitions: None }).await?;
-        let local =
-            BTreeMap::from_iter(local.into_iter().map(|one| ((one.topic, one.partition), one.committed)));
-        let mut is_needed = false;
-        let is_new = |new: &Entry| match local.get(&(new.topic, new.partition)) {
-            Some(own) if own.leader_epoch != COPIED => new.offset > own.offset,
-            Some(copied) if (copied.offset, &*copied.metadata) == (new.offset, &*new.metadata) => false,
-            _ => {
-                is_needed = true;
-                true
-            }
-        };
-        let offsets = Vec::from_iter(offsets.into_values().filter(is_new));
-        if offsets.is_empty() {
-            return Ok(());
-        }
-        let commit = CommitOffsets {
-            group: group.to_owned(),
-            generation: -1,
-            member: String::new(),
-            instance: None,
-            is_native,
-            offsets,
-        };
-        match router.call_coordinator(commit).await {
-            Err(error)
-                if matches!(
-                    error.code,
-                    Code::UnknownMember | Code::GroupNotEmpty | Code::RebalanceInProgress
-                ) =>
-            {
-                if is_needed {
-                    Err(has_members())
-                } else {
-                    Ok(())
+        for group in unlisted.iter().take(if round.is_final { usize::MAX } else { CONFIRMED_PER_ROUND }) {
+            match round.client.confirm_group(group, round.is_final).await {
+                Ok(Some(found)) => outcome.groups.extend(Box::pin(self.copy(round, group, found)).await),
+                Ok(None) => {
+                    self.known.borrow_mut().remove(&group.name);
+                    self.deleted.scan_soon();
+                }
+                Err(error) => {
+                    let mut failed = GroupOutcome::new(&group.name, kind_of(group));
+                    failed.fail(within("no broker lists it", error));
+                    outcome.groups.push(failed);
                 }
             }
-            result => result,
         }
     }
 
-    /// A share group's start offsets only move forward.
-    async fn reset_share_group(&self, group: &str, offsets: Offsets) -> Result<()> {
-        let (router, all) = (self.context.router()?, Vec::from_iter(offsets.keys().copied()));
-        let (mut behind, mut is_needed) = (Vec::new(), false);
-        for (raft_group, local) in status::call_leaders(self.context, all, |raft_groups| CountShared {
-            share: group.into(),
-            raft_groups,
-        })
-        .await?
-        {
-            let first = local?.map(|local| local.first);
-            is_needed |= first.is_none();
-            behind.extend((first < Some(offsets[&raft_group].offset)).then_some(raft_group));
-        }
-        if behind.is_empty() {
-            return Ok(());
-        }
-        let described =
-            router.call_coordinator(DescribeShareGroups { groups: vec![group.to_owned()] }).await?;
-        if described.into_iter().flatten().any(|local| local.without_members().is_err()) {
-            return if is_needed { Err(has_members()) } else { Ok(()) };
-        }
-        let topics = Vec::from_iter(BTreeSet::from_iter(offsets.values().map(|entry| entry.topic)));
-        router
-            .call_coordinator(AlterShareGroup {
-                group: group.to_owned(),
-                change: ShareChange::AddTopics(topics),
-            })
-            .await?;
-        let reset = |some: Vec<_>| ResetShared {
-            share: group.into(),
-            starts: some.into_iter().map(|one| (one, Some(offsets[&one].offset))).collect(),
+    /// `None` for a group that has nothing to do with the mirror's topics.
+    async fn copy<B: IoBackend>(
+        &self,
+        round: &Round<'_, B>,
+        group: &SourceGroup,
+        found: GroupOffsets,
+    ) -> Option<GroupOutcome> {
+        let mut outcome = GroupOutcome::new(&group.name, kind_of(group));
+        let known = self.known.borrow().get(&group.name).cloned();
+        let was_known = known.is_some();
+        let (activity, share_starts) =
+            known.map(|known| (known.activity, known.share_starts)).unwrap_or_default();
+        let mut known = KnownGroup { listing: group.clone(), activity, share_starts };
+        let copied = async {
+            let selected = selection::select(round, &group.name, found, &mut outcome)?;
+            for (topic, digest) in &selected.digests {
+                known.activity.observe(topic, *digest, group.has_members, round.context.now(), &mut outcome);
+            }
+            if group.protocol == SHARE {
+                shares::copy(round, &group.name, &selected.offsets, &mut known.share_starts, &mut outcome)
+                    .await?;
+            } else if was_known || !selected.offsets.is_empty() {
+                consumers::copy(round, group, selected, &mut outcome).await?;
+            }
+            // A queue's own share group has settings too.
+            outcome.topics.extend(
+                round
+                    .topics
+                    .get(group.name.as_str())
+                    .filter(|_| group.protocol == SHARE)
+                    .map(|_| group.name.clone()),
+            );
+            self.settings.report(&group.name, &mut outcome)
         };
-        status::call_leaders(self.context, behind, reset).await?.into_values().collect()
+        if let Err(error) = copied.await {
+            outcome.fail(error);
+        }
+        if group.has_members && !outcome.topics.is_empty() {
+            outcome.note(
+                "it has members at the source; stop them, or both sides will process its records".to_owned(),
+            );
+        }
+        if !outcome.topics.is_empty() {
+            self.known.borrow_mut().insert(group.name.clone(), known);
+        }
+        (!outcome.topics.is_empty() || outcome.status.state != GroupState::Copied).then_some(outcome)
     }
+}
+
+fn kind_of(group: &SourceGroup) -> GroupKind {
+    if group.protocol == SHARE { GroupKind::Share } else { GroupKind::Consumer }
 }
 
 fn has_members() -> flumen_model::Error {
-    refusal("it has members in this cluster; stop them for a few seconds")
+    super::refusal("it has members in this cluster; stop them for a few seconds")
 }

@@ -1,33 +1,30 @@
 //! The checks before a mirror is created, and the report of what it would copy. They change nothing.
 
-use super::client::{SourceClient, compile};
-use super::settings::translate;
+mod groups;
+
+use super::client::SourceClient;
+use super::settings::{adopted, translate};
 use super::topics::check_adoption;
-use super::{acls, refusal, status};
+use super::{acls, definition, refusal, security, status};
 use crate::Context;
 use crate::api::{Difference, NewMirror, Plan, PlannedTopic, ROWS_MAX};
 use crate::fetcher::next_batch;
-use crate::source::{Connection, check_code, parse_address, within};
-use flumen_engine::metadata::{Command, Mirror, MirrorChange, MirrorId, MirrorPhase, MirrorSource};
+use crate::source::{Connection, check_code, within};
+use flumen_engine::metadata::{Mirror, MirrorSource};
+use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_kafka::source::{
-    DescribeConfigs, DescribeLogDirs, FETCH_BY_ID, Fetch, FetchPosition, LogStart, SourcePartition,
-    SourceTopic,
-};
+use flumen_kafka::source::{DescribeLogDirs, LogStart, ResourceKind, SourceSettings, SourceTopic};
 use flumen_model::batch::Batches;
-use flumen_model::node::topic::{TopicSettings, check_name};
+use flumen_model::node::limits::DECOMPRESSED_BYTES_MAX;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::security::Acl;
-use flumen_model::{Result, ShardId};
-use flumen_rpc::mirror::CheckSource;
-use flumen_rpc::{CONTROLLER, DescribeDrive};
+use flumen_model::{Offset, Result, ShardId};
+use flumen_rpc::DescribeDrive;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The most servers or patterns of a mirror, and their total size.
-const LIST_MAX: usize = 64;
-const DEFINITION_BYTES_MAX: usize = 16 << 10;
-const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+const DRIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const SAMPLE_BYTES: i32 = 64 << 10;
 const DIFFERENCES_MAX: usize = 200;
 const TOPICS_PER_DIFFERENCE: usize = 10;
@@ -40,8 +37,8 @@ pub(super) async fn prepare<B: IoBackend>(
     context: &Context<B>,
     new: &NewMirror,
 ) -> Result<(Mirror, Plan, Vec<Acl>)> {
-    let mut mirror = define(context, new)?;
-    let client = SourceClient::new(context, &mirror.source, None);
+    let mut mirror = definition::define(context, new)?;
+    let client = SourceClient::new(context, &mirror);
     let metadata = client.metadata().await?;
     if context.view()?.identity().is_some_and(|own| own.cluster.to_string() == metadata.cluster) {
         return Err(refusal(
@@ -58,50 +55,30 @@ pub(super) async fn prepare<B: IoBackend>(
         Planner { context, client: &client, is_dry_run: new.dry_run, plan, sizes: BTreeMap::new() };
     planner.check_nodes(&mirror.source).await?;
     planner.check_brokers(&metadata.topics).await;
-    let requests = Vec::from_iter(metadata.topics.iter().map(|topic| DescribeConfigs(&topic.name, None)));
+    Box::pin(planner.check_groups(&metadata)).await;
+    let names = Vec::from_iter(metadata.topics.iter().map(|topic| topic.name.as_str()));
     let add = async |at: usize, described| {
         let topic = &metadata.topics[at];
-        let added = Box::pin(planner.add_topic(topic, translate(described))).await;
+        let added = Box::pin(planner.add_topic(topic, described)).await;
         planner.note(added.map_err(|error| within(&topic.name, error)));
     };
-    client.call_each(None, &requests, add).await?;
+    client.settings(ResourceKind::Topic, &names, add).await?;
     let mut acls = Vec::new();
-    if new.acls {
-        if !new.dry_run {
+    if new.acls || new.follow_acls || new.follow_users {
+        let checked = async {
             acls::check_security(context)?;
+            security::check_source(&client).await
         }
-        planner.note(acls::check_security(context));
-        acls = Box::pin(acls::missing(context, &client)).await?;
+        .await;
+        if !new.dry_run {
+            checked.clone()?;
+        }
+        planner.note(checked);
+    }
+    if new.acls || new.follow_acls {
+        acls = Box::pin(acls::missing(context, &client, acls::list(&client).await?)).await?;
     }
     Ok((mirror, Plan { acls: acls::preview(&acls), ..planner.finish(new)? }, acls))
-}
-
-fn define<B: IoBackend>(context: &Context<B>, new: &NewMirror) -> Result<Mirror> {
-    let NewMirror { name, servers, credentials, topics, groups, .. } = new.clone();
-    check_name("mirror", &name)?;
-    if !credentials.is_empty() && check_name("credentials", &credentials).is_err() {
-        return Err(refusal(
-            "--source-credentials must be the name of a folder in each node's mirror_credentials, and not a path",
-        ));
-    }
-    let lists = [&servers, &topics, &groups];
-    if servers.is_empty() || topics.is_empty() {
-        return Err(refusal("a mirror needs --from and --topics"));
-    }
-    if lists.iter().any(|list| list.len() > LIST_MAX)
-        || lists.into_iter().flatten().map(String::len).sum::<usize>() > DEFINITION_BYTES_MAX
-    {
-        return Err(refusal(format!(
-            "a mirror has at most {LIST_MAX} servers and patterns of each kind, of 16 KiB in all; use wider patterns"
-        )));
-    }
-    servers.iter().try_for_each(|server| parse_address(server).map(drop))?;
-    topics.iter().chain(&groups).try_for_each(|pattern| compile(pattern).map(drop))?;
-    let (id, source) =
-        (MirrorId(context.backend().entropy()), MirrorSource { servers, credentials, topics, groups });
-    let mirror = Mirror { id, name, source, source_cluster: String::new(), phase: MirrorPhase::Running };
-    let create = Command::Mirror(Box::new(MirrorChange::Create(mirror.clone())));
-    context.controller()?.metadata.with(|metadata| metadata.validate(&create)).map(|_| mirror)
 }
 
 struct Planner<'a, B: IoBackend> {
@@ -145,31 +122,29 @@ impl<'a, B: IoBackend> Planner<'a, B> {
                 ))));
                 continue;
             }
-            let check =
-                async {
-                    let request = CheckSource(source.clone());
-                    router.clone().call_node_with_reconnect(node.id, CONTROLLER, request).await?;
-                    let mut drives = BTreeMap::new();
-                    for shard in 0..node.shards {
-                        let drive = router.call_node(node.id, ShardId(shard), DescribeDrive).await;
-                        drives.extend(drive.map(|drive| {
-                            (drive.directory, drive.free_bytes.saturating_sub(drive.full_bytes))
-                        }));
-                    }
-                    Ok(drives.values().fold(0, |sum, free| free.saturating_add(sum)))
-                };
-            let free = timeout(self.context.backend(), NODE_TIMEOUT, check)
-                .await
-                .unwrap_or_else(|_| Err(refusal("it does not respond")));
-            self.plan.bytes_free = self
-                .plan
-                .bytes_free
-                .saturating_add(free.map_err(|error| within(format_args!("node {}", node.id), error))?);
+            definition::check_node(self.context, node.id, source).await?;
+            let mut drives = BTreeMap::new();
+            for shard in 0..node.shards {
+                let drive = timeout(
+                    self.context.backend(),
+                    DRIVE_TIMEOUT,
+                    router.call_node(node.id, ShardId(shard), DescribeDrive),
+                )
+                .await;
+                drives.extend(
+                    drive
+                        .into_iter()
+                        .flatten()
+                        .map(|drive| (drive.directory, drive.free_bytes.saturating_sub(drive.full_bytes))),
+                );
+            }
+            self.plan.bytes_free =
+                drives.values().fold(self.plan.bytes_free, |sum, free| free.saturating_add(sum));
         }
         Ok(())
     }
 
-    /// Reads the groups and the sizes from each broker, at its advertised address.
+    /// Reads the sizes from each broker, at its advertised address.
     async fn check_brokers(&mut self, topics: &'a [SourceTopic]) {
         for broker in self.client.source.brokers() {
             let read = async {
@@ -186,22 +161,6 @@ impl<'a, B: IoBackend> Planner<'a, B> {
                             .for_each(|known| *known = (bytes.max(0) as u64).max(*known));
                     }
                 }
-                for (name, protocol) in self.client.groups(broker).await? {
-                    match protocol.as_str() {
-                        "share" => self.differs(
-                            None,
-                            "a share group keeps only its start offset, so later records are redelivered",
-                        ),
-                        "streams" => self.differs(
-                            None,
-                            "Kafka Streams needs group.protocol=classic; its offsets are kept",
-                        ),
-                        _ => {}
-                    }
-                    self.plan
-                        .groups
-                        .extend((self.plan.groups.len() < ROWS_MAX).then(|| format!("{name:.255}")));
-                }
                 Ok(())
             };
             let result = read.await;
@@ -209,17 +168,17 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         }
     }
 
-    async fn add_topic(
-        &mut self,
-        topic: &SourceTopic,
-        settings: Result<(TopicSettings, Vec<String>)>,
-    ) -> Result<()> {
+    async fn add_topic(&mut self, topic: &SourceTopic, described: SourceSettings) -> Result<()> {
+        let is_compressed_by_broker = described.1.iter().any(|setting| {
+            setting.key == "compression.type"
+                && !["producer", "uncompressed"].contains(&setting.value.as_str())
+        });
         let (name, view) = (Some(topic.name.as_str()), self.context.view()?);
         let size = self
             .sizes
             .get(topic.name.as_str())
             .map(|sizes| sizes.iter().fold(0, |sum, bytes| bytes.saturating_add(sum)));
-        let sampled = if self.is_dry_run { self.sample(topic).await } else { Ok(0) };
+        let sampled = if self.is_dry_run { self.sample(topic, is_compressed_by_broker).await } else { Ok(0) };
         let bytes = size.unwrap_or(*sampled.as_ref().unwrap_or(&0));
         self.plan.topics.push(PlannedTopic {
             name: topic.name.clone(),
@@ -227,7 +186,7 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             bytes,
             is_estimate: size.is_none(),
         });
-        let ((settings, mut differences), replicas) = (settings?, self.replicas()?);
+        let ((settings, mut differences), replicas) = (translate(described)?, self.replicas()?);
         if let Some(other) = topic.partitions.iter().find(|partition| partition.replicas as u64 != replicas) {
             differences.push(format!(
                 "replication factor {}: it becomes {replicas}, this cluster's default",
@@ -246,6 +205,14 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         if settings.batch_bytes_max(self.context.shard.limits()) > fits {
             differences.push(format!("max.message.bytes: a batch over {fits} bytes does not fit journal_bytes here, and stops its partition"));
         }
+        if settings.is_queue() && !self.client.matches_topic(&format!("{DEAD_LETTER_PREFIX}{}", topic.name)) {
+            differences.push(format!(
+                "its dead letters are not copied, because no pattern matches {DEAD_LETTER_PREFIX}NAME"
+            ));
+        }
+        if let Some(local) = view.topic(&topic.name) {
+            differences.extend(adopted(&local.settings, &settings)?.1);
+        }
         differences.iter().for_each(|text| self.differs(name, text));
         sampled?;
         match view.topic(&topic.name) {
@@ -260,39 +227,37 @@ impl<'a, B: IoBackend> Planner<'a, B> {
     }
 
     /// Reads the oldest batches of a few partitions, and extrapolates the topic's size.
-    async fn sample(&mut self, topic: &SourceTopic) -> Result<u64> {
+    async fn sample(&mut self, topic: &SourceTopic, is_compressed_by_broker: bool) -> Result<u64> {
         const SAMPLED: usize = 3;
         let mut bytes = 0.0;
-        for &SourcePartition { number, leader, leader_epoch, .. } in topic.partitions.iter().take(SAMPLED) {
-            let fetch = async |connection: &mut Connection<B>| {
-                let (_, offset) = connection.call(&LogStart(&topic.name, number)).await?;
-                let positions = &[FetchPosition {
-                    topic: &topic.name,
-                    topic_id: topic.id,
-                    partition: number,
-                    leader_epoch,
-                    offset,
-                }];
-                let version = connection.version::<Fetch<'_>>(FETCH_BY_ID - i16::from(topic.id.is_nil()))?;
-                connection
-                    .send(
-                        &Fetch { wait_ms: 0, bytes_max: SAMPLE_BYTES, session: (0, -1), positions },
-                        version,
-                    )
-                    .await?;
-                connection.receive::<Fetch<'_>>(version).await
+        for &partition in topic.partitions.iter().take(SAMPLED) {
+            let start = async |connection: &mut Connection<B>| {
+                connection.call(&LogStart(&topic.name, partition.number)).await
             };
-            let (response, frame) = self.client.with_connection(Some(leader), fetch).await?;
-            let Some(part) = response.topics.into_iter().flat_map(|(.., partitions)| partitions).next()
-            else {
-                continue;
-            };
+            let (number, (_, offset)) =
+                (partition.number, self.client.with_connection(Some(partition.leader), start).await?);
+            let (part, bytes_read) =
+                self.client.fetch(topic, partition, Offset(offset.max(0) as u64), SAMPLE_BYTES).await?;
             check_code(part.error, "Read on the topic")?;
-            let records = &frame.bytes[part.records];
+            let (records, fits) = (&bytes_read[..], self.context.shard.largest_batch());
+            if let Some(batch) = next_batch(records)?.filter(|batch| batch.total_bytes() > fits) {
+                let (offset, bytes) = (batch.base_offset(), batch.total_bytes());
+                return Err(refusal(format!(
+                    "the batch at offset {offset} has {bytes} bytes, and only {fits} fit here; raise journal_bytes"
+                )));
+            }
+            if is_compressed_by_broker && number == 0 {
+                let sample = bytes_read.clone();
+                if let Some(factor) = self.context.backend().compute(move || expansion(&sample)).await {
+                    self.differs(Some(&topic.name), &format!("compression by the broker: uncompressed, these records take about {factor} times the disk space"));
+                }
+            }
             if let Some((first, last)) = next_batch(records)?.zip(Batches::new(records).last()) {
                 let offsets = last.next_offset().0.saturating_sub(first.base_offset().0).max(1);
                 bytes += records.len() as f64 / offsets as f64
-                    * (part.high_watermark as f64 - part.log_start as f64);
+                    * OffsetGaps::default()
+                        .count(Offset(part.log_start as u64)..Offset(part.high_watermark as u64))
+                        as f64;
             }
             if number == 0 && Batches::new(records).any(|batch| batch.is_transactional()) {
                 self.differs(
@@ -306,14 +271,12 @@ impl<'a, B: IoBackend> Planner<'a, B> {
 
     fn finish(mut self, new: &NewMirror) -> Result<Plan> {
         let (replicas, view) = (self.replicas()?, self.context.view()?);
-        self.differs(
-            None,
-            if new.acls {
-                "users and quotas are not copied"
-            } else {
-                "users, quotas and, without --acls, ACLs are not copied"
-            },
-        );
+        match (new.follow_users, new.acls || new.follow_acls) {
+            (false, false) => self.differs(None, "users, quotas and, without --acls, ACLs are not copied"),
+            (false, true) => self.differs(None, "users and quotas are not copied"),
+            (true, false) => self.differs(None, "super users and, without --acls, ACLs are not copied"),
+            (true, true) => self.differs(None, "super users are not copied"),
+        }
         if new.groups.is_empty() {
             self.differs(None, "committed offsets are not copied without --groups");
         }
@@ -344,4 +307,11 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         plan.groups.sort_unstable();
         Ok(Plan { problems: status::shortened(plan.problems), ..plan })
     }
+}
+
+/// By what factor decompression enlarges the first batch, if that is 2 or more.
+fn expansion(records: &[u8]) -> Option<usize> {
+    let batch = next_batch(records).ok()??;
+    let plain = flumen_model::records::decompress(&batch, DECOMPRESSED_BYTES_MAX).ok()?.len();
+    Some((plain + batch.total_bytes() / 2) / batch.total_bytes()).filter(|factor| *factor >= 2)
 }

@@ -1,18 +1,23 @@
 //! Promotion. The controller checks that nothing would be lost and marks the topics. Each leader then ends its copy
 //! with a command in its log, and the controller records where. Any later controller completes what one has begun.
 
+use super::offsets::{Outcome, QUIET_WITH_MEMBERS};
 use super::settings::while_mirrored;
-use super::status::{self, PAUSED, QUIET};
+use super::status::{self, QUIET};
 use super::{Manager, refusal};
+use crate::advice;
+use crate::api::Response;
 use flumen_engine::metadata::{LinkPhase, MirrorChange, MirrorLink, MirrorPhase, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::{Mono, Result};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const OFFSETS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a check waits for partitions, in addition to their quiet time.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that a source gets to show that there is no loss, with `--accept-loss` and without.
@@ -23,50 +28,93 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Why topics cannot be promoted, by name.
 type Blockers = BTreeMap<String, String>;
 
-/// Promotes these topics, or the whole mirror. Returns those that may have lost records.
-pub(super) async fn promote<B: IoBackend>(
+/// The result of the checks before a promotion.
+#[derive(Default)]
+struct Readiness {
+    blockers: Blockers,
+    /// What applications will notice.
+    warnings: Vec<String>,
+}
+
+/// The outer error is a mistake in the request. The inner one blocks all topics.
+async fn readiness<B: IoBackend>(
     manager: &Manager<B>,
     names: &[String],
     accept_loss: bool,
-) -> Result<Vec<String>> {
-    let (context, _turn) = (&manager.context, manager.take_turn().await?);
-    let (mirror, view) = (manager.mirror()?, context.view()?);
-    if let Some(name) = names
-        .iter()
-        .find(|name| view.topic(name).and_then(|topic| Some(topic.link.as_ref()?.mirror)) != Some(mirror.id))
-    {
-        return Err(refusal(format!(
-            "mirror {0} has no topic {name:.249}; `flumen mirror status {0}` shows its topics",
-            mirror.name
-        )));
-    }
-    let checked = match mirror.phase {
+) -> Result<Result<Readiness>> {
+    let mirror = manager.mirror()?;
+    manager.check_has_topics(names)?;
+    Ok(match mirror.phase {
         phase
             if (!names.is_empty() || phase == MirrorPhase::Promoted)
                 && selected(manager, names)?.is_empty() =>
         {
-            Ok(Blockers::new())
+            Ok(Readiness::default())
         }
         MirrorPhase::Promoted => Err(refusal("a topic was created during the promotion, and is not copied")),
-        MirrorPhase::Paused => Err(refusal(PAUSED)),
+        MirrorPhase::Paused => Err(refusal(status::paused(&mirror.name))),
         MirrorPhase::Running => {
-            let limit = if accept_loss { FORCED_CHECK_TIMEOUT } else { CHECK_TIMEOUT };
-            timeout(context.backend(), limit, Box::pin(check(manager, names)))
+            let limit = match accept_loss {
+                true => FORCED_CHECK_TIMEOUT + 2 * extra_wait(manager),
+                false => CHECK_TIMEOUT,
+            };
+            timeout(manager.context.backend(), limit, Box::pin(check(manager, names, accept_loss)))
                 .await
                 .unwrap_or_else(|_| Err(refusal("the source does not respond")))
         }
-    };
-    let causes =
-        checked.clone().map_or_else(|error| vec![error.message], |blockers| blockers.into_values().collect());
-    let (topics, mut with_loss) = (selected(manager, names)?, Vec::new());
-    if !causes.is_empty() && !accept_loss {
-        return Err(refusal(format!(
-            "nothing was promoted, because records or offsets could be lost:\n  {}\nIf the source is lost, pass --accept-loss",
-            status::shortened(causes).join("\n  ")
-        )));
+    })
+}
+
+fn causes(checked: &Result<Readiness>) -> Vec<String> {
+    let all = checked
+        .as_ref()
+        .map_or_else(|error| vec![error.message.clone()], |ready| ready.blockers.values().cloned().collect());
+    status::shortened(all)
+}
+
+/// Runs the checks of a promotion. Like any round, they copy the latest offsets and settings.
+pub(super) async fn dry_run<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<Response> {
+    let _turn = manager.take_turn().await?;
+    let checked = readiness(manager, names, false).await?;
+    Ok(Response {
+        blockers: causes(&checked),
+        warnings: checked.unwrap_or_default().warnings,
+        ..Response::default()
+    })
+}
+
+/// Only a source that does not respond gets the advice to accept a loss.
+fn refuse(mirror: &str, names: &[String], checked: &Result<Readiness>) -> flumen_model::Error {
+    let mut message = format!(
+        "nothing was promoted, because records or offsets could be lost:\n  {}",
+        causes(checked).join("\n  ")
+    );
+    if checked.is_err() {
+        let all = Vec::from_iter([mirror].into_iter().chain(names.iter().map(String::as_str)));
+        message += &format!(
+            "\nIf the source is lost, {} permanently ends the copy of {}, without the records and offsets that are not copied yet",
+            advice::command("mirror promote", &all, "--accept-loss"),
+            if names.is_empty() { "all topics of this mirror" } else { "these topics" }
+        );
     }
+    refusal(message)
+}
+
+/// Promotes these topics, or the whole mirror.
+pub(super) async fn promote<B: IoBackend>(
+    manager: &Manager<B>,
+    names: &[String],
+    accept_loss: bool,
+) -> Result<Response> {
+    let (context, _turn) = (&manager.context, manager.take_turn().await?);
+    let (mirror, checked) = (manager.mirror()?, readiness(manager, names, accept_loss).await?);
+    if !causes(&checked).is_empty() && !accept_loss {
+        return Err(refuse(&mirror.name, names, &checked));
+    }
+    let (topics, mut with_loss) = (selected(manager, names)?, Vec::new());
     for (topic, link) in topics.iter().filter_map(|topic| Some((topic, topic.active_link()?))) {
-        let is_complete = checked.as_ref().is_ok_and(|blockers| !blockers.contains_key(topic.name.as_str()));
+        let is_complete =
+            checked.as_ref().is_ok_and(|ready| !ready.blockers.contains_key(topic.name.as_str()));
         with_loss.extend((!is_complete).then(|| topic.name.to_string()));
         let phase = if is_complete { LinkPhase::Promoting } else { LinkPhase::PromotingWithLoss };
         context
@@ -91,7 +139,11 @@ pub(super) async fn promote<B: IoBackend>(
         }
         context.backend().sleep(POLL_INTERVAL).await;
     }
-    Ok(with_loss)
+    Ok(Response {
+        promoted_with_loss: with_loss,
+        warnings: checked.unwrap_or_default().warnings,
+        ..Response::default()
+    })
 }
 
 fn is_mirroring(topic: &Topic) -> bool {
@@ -110,22 +162,54 @@ fn selected<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<Vec<
         .collect())
 }
 
-/// Copies the topics' last changes and offsets. An error blocks all of them.
-async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<Blockers> {
+/// By how much the fetches of a large cluster wait longer than those of a small one.
+fn extra_wait<B: IoBackend>(manager: &Manager<B>) -> Duration {
+    status::FETCH_WAITS_MAX * (manager.context.fetch_wait(&manager.client().source) - crate::FETCH_WAIT.0)
+}
+
+/// Copies the offsets until they have stopped moving in the `ready` topics, or should have.
+async fn copy_offsets<B: IoBackend>(
+    manager: &Manager<B>,
+    topics: &[Arc<Topic>],
+    ready: &[Arc<Topic>],
+) -> Result<Rc<Outcome>> {
     let context = &manager.context;
-    manager.topics.run(manager, true).await?;
-    let topics = selected(manager, names)?;
-    let mut blockers = settle(manager, &topics, context.now().plus(QUIET + SETTLE_TIMEOUT)).await?;
-    let copied = manager.offsets.run(manager, &topics, true).await;
-    let ready =
-        Vec::from_iter(topics.into_iter().filter(|topic| !blockers.contains_key(topic.name.as_str())));
-    match copied {
-        // Too short for a partition that has moved in the meantime to become quiet again.
-        Ok(()) => blockers.extend(settle(manager, &ready, context.now().plus(QUIET / 3 * 2)).await?),
-        Err(error) => blockers.extend(
-            ready.iter().map(|topic| (topic.name.to_string(), format!("{}: {}", topic.name, error.message))),
-        ),
+    let mut deadline = None;
+    loop {
+        let outcome = manager.offsets.run(manager, &manager.client().metadata().await?, topics, true).await?;
+        let deadline = *deadline.get_or_insert(context.now().plus(QUIET_WITH_MEMBERS + OFFSETS_INTERVAL));
+        if context.now() >= deadline || !ready.iter().any(|topic| outcome.is_unsettled(topic.name.as_str())) {
+            return Ok(outcome);
+        }
+        context.backend().sleep(OFFSETS_INTERVAL).await;
     }
+}
+
+/// Copies the topics' last changes and offsets. An error blocks all of them.
+async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss: bool) -> Result<Readiness> {
+    let (context, extra_wait) = (&manager.context, extra_wait(manager));
+    manager.topics.run(manager, true).await?;
+    if !accept_loss {
+        Box::pin(manager.security.run(manager)).await;
+    }
+    let topics = selected(manager, names)?;
+    let mut blockers =
+        settle(manager, &topics, context.now().plus(QUIET + SETTLE_TIMEOUT + extra_wait), None).await?;
+    let copied_at = context.now();
+    let mut ready =
+        Vec::from_iter(topics.iter().filter(|topic| !blockers.contains_key(topic.name.as_str())).cloned());
+    // Consumers that still commit lose no record, so they cause no gap in a forced promotion.
+    let offsets = Box::pin(copy_offsets(manager, &topics, if accept_loss { &[] } else { &ready })).await?;
+    ready.retain(|topic| {
+        let cause = offsets.blocker(topic.name.as_str(), !accept_loss);
+        cause
+            .map(|cause| blockers.insert(topic.name.to_string(), format!("{}: {cause}", topic.name)))
+            .is_none()
+    });
+    // A partition that has moved since the offsets were copied is not quiet for long enough.
+    blockers.extend(
+        settle(manager, &ready, context.now().plus(QUIET / 3 * 2 + extra_wait), Some(copied_at)).await?,
+    );
     for (topic, cause) in former_leaders(manager, &ready).await? {
         blockers.entry(topic).or_insert(cause);
     }
@@ -136,15 +220,16 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<B
             .filter(|(topic, _)| is_named(names, topic))
             .map(|(topic, cause)| (topic.clone(), format!("{topic}: {cause}"))),
     );
-    Ok(blockers)
+    let warnings = offsets.notices().into_iter().chain(manager.security.warnings()).collect();
+    Ok(Readiness { blockers, warnings: status::shortened(warnings) })
 }
 
 /// Finds the topics that are fetched from a replaced leader, whose log only seems to be quiet.
 async fn former_leaders<B: IoBackend>(manager: &Manager<B>, topics: &[Arc<Topic>]) -> Result<Blockers> {
     let (all, reports) =
-        (manager.client.metadata().await?.topics, status::reports(&manager.context, topics, false).await?);
+        (manager.client().metadata().await?, status::reports(&manager.context, topics, false).await?);
     let find = |topic: &Arc<Topic>| {
-        let source = &all[all.binary_search_by_key(&topic.name.as_str(), |source| &source.name).ok()?];
+        let source = all.topic(topic.name.as_str())?;
         let (stale, _) = topic.partitions.iter().zip(&source.partitions).find(|(own, theirs)| {
             reports[&own.raft_group].as_ref().is_ok_and(|report| report.source_epoch < theirs.leader_epoch)
         })?;
@@ -164,14 +249,15 @@ async fn settle<B: IoBackend>(
     manager: &Manager<B>,
     topics: &[Arc<Topic>],
     deadline: Mono,
+    quiet_since: Option<Mono>,
 ) -> Result<Blockers> {
     let (context, began) = (&manager.context, manager.context.now());
     loop {
         let (age_max, reports) = (context.now().since(began), status::reports(context, topics, false).await?);
-        let blockers =
-            Blockers::from_iter(topics.iter().filter_map(|topic| {
-                Some((topic.name.to_string(), status::blocker(topic, &reports, age_max)?))
-            }));
+        let quiet_min = quiet_since.map_or(QUIET, |since| QUIET.max(context.now().since(since)));
+        let blockers = Blockers::from_iter(topics.iter().filter_map(|topic| {
+            Some((topic.name.to_string(), status::blocker(topic, &reports, age_max, quiet_min)?))
+        }));
         if blockers.is_empty() || context.now() >= deadline {
             return Ok(blockers);
         }

@@ -2,7 +2,7 @@
 
 use super::refusal;
 use crate::source::check_code;
-use flumen_kafka::source::SourceSetting;
+use flumen_kafka::source::{SourceSetting, SourceSettings};
 use flumen_model::Result;
 use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
 use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, TopicSettings};
@@ -26,7 +26,7 @@ const NEED_FEATURE: [&str; 2] = [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE];
 const SETTINGS_MAX: usize = 256;
 
 /// The settings to keep, and a description of each that Flumen treats differently.
-pub(super) fn translate((error, source): (i16, Vec<SourceSetting>)) -> Result<(TopicSettings, Vec<String>)> {
+pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSettings, Vec<String>)> {
     check_code(error, "DescribeConfigs on the topic")?;
     let has =
         |key: &str, value: &str| source.iter().any(|setting| setting.key == key && setting.value == value);
@@ -73,7 +73,13 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
         ("min.insync.replicas" | "durability" | "leader.racks", _) => {
             "it is not copied, because replication is this cluster's own"
         }
-        ("compression.type", _) => "Flumen stores new batches as their producer has compressed them",
+        ("compression.type", "uncompressed") => {
+            "Flumen stores new batches as their producer has compressed them"
+        }
+        ("compression.type", _) => {
+            "Flumen stores new batches as their producer has compressed them, so uncompressed ones take more disk space \
+             than at the source; set compression.type in the producers"
+        }
         ("remote.storage.enable", _) => {
             "the remote records are copied too, and the size here does not include them; set it here to tier the copy"
         }
@@ -86,6 +92,34 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
         }
         _ => "it is not copied",
     })
+}
+
+/// The settings to apply to a topic that existed before its mirror, and a description of each conflict. A longer retention stays.
+pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(TopicSettings, Vec<String>)> {
+    let (mut settings, mut conflicts) = (while_mirrored(source)?, Vec::new());
+    let limits =
+        |of: &TopicSettings| [of.retention_ms(), of.retention_bytes()].map(|limit| limit.unwrap_or(u64::MAX));
+    let is_longer = |key: &str| {
+        let at = ["retention.ms", "retention.bytes"].iter().position(|limit| *limit == key);
+        // In a queue, these are a time to live and a bound.
+        !source.is_queue() && at.is_some_and(|at| limits(local)[at] > limits(source)[at])
+    };
+    for (key, own) in local.pairs() {
+        match source.pairs().find(|(other, theirs)| *other == key && *theirs != own) {
+            Some((_, theirs)) if is_longer(key) => {
+                settings.unset(key)?;
+                conflicts.push(format!("{key}={theirs}: the existing topic keeps its own {own}"));
+            }
+            Some((_, theirs)) => {
+                conflicts.push(format!("{key}={theirs}: it replaces the existing topic's {own}"))
+            }
+            None => {}
+        }
+    }
+    if local.is_queue() {
+        settings.set("queue", "false")?;
+    }
+    Ok((settings, conflicts))
 }
 
 /// The settings of a topic while it is mirrored. A queue's `retention.bytes` rejects producers, and must not delete.

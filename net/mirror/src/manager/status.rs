@@ -1,14 +1,14 @@
 //! A mirror's status, from the reports of its partitions' leaders, and the conditions for a promotion.
 
 use super::Manager;
-use crate::Context;
-use crate::api::{MirrorStatus, Progress, State, TopicStatus};
-use flumen_engine::metadata::{LinkPhase, MirrorPhase, Topic};
+use crate::api::{GroupKind, GroupState, MirrorStatus, Progress, ROWS_MAX, State, TopicStatus};
+use crate::{Context, advice};
+use flumen_engine::metadata::{LinkPhase, Mirror, MirrorPhase, Topic};
+use flumen_engine::offset_gaps::{OFFSET_STEP, OffsetGaps};
 use flumen_io::IoBackend;
-use flumen_io::local::timeout;
 use flumen_model::{Code, Error, Mono, RaftGroupId, Result};
-use flumen_rpc::Request;
 use flumen_rpc::mirror::{CopyReport, DescribeCopies};
+use flumen_rpc::{DescribeGaps, Request};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +21,12 @@ pub(super) const QUIET: Duration = Duration::from_secs(3);
 const TREND_WINDOW: Duration = Duration::from_secs(30);
 const TREND_STEP: Duration = Duration::from_secs(1);
 const BLOCKERS_MAX: usize = 20;
-pub(super) const PAUSED: &str = "the mirror is paused; run `flumen mirror resume`";
+/// A fetch that shows the source's end may be this many of its waits old.
+pub(super) const FETCH_WAITS_MAX: u32 = 3;
+
+pub(super) fn paused(mirror: &str) -> String {
+    format!("the mirror is paused; run {}", advice::command("mirror resume", &[mirror], ""))
+}
 
 pub(super) type Reports = BTreeMap<RaftGroupId, Result<CopyReport>>;
 
@@ -31,22 +36,8 @@ pub(super) async fn call_leaders<B: IoBackend, T: 'static, R: Request<Response =
     raft_groups: Vec<RaftGroupId>,
     request: impl Fn(Vec<RaftGroupId>) -> R,
 ) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
-    let (router, view, mut by_leader) = (context.router()?, context.view()?, BTreeMap::<_, Vec<_>>::new());
-    for raft_group in &raft_groups {
-        router
-            .leader_of(&view, *raft_group)
-            .into_iter()
-            .for_each(|leader| by_leader.entry(leader).or_default().push(*raft_group));
-    }
-    let calls = by_leader.into_iter().map(|((node, shard), some)| {
-        (context.backend().spawn(router.call_node(node, shard, request(some.clone()))), some)
-    });
-    let (mut results, deadline) = (BTreeMap::new(), context.now().plus(LEADER_TIMEOUT));
-    for (call, some) in Vec::from_iter(calls) {
-        if let Ok(Ok(responses)) = timeout(context.backend(), deadline.since(context.now()), call).await {
-            results.extend(some.into_iter().zip(responses));
-        }
-    }
+    let mut results =
+        context.router()?.call_known_leaders(&context.view()?, &raft_groups, request, LEADER_TIMEOUT).await;
     for raft_group in raft_groups {
         results.entry(raft_group).or_insert_with(|| {
             Err(Error::new(
@@ -79,8 +70,14 @@ enum Blocker<'a> {
     Lag,
 }
 
-/// Why a topic cannot be promoted. The source must have confirmed each partition within `age_max`.
-pub(super) fn blocker(topic: &Topic, reports: &Reports, age_max: Duration) -> Option<String> {
+/// Why a topic cannot be promoted. The source must have confirmed each partition within `age_max`, and must not
+/// have added to it within `quiet_min`.
+pub(super) fn blocker(
+    topic: &Topic,
+    reports: &Reports,
+    age_max: Duration,
+    quiet_min: Duration,
+) -> Option<String> {
     let blockers = topic.partitions.iter().filter_map(|partition| {
         let blocker = match reports.get(&partition.raft_group)? {
             Err(error) => Blocker::Failing(&error.message),
@@ -91,6 +88,9 @@ pub(super) fn blocker(topic: &Topic, reports: &Reports, age_max: Duration) -> Op
             Ok(report) if report.source_end != Some(report.end) => Blocker::Lag,
             Ok(report) if Duration::from_millis(report.age_ms + 1) > age_max => Blocker::NoResponse,
             Ok(report) if Duration::from_millis(report.quiet_ms) < QUIET => Blocker::Writing,
+            Ok(report) if Duration::from_millis(report.quiet_ms + report.age_ms) < quiet_min => {
+                Blocker::Writing
+            }
             Ok(_) => return None,
         };
         Some((blocker, partition.number))
@@ -125,15 +125,16 @@ impl Progress {
         Progress { state, lag_records: Some(0), ..Progress::default() }
     }
 
-    fn of_partition(report: &CopyReport) -> Progress {
+    fn of_partition(report: &CopyReport, gaps: &OffsetGaps) -> Progress {
         Progress {
             state: if report.is_stopped { State::Stopped } else { State::Mirroring },
             partitions: 0,
             partitions_stopped: report.is_stopped.into(),
-            records: report.end.0.saturating_sub(report.log_start.0),
+            records: gaps.count(report.log_start..report.end),
             lag_records: report
                 .source_end
-                .map(|end| end.0.saturating_sub(report.end.max(report.log_start).0)),
+                .map(|end| end.0.saturating_sub(report.end.max(report.log_start).0))
+                .filter(|lag| *lag < OFFSET_STEP / 4),
             lag_ms: report.lag_ms,
         }
     }
@@ -150,51 +151,103 @@ impl Progress {
     }
 }
 
-pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatus> {
-    let (view, mirror) = (manager.context.view()?, manager.mirror()?);
-    let reports = reports(&manager.context, &manager.unpromoted()?, false).await?;
-    let (sync, mut blockers) = (&manager.topics, Vec::new());
-    let state = match mirror.phase {
-        MirrorPhase::Running => {
-            blockers.extend(sync.failure.borrow().clone().or(manager.offsets.failure.borrow().clone()));
-            blockers.extend(sync.problems.borrow().iter().map(|(topic, cause)| format!("{topic}: {cause}")));
-            State::Mirroring
-        }
-        MirrorPhase::Paused => State::Paused,
-        MirrorPhase::Promoted => State::Promoted,
-    };
-    let (errors, mut progress, mut topics) = (blockers.len() as u64, Progress::new(state), Vec::new());
-    for (topic, link) in view.topics_of_mirror(mirror.id) {
+/// The status of each topic, the stopped ones first.
+async fn of_topics<B: IoBackend>(manager: &Manager<B>, state: State) -> Result<Vec<TopicStatus>> {
+    let (context, mut topics) = (&manager.context, Vec::new());
+    let (view, reports) = (context.view()?, reports(context, &manager.unpromoted()?, false).await?);
+    let long = reports
+        .iter()
+        .filter(|(_, report)| report.as_ref().is_ok_and(|one| OffsetGaps::may_be_in(one.log_start..one.end)));
+    let gaps = call_leaders(context, long.map(|(raft_group, _)| *raft_group).collect(), DescribeGaps).await?;
+    let age_max = QUIET.max(FETCH_WAITS_MAX * context.fetch_wait(&manager.client().source));
+    for (topic, link) in view.topics_of_mirror(manager.id) {
         let mut own = Progress::new(match link.phase {
             LinkPhase::Mirroring => state,
             LinkPhase::Promoting | LinkPhase::PromotingWithLoss => State::Promoting,
             LinkPhase::Promoted => State::Promoted,
         });
-        let blocker = blocker(topic, &reports, QUIET).filter(|_| own.state == State::Mirroring);
+        let blocker = blocker(topic, &reports, age_max, QUIET).filter(|_| own.state == State::Mirroring);
         own.partitions = topic.partitions.len() as u64;
-        for report in topic.partitions.iter().filter_map(|partition| reports.get(&partition.raft_group)) {
-            own.add(&report.as_ref().map(Progress::of_partition).unwrap_or_default());
+        for (raft_group, report) in
+            topic.partitions.iter().filter_map(|partition| reports.get_key_value(&partition.raft_group))
+        {
+            let gaps =
+                OffsetGaps(gaps.get(raft_group).and_then(|gaps| gaps.clone().ok()).unwrap_or_default());
+            own.add(&report.as_ref().map(|report| Progress::of_partition(report, &gaps)).unwrap_or_default());
         }
-        progress.add(&own);
         topics.push(TopicStatus { name: topic.name.to_string(), progress: own, blocker });
     }
     topics.sort_by_key(|topic| topic.progress.state);
-    blockers.extend((state == State::Paused).then(|| PAUSED.to_owned()));
+    Ok(topics)
+}
+
+pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatus> {
+    let mirror = manager.mirror()?;
+    let state = match mirror.phase {
+        MirrorPhase::Running => State::Mirroring,
+        MirrorPhase::Paused => State::Paused,
+        MirrorPhase::Promoted => State::Promoted,
+    };
+    let (topics, offsets, sync) =
+        (of_topics(manager, state).await?, manager.offsets.latest(), &manager.topics);
+    let (mut progress, mut blockers, mut warnings) =
+        (Progress::new(state), Vec::new(), manager.late_writes.warnings());
+    topics.iter().for_each(|topic| progress.add(&topic.progress));
+    let group_blockers = |of| {
+        offsets
+            .groups
+            .iter()
+            .filter(move |group| group.status.state == of)
+            .filter_map(|group| group.blocker())
+    };
+    if state == State::Mirroring {
+        let failure = sync.failure.borrow().clone().or(offsets.failure.clone());
+        blockers.extend(failure.clone());
+        blockers.extend(sync.problems.borrow().iter().map(|(topic, cause)| format!("{topic}: {cause}")));
+        blockers.extend(group_blockers(GroupState::Failed).filter(|_| failure.is_none()));
+        warnings.extend(offsets.warnings.iter().cloned().chain(manager.security.warnings()));
+    }
+    let errors = blockers.len() as u64;
+    blockers.extend((state == State::Paused).then(|| paused(&mirror.name)));
     blockers.extend(topics.iter().filter_map(|topic| topic.blocker.clone()));
+    blockers.extend(group_blockers(GroupState::Active).filter(|_| state == State::Mirroring));
     let lag = progress.lag_records.filter(|_| progress.state == State::Mirroring);
+    let groups = || offsets.groups.iter().map(|group| &group.status);
     Ok(MirrorStatus {
-        name: mirror.name,
-        servers: mirror.source.servers,
-        topic_patterns: mirror.source.topics,
-        group_patterns: mirror.source.groups,
         seconds_left: lag.and_then(|lag| manager.trend.seconds_left(manager.context.now(), lag)),
         progress,
-        groups: manager.offsets.groups.get(),
+        groups: groups()
+            .filter(|one| {
+                one.kind != GroupKind::Queue
+                    && ![GroupState::Failed, GroupState::Deleted].contains(&one.state)
+            })
+            .count() as u64,
+        group_statuses: groups().filter(|_| state != State::Promoted).take(ROWS_MAX).cloned().collect(),
         errors,
         blockers: shortened(blockers),
+        warnings: shortened(warnings),
         topic_count: topics.len() as u64,
         topics,
+        ..definition(mirror)
     })
+}
+
+fn definition(Mirror { name, source, options, .. }: Mirror) -> MirrorStatus {
+    let flags = [
+        (options.drops_deleted_groups, "drop-deleted-groups"),
+        (options.follows_acls, "follow-acls"),
+        (options.follows_users, "follow-users"),
+    ];
+    MirrorStatus {
+        name,
+        servers: source.servers,
+        topic_patterns: source.topics,
+        group_patterns: source.groups,
+        excluded_topic_patterns: options.excluded_topics,
+        excluded_group_patterns: options.excluded_groups,
+        options: flags.into_iter().filter(|(is_on, _)| *is_on).map(|(_, flag)| flag.to_owned()).collect(),
+        ..MirrorStatus::default()
+    }
 }
 
 /// The recent lags of a mirror.

@@ -1,13 +1,13 @@
 //! Follows the source's topics, their partition counts and their settings. It never deletes anything.
 
-use super::client::SourceClient;
-use super::settings::{translate, while_mirrored};
+use super::client::{SourceClient, SourceView};
+use super::settings::{adopted, translate, while_mirrored};
 use super::{Manager, refusal, status};
-use crate::Context;
-use crate::source::check_code;
-use flumen_engine::metadata::{Command, LinkPhase, MirrorChange, MirrorLink, Topic};
+use crate::source::{check_code, only};
+use crate::{Context, advice};
+use flumen_engine::metadata::{AlterTopic, Command, LinkPhase, MirrorChange, MirrorLink, Topic};
 use flumen_io::IoBackend;
-use flumen_kafka::source::{DescribeConfigs, MIRROR_ORIGIN, SourceTopic};
+use flumen_kafka::source::{DescribeConfigs, MIRROR_ORIGIN, ResourceKind, SourceTopic};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, Result, UnixMillis};
 use std::cell::{Cell, RefCell};
@@ -30,18 +30,19 @@ pub(super) struct TopicSync {
 
 impl TopicSync {
     /// `is_final` reads the settings of all topics.
-    pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<()> {
+    pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<SourceView> {
         let result = Box::pin(self.follow_all(manager, is_final)).await;
         self.failure.replace(result.as_ref().err().map(|error| error.message.clone()));
         result
     }
 
-    async fn follow_all<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<()> {
-        let round = self.rounds.replace(self.rounds.get() + 1);
+    async fn follow_all<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<SourceView> {
+        let (round, client) = (self.rounds.replace(self.rounds.get() + 1), manager.client());
         if is_final || round.is_multiple_of(ROUNDS_PER_BROKER) {
-            manager.client.disconnect();
+            client.disconnect();
         }
-        let (all, view) = (manager.client.metadata().await?.topics, manager.context.view()?);
+        let (metadata, view) = (client.metadata().await?, manager.context.view()?);
+        let all = &metadata.topics;
         let period = if is_final { 1 } else { all.len().div_ceil(REFRESHED_PER_ROUND) };
         let is_due = |(at, source): &(usize, &SourceTopic)| {
             let local = view
@@ -57,17 +58,17 @@ impl TopicSync {
             })
         };
         let due = Vec::from_iter(all.iter().enumerate().filter(is_due).map(|(_, topic)| topic));
-        let (requests, mut problems) =
-            (Vec::from_iter(due.iter().map(|topic| DescribeConfigs(&topic.name, None))), BTreeMap::new());
+        let (names, mut problems) =
+            (Vec::from_iter(due.iter().map(|topic| topic.name.as_str())), BTreeMap::new());
         let handle = async |at: usize, described| {
             if let Err(error) = async { follow(manager, due[at], translate(described)?.0).await }.await {
                 problems.insert(due[at].name.clone(), error.message);
             }
             manager.context.backend().yield_now().await;
         };
-        manager.client.call_each(None, &requests, handle).await?;
+        client.settings(ResourceKind::Topic, &names, handle).await?;
         self.problems.replace(problems);
-        Ok(())
+        Ok(metadata)
     }
 }
 
@@ -98,13 +99,21 @@ async fn follow<B: IoBackend>(
         return context.change(MirrorChange::CreateTopic(create, link)).await;
     };
     if let Some(old) = local.active_link().filter(|old| old.mirror == manager.id) {
-        settings = settings.since(&while_mirrored(&old.source_settings)?).0;
+        let unset;
+        (settings, unset) = settings.since(&while_mirrored(&old.source_settings)?);
+        if !unset.is_empty() {
+            controller
+                .commit(&Command::AlterTopic(AlterTopic {
+                    topic: local.id,
+                    set: TopicSettings::default(),
+                    unset,
+                }))
+                .await?;
+        }
         link = MirrorLink { source_settings: link.source_settings, ..old.clone() };
     } else {
-        (link.since, link.ends) = check_adoption(context, &manager.client, local, source).await?;
-        if local.settings.is_queue() {
-            settings.set("queue", "false")?;
-        }
+        (link.since, link.ends) = check_adoption(context, &manager.client(), local, source).await?;
+        settings = adopted(&local.settings, &link.source_settings)?.0;
     }
     if local.active_link() != Some(&link) {
         context.change(MirrorChange::Link(local.id, link, settings)).await?;
@@ -127,16 +136,11 @@ pub(super) async fn check_adoption<B: IoBackend>(
     source: &SourceTopic,
 ) -> Result<(UnixMillis, Vec<Offset>)> {
     if local.active_link().is_some() {
-        return Err(refusal("another mirror copies a topic of this name; promote or delete that topic"));
+        return Err(refusal(
+            "another mirror copies a topic of this name; exclude it from this one with `flumen mirror alter`",
+        ));
     }
-    let (error, mut entries) = client.call(None, &DescribeConfigs(&source.name, Some(MIRROR_ORIGIN))).await?;
-    check_code(error, "DescribeConfigs on the topic")?;
-    entries.retain(|entry| entry.key == MIRROR_ORIGIN);
-    let origin = entries.split_first().and_then(|(first, ends)| {
-        let time = first.value.strip_prefix(&format!("{} ", local.id.0))?.parse().ok()?;
-        let ends = ends.iter().take(local.partitions.len()).map(|end| end.value.parse().ok().map(Offset));
-        Some((UnixMillis(time), ends.collect::<Option<Vec<_>>>()?))
-    });
+    let origin = origin(client, local).await?;
     if origin.as_ref().is_some_and(|(_, ends)| ends.is_empty()) {
         return Err(refusal("the source still mirrors it from this cluster; promote it there first"));
     }
@@ -154,8 +158,29 @@ pub(super) async fn check_adoption<B: IoBackend>(
             ),
         };
         return Err(refusal(format!(
-            "it is not copied, because the local topic {conflict}; save what you need with `flumen consume`, then delete the topic here"
+            "it is not copied, because the local topic {conflict}; save what you need with `flumen consume`. Then {} in this cluster discards all of its records, and starts the copy",
+            advice::command("topic delete", &[local.name.as_str()], "")
         )));
     }
     Ok((since, ends))
+}
+
+/// If the source's topic is a copy of this local one: when it was promoted, and where its partitions ended then. There are
+/// no ends before the promotion.
+pub(super) async fn origin<B: IoBackend>(
+    client: &SourceClient<B>,
+    local: &Topic,
+) -> Result<Option<(UnixMillis, Vec<Offset>)>> {
+    let (error, mut entries) = only(
+        client
+            .call(None, &DescribeConfigs(ResourceKind::Topic, &[local.name.as_str()], Some(MIRROR_ORIGIN)))
+            .await?,
+    );
+    check_code(error, "DescribeConfigs on the topic")?;
+    entries.retain(|entry| entry.key == MIRROR_ORIGIN);
+    Ok(entries.split_first().and_then(|(first, ends)| {
+        let time = first.value.strip_prefix(&format!("{} ", local.id.0))?.parse().ok()?;
+        let ends = ends.iter().take(local.partitions.len()).map(|end| end.value.parse().ok().map(Offset));
+        Some((UnixMillis(time), ends.collect::<Option<Vec<_>>>()?))
+    }))
 }

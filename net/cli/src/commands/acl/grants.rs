@@ -2,11 +2,9 @@
 
 use crate::args::acl::{GrantArgs, NamePattern};
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
+use flumen_model::node::topic::REDRIVE_GROUP_PREFIX;
 use flumen_model::security::{Acl, Operation, PatternType, ResourceType, WILDCARD};
 use std::collections::BTreeSet;
-
-/// The start of the name of the group in which `flumen queue redrive` stores its progress.
-pub const REDRIVE_GROUP_PREFIX: &str = "flumen-redrive.";
 
 /// Write on any topic also allows an idempotent producer. Create is for producers that rely on auto-creation, as
 /// with `kafka-acls --producer`.

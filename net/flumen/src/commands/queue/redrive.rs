@@ -4,11 +4,13 @@
 //! producer's sequence number, append the jobs with that number, and delete the dead-letter records. A run
 //! that finds an unfinished transfer repeats its append, which the partition ignores if it already has the
 //! batch.
+//!
+//! A mirror commits an offset without a transfer, below which the records were redriven at its source.
 
 use bytes::Bytes;
 use flumen_access::Resource;
 use flumen_admin::node_client::{NodeClient, connect, connect_for, now, settings};
-use flumen_cli::commands::{REDRIVE_GROUP_PREFIX, Rights};
+use flumen_cli::commands::Rights;
 use flumen_cli::print::{self, OutputFormat, units};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
@@ -16,7 +18,7 @@ use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::due_time::{self, DUE_HEADER};
 use flumen_model::node::limits::{DECOMPRESSED_BYTES_MAX, DUE_DAYS_MAX, ORDINARY_BATCH_BYTES_MAX};
-use flumen_model::node::topic::DEAD_LETTER_PREFIX;
+use flumen_model::node::topic::{DEAD_LETTER_PREFIX, REDRIVE_GROUP_PREFIX};
 use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use flumen_model::records::{self, Record};
 use flumen_model::security::Operation;
@@ -142,24 +144,37 @@ impl Redrive {
             Err(error) if error.code == Code::UnknownGroup => Vec::new(),
             reply => reply?.positions,
         };
+        let mut skipped = 0;
         for source in &dead_letters.partitions {
             // Jobs that fail again during this run stay in the dead-letter topic.
             let end = self.node_client.offset(source, OffsetOf::Latest)?.unwrap_or_default();
-            if let Some(stored) = unfinished.iter().find(|stored| stored.group == source.group)
+            let stored = unfinished.iter().find(|stored| stored.group == source.group);
+            if let Some(stored) = stored
                 && let Ok(transfer) = serde_json::from_str(&stored.metadata)
             {
                 self.resume(source, stored.offset, transfer)?;
             }
-            let mut start = self.node_client.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
+            let log_start = self.node_client.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
+            let first = stored.map_or(log_start, |stored| stored.offset.max(log_start));
+            let mut start = first;
             while let Some(next) = self.move_batch(source, start, end)? {
                 start = next;
             }
+            // A move deletes the earlier records too.
+            skipped += if start == first { first.0 - log_start.0 } else { 0 };
         }
         if self.invalid_due_times > 0 {
             print::note(&format!(
                 "note: removed the header {DUE_HEADER} from {}, because it was malformed or more than {DUE_DAYS_MAX} days ahead",
                 units::counted(self.invalid_due_times, "job")
             ));
+        }
+        if skipped > 0 {
+            print::note(&format!(
+                "note: skipped {} that the mirror's source has redriven or deleted",
+                units::counted(skipped, "dead letter")
+            ));
+            return Ok(self.records);
         }
         match self.node_client.call(&DeleteSubscriptionRequest { subscription: self.subscription.clone() }) {
             Err(error) if error.code != Code::UnknownGroup => Err(error),

@@ -1,0 +1,100 @@
+//! The outcome of a round over the source's groups, and what it means for a promotion.
+
+use crate::api::{GroupKind, GroupState, GroupStatus};
+use flumen_model::{Error, Result};
+use std::collections::BTreeSet;
+
+pub(in crate::manager) struct GroupOutcome {
+    pub(in crate::manager) status: GroupStatus,
+    /// The mirrored topics in which it has offsets. A failed group without any may have them in all.
+    pub(super) topics: BTreeSet<String>,
+    /// Those in which the offsets here are not known to be final.
+    pub(super) unsettled: BTreeSet<String>,
+}
+
+impl GroupOutcome {
+    pub(super) fn new(name: &str, kind: GroupKind) -> Self {
+        let status = GroupStatus { name: format!("{name:.255}"), kind, ..GroupStatus::default() };
+        GroupOutcome { status, topics: BTreeSet::new(), unsettled: BTreeSet::new() }
+    }
+
+    /// The most serious state stays.
+    pub(super) fn set(&mut self, state: GroupState) {
+        self.status.state = self.status.state.min(state);
+    }
+
+    pub(super) fn note(&mut self, note: String) {
+        self.status.notes.push(note);
+    }
+
+    pub(super) fn fail(&mut self, error: Error) {
+        self.set(GroupState::Failed);
+        self.status.notes.insert(0, error.message);
+    }
+
+    pub(in crate::manager) fn title(&self) -> String {
+        let kind = match self.status.kind {
+            GroupKind::Consumer => "group",
+            GroupKind::Share => "share group",
+            GroupKind::Queue => "queue",
+        };
+        format!("{kind} {}", self.status.name)
+    }
+
+    /// Why it blocks the promotion of some topics, apart from their own lag.
+    pub(in crate::manager) fn blocker(&self) -> Option<String> {
+        match self.status.state {
+            GroupState::Failed => {
+                Some(format!("failed to copy the offsets of {}: {}", self.title(), self.status.notes[0]))
+            }
+            GroupState::Active => Some(self.unsettled_cause()),
+            _ => None,
+        }
+    }
+
+    fn unsettled_cause(&self) -> String {
+        format!("the offsets of {} still move at the source; stop its consumers there", self.title())
+    }
+}
+
+#[derive(Default)]
+pub(in crate::manager) struct Outcome {
+    /// Why some groups may be missing.
+    pub(in crate::manager) failure: Option<String>,
+    /// Those that need attention first.
+    pub(in crate::manager) groups: Vec<GroupOutcome>,
+    pub(in crate::manager) warnings: Vec<String>,
+}
+
+impl Outcome {
+    pub(super) fn note(&mut self, result: Result<()>) {
+        if let (None, Err(error)) = (&self.failure, result) {
+            self.failure = Some(format!("failed to copy the offsets of the groups: {}", error.message));
+        }
+    }
+
+    /// Whether waiting may change the offsets in a topic, or show that they are final.
+    pub(in crate::manager) fn is_unsettled(&self, topic: &str) -> bool {
+        self.groups.iter().any(|group| group.unsettled.contains(topic))
+    }
+
+    /// Why a topic's committed offsets are not known to be copied.
+    pub(in crate::manager) fn blocker(&self, topic: &str, must_be_final: bool) -> Option<String> {
+        self.failure.clone().or_else(|| {
+            self.groups.iter().find_map(|group| match group.status.state {
+                GroupState::Failed if group.topics.is_empty() || group.topics.contains(topic) => {
+                    group.blocker()
+                }
+                _ => (must_be_final && group.unsettled.contains(topic)).then(|| group.unsettled_cause()),
+            })
+        })
+    }
+
+    /// What applications will notice after a promotion.
+    pub(in crate::manager) fn notices(&self) -> Vec<String> {
+        let groups = self.groups.iter().filter(|group| group.status.state != GroupState::Failed);
+        let notes = groups
+            .flat_map(|group| group.status.notes.iter().map(|note| format!("{}: {note}", group.title())));
+        self.warnings.iter().cloned().chain(notes).collect()
+    }
+}

@@ -1,0 +1,129 @@
+//! Where the workers of a source's queues continue, and where a redrive of their dead letters does. Both are log start
+//! offsets there. The fetchers move that of a queue. Dead letters stay here, so an offset tells a redrive which to skip.
+
+use super::activity::{self, Activity};
+use super::selection::Selection;
+use super::{GroupOutcome, Outcome, Round, consumers};
+use crate::api::{GroupKind, GroupState};
+use crate::manager::client::Bounds;
+use flumen_engine::metadata::Topic;
+use flumen_engine::offset_gaps::OffsetGaps;
+use flumen_io::IoBackend;
+use flumen_kafka::source::{Bound, GroupOffsets, SourceGroup};
+use flumen_model::node::topic::{DEAD_LETTER_PREFIX, REDRIVE_GROUP_PREFIX};
+use flumen_model::{Offset, Result};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+const REDRIVEN: &str = "earlier records were redriven or deleted at the source";
+
+#[derive(Default)]
+pub(super) struct QueueSync(RefCell<Activity>);
+
+fn is_queue(topic: &Topic) -> bool {
+    topic.active_link().is_some_and(|link| link.source_settings.is_queue())
+}
+
+impl QueueSync {
+    /// `listed` has each broker's groups.
+    pub(super) async fn run<B: IoBackend>(
+        &self,
+        round: &Round<'_, B>,
+        listed: &[(i32, Vec<SourceGroup>)],
+        outcome: &mut Outcome,
+    ) {
+        let is_relevant =
+            |topic: &&Topic| is_queue(topic) || topic.name.as_str().starts_with(DEAD_LETTER_PREFIX);
+        // The fetchers report a topic that the source no longer has.
+        let (topics, sources): (Vec<&Topic>, Vec<_>) = round
+            .topics
+            .values()
+            .copied()
+            .filter(is_relevant)
+            .filter_map(|topic| Some((topic, round.source.topic(topic.name.as_str())?)))
+            .unzip();
+        let starts = round.client.bounds(Bound::Start, &sources).await;
+        for topic in topics {
+            let mut own = GroupOutcome::new(topic.name.as_str(), GroupKind::Queue);
+            own.topics.insert(topic.name.to_string());
+            let result = match is_queue(topic) {
+                true => self.check_queue(round, topic, &starts, &mut own),
+                false => Box::pin(mark_redriven(round, topic, &starts, listed, &mut own)).await,
+            };
+            result.unwrap_or_else(|error| own.fail(error));
+            if is_queue(topic) || own.status.state == GroupState::Failed {
+                outcome.groups.push(own);
+            }
+        }
+    }
+
+    fn check_queue<B: IoBackend>(
+        &self,
+        round: &Round<'_, B>,
+        topic: &Topic,
+        starts: &Bounds,
+        outcome: &mut GroupOutcome,
+    ) -> Result<()> {
+        let (name, mut all, mut jobs) = (topic.name.as_str(), Vec::new(), 0);
+        for partition in topic.partitions.iter() {
+            let start = starts.of(name, partition.number)?;
+            all.push((partition.number.0 as i32, start.0 as i64));
+            match &round.reports[&partition.raft_group] {
+                Ok(report) if report.log_start >= start => {
+                    jobs += OffsetGaps::default().count(report.log_start..report.end)
+                }
+                _ => {
+                    outcome.set(GroupState::Behind);
+                    outcome.unsettled.insert(name.to_owned());
+                }
+            }
+        }
+        self.0.borrow_mut().observe(
+            name,
+            activity::digest(all.into_iter()),
+            false,
+            round.context.now(),
+            outcome,
+        );
+        if jobs > 0 {
+            outcome.note(format!("its workers get the {jobs} jobs from the first unfinished one on, even those among them that are finished"));
+        }
+        Ok(())
+    }
+}
+
+async fn mark_redriven<B: IoBackend>(
+    round: &Round<'_, B>,
+    topic: &Topic,
+    starts: &Bounds,
+    listed: &[(i32, Vec<SourceGroup>)],
+    outcome: &mut GroupOutcome,
+) -> Result<()> {
+    let name_of = |id: uuid::Uuid| format!("{REDRIVE_GROUP_PREFIX}{}", id.simple());
+    // A source that was a standby has kept such dead letters too.
+    let (theirs, mut marks) = (topic.active_link().map(|link| name_of(link.source_topic)), BTreeMap::new());
+    for (broker, groups) in listed {
+        let groups =
+            Vec::from_iter(groups.iter().filter(|group| Some(&group.name) == theirs.as_ref()).cloned());
+        let add = async |_: &SourceGroup, found: GroupOffsets| {
+            let offsets = found.topics.into_iter().flat_map(|(_, offsets)| offsets);
+            marks.extend(offsets.map(|one| (one.partition as u32, Offset(one.offset.max(0) as u64))));
+        };
+        round.client.offsets(*broker, &groups, false, add).await?;
+    }
+    let mut selected = Selection::default();
+    for partition in topic.partitions.iter() {
+        let start = starts
+            .of(topic.name.as_str(), partition.number)?
+            .max(marks.get(&partition.number.0).copied().unwrap_or_default());
+        selected.at_source.insert((topic.id, partition.number));
+        if round.reports[&partition.raft_group].as_ref().map_or(true, |report| report.log_start < start) {
+            selected.add(round, (topic, partition), start, REDRIVEN, outcome)?;
+        }
+    }
+    if selected.offsets.is_empty() {
+        return Ok(());
+    }
+    let group = SourceGroup { name: name_of(topic.id.0), protocol: String::new(), has_members: false };
+    consumers::copy(round, &group, selected, outcome).await
+}
