@@ -21,7 +21,6 @@ mod topic;
 mod transaction;
 mod user;
 
-pub use acl::grants::REDRIVE_GROUP_PREFIX;
 pub use rights::Rights;
 pub use topic::{is_compacted, is_queue};
 
@@ -52,7 +51,7 @@ pub fn run(cli: &Cli) -> Result<Exit> {
         Command::Acl(command) => acl::run(command, &servers()?, output)?,
         Command::Transaction(command) => transaction::run(command, &servers()?, output)?,
         Command::Tiering(command) => tiering::run(command, &servers()?, output)?,
-        Command::Mirror(command) => mirror::run(command, &servers()?, output)?,
+        Command::Mirror(command) => return mirror::run(command, &servers()?, output),
         Command::Quota(command) => quota::run(command, &servers()?, output)?,
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,

@@ -3,6 +3,7 @@
 use flumen_engine::metadata::MetadataView;
 use flumen_model::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
+use std::ops::Not;
 
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
@@ -28,6 +29,13 @@ pub enum Operation {
         name: String,
     },
     Create(NewMirror),
+    Alter(MirrorEdit),
+    /// One step of a comparison, which the response's `next` continues.
+    Verify {
+        name: String,
+        topics: Vec<String>,
+        from: Option<VerifyPosition>,
+    },
     Acls {
         name: String,
         dry_run: bool,
@@ -37,12 +45,19 @@ pub enum Operation {
     },
     Resume {
         name: String,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        topics: Vec<String>,
         accept_loss: bool,
     },
     Promote {
         name: String,
         topics: Vec<String>,
         accept_loss: bool,
+    },
+    /// `promote --dry-run`. An earlier release must not take it for a promotion.
+    CheckPromotion {
+        name: String,
+        topics: Vec<String>,
     },
     Delete {
         name: String,
@@ -62,6 +77,61 @@ pub struct NewMirror {
     pub groups: Vec<String>,
     pub acls: bool,
     pub dry_run: bool,
+    // An earlier release rejects these, so they are sent only if they are used.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_topics: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_groups: Vec<String>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub drop_deleted_groups: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub follow_acls: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub follow_users: bool,
+}
+
+/// The arguments of `flumen mirror alter`. `None` changes nothing.
+#[allow(missing_docs)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MirrorEdit {
+    pub name: String,
+    pub servers: Option<Vec<String>>,
+    pub credentials: Option<String>,
+    pub topics: Option<Vec<String>>,
+    pub groups: Option<Vec<String>>,
+    pub excluded_topics: Option<Vec<String>>,
+    pub excluded_groups: Option<Vec<String>>,
+    pub drop_deleted_groups: Option<bool>,
+    pub follow_acls: Option<bool>,
+    pub follow_users: Option<bool>,
+}
+
+/// Where a comparison continues.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct VerifyPosition {
+    /// The topic.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: u32,
+    /// The first offset of its comparison, the next one, and the end; `None` until it has begun.
+    pub offsets: Option<[u64; 3]>,
+}
+
+/// The result of one step of a comparison.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Verification {
+    /// The differences that this step has found.
+    pub differences: Vec<String>,
+    /// The records that it has compared.
+    pub records: u64,
+    /// The partitions of the whole comparison.
+    pub partitions: u64,
+    /// The part of them that is done, from 0 to 1.
+    pub done: f64,
+    /// `None` after the last step.
+    pub next: Option<VerifyPosition>,
 }
 
 impl Operation {
@@ -94,6 +164,12 @@ pub struct Response {
     pub plan: Option<Plan>,
     /// The topics that this request has promoted with a loss.
     pub promoted_with_loss: Vec<String>,
+    /// What applications will notice after this request, or after the promotion that it has checked.
+    pub warnings: Vec<String>,
+    /// Why the promotion that it has checked would be refused.
+    pub blockers: Vec<String>,
+    /// The result of `verify`.
+    pub verification: Option<Verification>,
 }
 
 impl Response {
@@ -136,7 +212,8 @@ pub struct Progress {
     pub partitions_stopped: u64,
     /// The records here, in unpromoted partitions.
     pub records: u64,
-    /// The records that the source had beyond those when it last responded; `None` if that is unknown for a partition.
+    /// The records that the source had beyond those when it last responded; `None` if that is unknown for a partition,
+    /// as while the gap of a forced promotion lies ahead.
     pub lag_records: Option<u64>,
     /// How long ago the copy was last complete.
     pub lag_ms: u64,
@@ -154,6 +231,12 @@ pub struct MirrorStatus {
     pub topic_patterns: Vec<String>,
     /// The patterns of its groups.
     pub group_patterns: Vec<String>,
+    /// The patterns of the topics that it leaves out.
+    pub excluded_topic_patterns: Vec<String>,
+    /// The patterns of the groups that it leaves out.
+    pub excluded_group_patterns: Vec<String>,
+    /// The flags among `--drop-deleted-groups`, `--follow-acls` and `--follow-users` that are on, without their dashes.
+    pub options: Vec<String>,
     /// The sum over its topics.
     #[serde(flatten)]
     pub progress: Progress,
@@ -165,6 +248,10 @@ pub struct MirrorStatus {
     pub errors: u64,
     /// The first reasons for which a promotion would be refused.
     pub blockers: Vec<String>,
+    /// What needs attention, but blocks no promotion.
+    pub warnings: Vec<String>,
+    /// Its groups and queues, those that need attention first. Empty in a list of mirrors.
+    pub group_statuses: Vec<GroupStatus>,
     /// The number of its topics.
     pub topic_count: u64,
     /// Its topics, the stopped ones first. Empty in a list of mirrors.
@@ -182,6 +269,52 @@ pub struct TopicStatus {
     pub progress: Progress,
     /// The main reason for which its promotion would be refused.
     pub blocker: Option<String>,
+}
+
+/// What keeps offsets at a source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GroupKind {
+    /// A consumer group or a subscription.
+    #[default]
+    Consumer,
+    /// A share group.
+    Share,
+    /// The workers of a queue.
+    Queue,
+}
+
+/// How a group's offsets here compare with those at the source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GroupState {
+    /// They cannot be copied.
+    Failed,
+    /// They still move at the source.
+    Active,
+    /// They are beyond the copied records.
+    Behind,
+    /// Consumers in this cluster have their own.
+    Local,
+    /// The source no longer has some or all of them.
+    Deleted,
+    /// They are equal.
+    #[default]
+    Copied,
+}
+
+/// The status of a mirrored group.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupStatus {
+    /// Its name, cut to 255 characters.
+    pub name: String,
+    /// Its kind.
+    pub kind: GroupKind,
+    /// Its state.
+    pub state: GroupState,
+    /// Why it has failed, or what its consumers will notice after a promotion.
+    pub notes: Vec<String>,
 }
 
 /// What a new mirror copies.

@@ -3,24 +3,30 @@
 
 mod acls;
 mod client;
+mod definition;
+mod late_writes;
 mod offsets;
 mod plan;
 mod promotion;
+mod security;
 mod settings;
 mod status;
 mod topics;
+mod verify;
 
-use crate::Context;
 use crate::api::{MirrorStatus, NewMirror, Operation, ROWS_MAX, Response};
+use crate::{Context, advice};
 use client::SourceClient;
+use flumen_engine::Controller;
 use flumen_engine::metadata::{Command, MetadataView, Mirror, MirrorChange, MirrorId, MirrorPhase, Topic};
-use flumen_engine::{Controller, Feature};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, Semaphore, SemaphorePermit, select2, timeout};
 use flumen_model::{Code, Error, Result};
+use late_writes::LateWrites;
 use offsets::OffsetSync;
+use security::SecuritySync;
 use status::LagTrend;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,6 +35,10 @@ use topics::TopicSync;
 
 /// The pause between two rounds over the source's topics and groups, and between two statuses for the metrics.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// ACLs and users follow once in this many rounds.
+const ROUNDS_PER_SECURITY: usize = 5;
+/// How long `delete` waits for a last look at the source.
+const LAST_LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `create` waits for the topics. The rest follow in the background.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -56,9 +66,12 @@ impl<B: IoBackend> Context<B> {
 struct Manager<B: IoBackend> {
     context: Rc<Context<B>>,
     id: MirrorId,
-    client: SourceClient<B>,
+    client: RefCell<Rc<SourceClient<B>>>,
+    rounds: Cell<usize>,
     topics: TopicSync,
     offsets: OffsetSync,
+    security: SecuritySync,
+    late_writes: LateWrites,
     trend: LagTrend,
     /// Rounds and operators' changes exclude each other.
     turn: Semaphore,
@@ -69,6 +82,28 @@ struct Manager<B: IoBackend> {
 impl<B: IoBackend> Manager<B> {
     fn mirror(&self) -> Result<Mirror> {
         self.context.view()?.mirror(self.id).cloned().ok_or_else(|| refusal("the mirror was deleted"))
+    }
+
+    /// The client for the mirror's current definition.
+    fn client(&self) -> Rc<SourceClient<B>> {
+        let (view, mut client) = (self.context.shard.view(), self.client.borrow_mut());
+        if let Some(mirror) = view.mirror(self.id).filter(|mirror| !client.is_for(mirror)) {
+            *client = Rc::new(SourceClient::new(&self.context, mirror));
+        }
+        client.clone()
+    }
+
+    fn check_has_topics(&self, names: &[String]) -> Result<()> {
+        let (view, mirror) = (self.context.view()?, self.mirror()?.name);
+        match names.iter().find(|name| {
+            view.topic(name).and_then(|topic| Some(topic.link.as_ref()?.mirror)) != Some(self.id)
+        }) {
+            Some(name) => Err(refusal(format!(
+                "mirror {mirror} has no topic {name:.249}; {} shows its topics",
+                advice::command("mirror status", &[&mirror], "")
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn unpromoted(&self) -> Result<Vec<Arc<Topic>>> {
@@ -92,9 +127,17 @@ impl<B: IoBackend> Manager<B> {
     async fn round(&self) -> Result<()> {
         let _turn = self.turn.acquire().await;
         promotion::complete(self).await?;
-        if self.mirror()?.phase == MirrorPhase::Running {
-            self.topics.run(self, false).await?;
-            self.offsets.run(self, &self.unpromoted()?, false).await?;
+        let phase = self.mirror()?.phase;
+        if phase == MirrorPhase::Running {
+            let source = self.topics.run(self, false).await?;
+            definition::remember_brokers(self).await?;
+            self.offsets.run(self, &source, &self.unpromoted()?, false).await?;
+            if self.rounds.replace(self.rounds.get() + 1).is_multiple_of(ROUNDS_PER_SECURITY) {
+                Box::pin(self.security.run(self)).await;
+            }
+        }
+        if phase != MirrorPhase::Paused {
+            Box::pin(self.late_writes.run(self)).await?;
         }
         Ok(())
     }
@@ -116,7 +159,7 @@ impl<B: IoBackend> Manager<B> {
                 {
                     let mut all = Vec::clone(&self.context.node.statuses());
                     all.retain(|other| other.name != status.name);
-                    all.push(MirrorStatus { topics: Vec::new(), ..status });
+                    all.push(MirrorStatus { topics: Vec::new(), group_statuses: Vec::new(), ..status });
                     self.context.node.statuses.store(Arc::new(all));
                 }
                 backend.sleep(INTERVAL).await;
@@ -152,21 +195,20 @@ impl<B: IoBackend> Managers<B> {
     }
 
     fn start(&self, mirror: &Mirror) -> Running<B> {
-        let (topics, offsets, trend, interrupt, token): (_, _, _, _, Rc<()>) = Default::default();
-        let (context, client) = (
-            self.context.clone(),
-            SourceClient::new(&self.context, &mirror.source, Some(&mirror.source_cluster)),
-        );
         let manager = Rc::new(Manager {
-            context,
+            context: self.context.clone(),
             id: mirror.id,
-            client,
-            topics,
-            offsets,
-            trend,
+            client: RefCell::new(Rc::new(SourceClient::new(&self.context, mirror))),
+            rounds: Cell::new(0),
+            topics: TopicSync::default(),
+            offsets: OffsetSync::default(),
+            security: SecuritySync::default(),
+            late_writes: LateWrites::default(),
+            trend: LagTrend::default(),
             turn: Semaphore::new(1),
-            interrupt,
+            interrupt: Notify::new(),
         });
+        let token = Rc::new(());
         let (running, alive) = (manager.clone(), Rc::downgrade(&token));
         drop(self.context.backend().spawn(async move { running.run(|| alive.strong_count() > 0).await }));
         (manager, token)
@@ -197,31 +239,42 @@ impl<B: IoBackend> Managers<B> {
                 self.set_phase(name, MirrorPhase::Paused).await?;
                 shown.push(name);
             }
-            Operation::Resume { name, accept_loss } => {
+            Operation::Alter(edit) => {
+                response.warnings =
+                    Box::pin(definition::alter(&*self.named(&edit.name)?, edit.clone())).await?;
+                shown.push(&edit.name);
+            }
+            Operation::Verify { name, topics, from } => {
+                response.verification =
+                    Some(Box::pin(verify::step(&*self.named(name)?, topics, from.clone())).await?);
+            }
+            Operation::Resume { name, topics, accept_loss } => {
+                let manager = self.named(name)?;
+                manager.check_has_topics(topics)?;
                 self.set_phase(name, MirrorPhase::Running).await?;
-                status::reports(&self.context, &self.named(name)?.unpromoted()?, *accept_loss).await?;
+                let mut selected = manager.unpromoted()?;
+                selected.retain(|topic| {
+                    topics.is_empty() || topics.iter().any(|name| name == topic.name.as_str())
+                });
+                status::reports(&self.context, &selected, *accept_loss).await?;
                 shown.push(name);
             }
+            Operation::CheckPromotion { name, topics } => {
+                response = Box::pin(promotion::dry_run(&*self.named(name)?, topics)).await?
+            }
             Operation::Promote { name, topics, accept_loss } => {
-                response.promoted_with_loss =
-                    Box::pin(promotion::promote(&*self.named(name)?, topics, *accept_loss)).await?;
+                response = Box::pin(promotion::promote(&*self.named(name)?, topics, *accept_loss)).await?;
                 shown.push(name);
             }
             Operation::Delete { name, accept_loss } => {
-                let manager = self.named(name)?;
-                if *accept_loss {
-                    response.promoted_with_loss = Box::pin(promotion::promote(&manager, &[], true)).await?;
-                }
-                self.context.change(MirrorChange::Delete(manager.id)).await?;
+                response = Box::pin(self.delete(name, *accept_loss)).await?
             }
         }
         for name in shown {
             let mut status = status::of(&*self.named(name)?).await?;
-            match &operation {
-                Operation::List => status.topics.clear(),
-
-                _ => status.topics.truncate(ROWS_MAX),
-            }
+            let rows = if matches!(operation, Operation::List) { 0 } else { ROWS_MAX };
+            status.topics.truncate(rows);
+            status.group_statuses.truncate(rows);
             response.mirrors.push(status);
         }
         response.promoted_with_loss.truncate(ROWS_MAX);
@@ -234,16 +287,32 @@ impl<B: IoBackend> Managers<B> {
         self.context.change(MirrorChange::SetPhase(manager.id, phase)).await
     }
 
+    async fn delete(&self, name: &str, accept_loss: bool) -> Result<Response> {
+        let (manager, mut response) = (self.named(name)?, Response::default());
+        if accept_loss {
+            response = Box::pin(promotion::promote(&manager, &[], true)).await?;
+        } else if manager.mirror()?.phase != MirrorPhase::Paused {
+            let _ = timeout(
+                self.context.backend(),
+                LAST_LOOK_TIMEOUT,
+                Box::pin(manager.late_writes.run(&manager)),
+            )
+            .await;
+            response.warnings = status::shortened(manager.late_writes.warnings());
+        }
+        self.context.change(MirrorChange::Delete(manager.id)).await.map(|()| response)
+    }
+
     async fn create(&self, new: &NewMirror) -> Result<Response> {
         let (mirror, plan, acls) =
             Box::pin(plan::prepare(&self.context, new)).await.map_err(|error| refusal(error.message))?;
         if !new.dry_run {
-            for feature in [Feature::Mirroring, Feature::Transactions] {
-                self.context.controller()?.enable_feature(feature).await?;
-            }
+            let mirror = definition::enable(&self.context, mirror).await?;
             // A topic must not be readable before its denials exist.
             acls::add(&self.context, &acls).await?;
+            let id = mirror.id;
             self.context.change(MirrorChange::Create(mirror)).await?;
+            security::claim_acls(&self.context, id, &acls).await?;
             let _ = timeout(
                 self.context.backend(),
                 FIRST_ROUND_TIMEOUT,

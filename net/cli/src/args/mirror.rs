@@ -1,6 +1,7 @@
 //! Arguments of `flumen mirror`.
 
-use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser as NonEmpty;
+use clap::{Args, Subcommand, ValueEnum};
 
 /// `flumen mirror …`
 #[derive(Subcommand, Clone, Debug)]
@@ -10,7 +11,7 @@ pub enum MirrorCommand {
 The topics are read-only here until they are promoted. The source is never changed.
 
 Examples:
-  flumen mirror create old --from kafka1:9092 --topics 'orders.*' --groups '.*' --dry-run
+  flumen mirror create old --from kafka1:9092,kafka2:9092 --topics 'orders.*' --groups '.*' --dry-run
   flumen mirror create old --from kafka1:9093 --topics '.*' --groups '.*' --source-credentials old")]
     Create {
         /// The mirror's name.
@@ -24,15 +25,70 @@ Examples:
         /// A regular expression for the groups whose offsets are copied. It may be repeated.
         #[arg(long, value_name = "REGEX")]
         groups: Vec<String>,
+        /// A regular expression for topics to leave out. It may be repeated.
+        #[arg(long, value_name = "REGEX")]
+        exclude_topics: Vec<String>,
+        /// A regular expression for groups to leave out. It may be repeated.
+        #[arg(long, value_name = "REGEX")]
+        exclude_groups: Vec<String>,
         /// Use the TLS settings and the login in /etc/flumen/mirrors/NAME/client.toml on each node.
         #[arg(long, value_name = "NAME")]
         source_credentials: Option<String>,
         /// Also copy the ACLs that the source has now.
         #[arg(long)]
         acls: bool,
+        #[command(flatten)]
+        standby: StandbyArgs,
         /// Only show what matches, the disk space needed, and what Flumen treats differently.
         #[arg(long)]
         dry_run: bool,
+        /// Exit with 75 if the dry run finds a problem.
+        #[arg(long, requires = "dry_run")]
+        check: bool,
+    },
+    /// Change a mirror's servers, credentials, patterns or options. A list replaces the earlier one.
+    #[command(after_help = "\
+The servers must belong to the same cluster as before. A topic that no longer matches is copied until you promote or delete it.
+
+Examples:
+  flumen mirror alter old --from kafka4:9092,kafka5:9092
+  flumen mirror alter old --exclude-groups 'console-consumer-.*' --drop-deleted-groups")]
+    Alter {
+        /// The mirror.
+        name: String,
+        /// Kafka listeners of the source, separated by commas.
+        #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
+        from: Vec<String>,
+        /// A regular expression for whole topic names. It may be repeated.
+        #[arg(long, value_name = "REGEX", value_parser = NonEmpty::new())]
+        topics: Vec<String>,
+        /// A regular expression for the groups whose offsets are copied. It may be repeated.
+        #[arg(long, value_name = "REGEX", value_parser = NonEmpty::new())]
+        groups: Vec<String>,
+        /// A regular expression for topics to leave out. It may be repeated.
+        #[arg(long, value_name = "REGEX", value_parser = NonEmpty::new())]
+        exclude_topics: Vec<String>,
+        /// A regular expression for groups to leave out. It may be repeated.
+        #[arg(long, value_name = "REGEX", value_parser = NonEmpty::new())]
+        exclude_groups: Vec<String>,
+        /// Use the TLS settings and the login in /etc/flumen/mirrors/NAME/client.toml on each node.
+        #[arg(long, value_name = "NAME", value_parser = NonEmpty::new())]
+        source_credentials: Option<String>,
+        #[command(flatten)]
+        standby: StandbyArgs,
+        /// Remove what this flag has set. It may be repeated.
+        #[arg(long, value_name = "FLAG")]
+        unset: Vec<MirrorFlag>,
+    },
+    /// Compare the copy with its source: offsets, record checksums, groups and settings. It exits with 75 on a difference.
+    #[command(after_help = "\
+It reads every record on both sides. Records that retention or compaction has removed on one side are no difference.")]
+    Verify {
+        /// The mirror.
+        name: String,
+        /// The topics [default: all].
+        #[arg(value_name = "TOPIC")]
+        topics: Vec<String>,
     },
     /// List the mirrors.
     List,
@@ -58,6 +114,9 @@ Examples:
     Resume {
         /// The mirror.
         name: String,
+        /// The topics for which --accept-loss holds [default: all].
+        #[arg(value_name = "TOPIC", requires = "accept_loss")]
+        topics: Vec<String>,
         /// Let stopped partitions skip the records that the source has deleted.
         #[arg(long)]
         accept_loss: bool,
@@ -75,6 +134,12 @@ A promotion cannot be undone, and is safe to repeat.")]
         /// The source is lost: discard what is not copied, and abort open transactions.
         #[arg(long)]
         accept_loss: bool,
+        /// Only run the checks, and show what applications would notice. It exits with 75 if the promotion would be refused.
+        #[arg(long, conflicts_with = "accept_loss")]
+        dry_run: bool,
+        /// Has no effect: this dry run always fails on a problem.
+        #[arg(long, requires = "dry_run", hide = true)]
+        check: bool,
     },
     /// Delete a mirror. Its topics, records and committed offsets stay.
     Delete {
@@ -84,4 +149,31 @@ A promotion cannot be undone, and is safe to repeat.")]
         #[arg(long)]
         accept_loss: bool,
     },
+}
+
+/// The options for a mirror that runs for a long time.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct StandbyArgs {
+    /// Delete the copied offsets that the source has deleted, unless a consumer has used them here.
+    #[arg(long)]
+    pub drop_deleted_groups: bool,
+    /// Keep adding the source's ACLs, and remove the copied ones that it has removed.
+    #[arg(long)]
+    pub follow_acls: bool,
+    /// Copy a Flumen source's users and quotas, except super users, and follow their changes. It needs TLS and a super user there.
+    #[arg(long)]
+    pub follow_users: bool,
+}
+
+/// A flag of `flumen mirror alter` that can be unset.
+#[allow(missing_docs)]
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MirrorFlag {
+    Groups,
+    ExcludeTopics,
+    ExcludeGroups,
+    SourceCredentials,
+    DropDeletedGroups,
+    FollowAcls,
+    FollowUsers,
 }

@@ -1,4 +1,4 @@
-//! Copies ACLs on request. It only adds them.
+//! The source's ACLs that a mirror's clients need, and their copy on request.
 
 use super::client::SourceClient;
 use super::{Manager, refusal};
@@ -14,18 +14,32 @@ use std::collections::BTreeSet;
 
 const ACLS_PER_CHANGE: usize = 200;
 
-/// The source's ACLs that the mirror's clients need, and that this cluster lacks. Rights to administer the cluster stay behind.
+/// All ACLs of the source.
+pub(super) async fn list<B: IoBackend>(client: &SourceClient<B>) -> Result<Vec<Acl>> {
+    let (error, acls) = client.call(None, &DescribeAcls).await?;
+    check_code(error, "Describe on the cluster")
+        .map(|()| acls)
+        .map_err(|error| within("failed to read the ACLs", error))
+}
+
+/// Those of `acls` that the mirror's clients need, and that this cluster lacks. Rights to administer the cluster stay behind.
 pub(super) async fn missing<B: IoBackend>(
     context: &Context<B>,
     client: &SourceClient<B>,
+    mut acls: Vec<Acl>,
 ) -> Result<Vec<Acl>> {
     let topics = BTreeSet::from_iter(client.metadata().await?.topics.into_iter().map(|topic| topic.name));
     let mut groups = BTreeSet::new();
-    for broker in client.source.brokers() {
-        groups.extend(client.groups(broker).await?.into_iter().map(|(name, _)| name));
+    for broker in client.source.brokers().into_iter().filter(|_| !client.mirror.source.groups.is_empty()) {
+        groups.extend(
+            client
+                .groups(broker)
+                .await?
+                .into_iter()
+                .map(|group| group.name)
+                .filter(|name| client.matches_group(name)),
+        );
     }
-    let (error, mut acls) = client.call(None, &DescribeAcls).await?;
-    check_code(error, "Describe on the cluster").map_err(|error| within("failed to read the ACLs", error))?;
     let view = context.view()?;
     let existing = BTreeSet::from_iter(view.security().acls(&AclFilter::default()));
     acls.retain(|acl| {
@@ -54,7 +68,7 @@ pub(super) async fn missing<B: IoBackend>(
 
 pub(super) fn check_security<B: IoBackend>(context: &Context<B>) -> Result<()> {
     context.view()?.security().mode().map(drop).ok_or_else(|| {
-        refusal("this cluster has no security, so it cannot have ACLs; see `flumen security init`")
+        refusal("this cluster has no security, so it cannot have ACLs or users; see `flumen security init`")
     })
 }
 
@@ -78,10 +92,14 @@ pub(super) async fn add<B: IoBackend>(context: &Context<B>, acls: &[Acl]) -> Res
 }
 
 pub(super) async fn copy<B: IoBackend>(manager: &Manager<B>, dry_run: bool) -> Result<Plan> {
-    manager.client.disconnect();
-    let acls = missing(&manager.context, &manager.client).await.map_err(|error| refusal(error.message))?;
+    let (_turn, client) = (manager.take_turn().await?, manager.client());
+    client.disconnect();
+    let acls = async { missing(&manager.context, &client, list(&client).await?).await }
+        .await
+        .map_err(|error| refusal(error.message))?;
     if !dry_run {
         check_security(&manager.context)?;
+        super::security::claim_acls(&manager.context, manager.id, &acls).await?;
         add(&manager.context, &acls).await?;
     }
     Ok(Plan { acls: preview(&acls), ..Plan::default() })

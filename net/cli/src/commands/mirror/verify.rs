@@ -1,0 +1,77 @@
+//! `flumen mirror verify`, which requests one step of the comparison after another.
+
+use super::text::section;
+use crate::print::progress::{self, FRACTION_STEPS};
+use crate::print::{self, OutputFormat, units};
+use flumen_admin::mirrors;
+use flumen_admin::node_client::NodeClient;
+use flumen_mirror::api::{Operation, ROWS_MAX};
+use flumen_model::{Code, Result};
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+/// A comparison can take hours, so it outlasts an election on either side.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Without a terminal, the progress is a line at this interval.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Default, Serialize)]
+struct Summary {
+    partitions: u64,
+    records: u64,
+    difference_count: u64,
+    differences: Vec<String>,
+}
+
+/// Returns whether it has found a difference.
+pub(super) fn run(
+    client: &mut NodeClient,
+    name: &str,
+    topics: &[String],
+    output: OutputFormat,
+) -> Result<bool> {
+    let (bar, mut summary, mut from) = (progress::fraction("comparing"), Summary::default(), None);
+    let (mut advanced, mut printed) = (None::<Instant>, Instant::now());
+    loop {
+        let operation =
+            Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
+        let step = match mirrors::call(client, &operation) {
+            Err(error)
+                if error.code == Code::InvalidRequest
+                    && advanced.is_some_and(|at| at.elapsed() < RETRY_TIMEOUT) =>
+            {
+                std::thread::sleep(RETRY_INTERVAL);
+                continue;
+            }
+            response => response.inspect_err(|_| bar.finish_and_clear())?.verification.unwrap_or_default(),
+        };
+        (summary.partitions, from, advanced) = (step.partitions, step.next, Some(Instant::now()));
+        summary.records += step.records;
+        summary.difference_count += step.differences.len() as u64;
+        summary.differences.extend(step.differences.into_iter().take(ROWS_MAX - summary.differences.len()));
+        if from.is_none() {
+            break;
+        }
+        bar.set_position((step.done * FRACTION_STEPS as f64) as u64);
+        bar.set_message(units::counted(summary.records, "record"));
+        if bar.is_hidden() && printed.elapsed() >= LINE_INTERVAL {
+            print::note(&format!(
+                "compared {:.0}%, {}",
+                100.0 * step.done,
+                units::counted(summary.records, "record")
+            ));
+            printed = Instant::now();
+        }
+    }
+    bar.finish_and_clear();
+    output.print(&summary, |Summary { partitions, records, difference_count, differences }| {
+        let [partitions, records, count] =
+            [(*partitions, "partition"), (*records, "record"), (*difference_count, "difference")]
+                .map(|(count, noun)| units::counted(count, noun));
+        format!("{}\ncompared {records} in {partitions}: {count}\n", section("differences", differences))
+            .trim_start()
+            .to_owned()
+    });
+    Ok(summary.difference_count > 0)
+}

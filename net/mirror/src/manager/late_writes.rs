@@ -1,0 +1,70 @@
+//! The warning of a source that has records beyond a promotion. A mirror cannot fence a forgotten producer there.
+
+use super::Manager;
+use super::topics::origin;
+use flumen_engine::metadata::{LinkPhase, MirrorLink, Topic};
+use flumen_engine::offset_gaps::OffsetGaps;
+use flumen_io::IoBackend;
+use flumen_kafka::source::Bound;
+use flumen_model::Result;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// The source is watched for this long after a topic's promotion.
+const WATCH_MS: i64 = 86_400_000;
+
+/// By topic, the offsets that the source has beyond the copy.
+#[derive(Default)]
+pub(super) struct LateWrites(RefCell<BTreeMap<String, u64>>);
+
+impl LateWrites {
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let warning = |(topic, records): (&String, &u64)| {
+            format!(
+                "{topic}: the source has {records} records beyond the promotion, which are not in this cluster; stop its producers there, and save those records"
+            )
+        };
+        self.0.borrow().iter().map(warning).collect()
+    }
+
+    /// An error is expected once the source is shut down. The findings then stay.
+    pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>) -> Result<()> {
+        let (view, client, now) = (manager.context.view()?, manager.client(), manager.context.wall());
+        let is_watched = |link: &MirrorLink| {
+            link.phase == LinkPhase::Promoted && now.0.saturating_sub(link.since.0) < WATCH_MS
+        };
+        let watched = Vec::from_iter(view.topics_of_mirror(manager.id).filter(|(_, link)| is_watched(link)));
+        if watched.is_empty() {
+            return Ok(());
+        }
+        let metadata = client.metadata().await?;
+        let source_of = |topic: &Topic, link: &MirrorLink| {
+            metadata.topic(topic.name.as_str()).filter(|source| source.id == link.source_topic)
+        };
+        let ends = client
+            .bounds(
+                Bound::End,
+                &Vec::from_iter(watched.iter().filter_map(|(topic, link)| source_of(topic, link))),
+            )
+            .await;
+        for (topic, link) in watched {
+            let beyond = topic.partitions.iter().filter_map(|one| {
+                Some(
+                    OffsetGaps::default()
+                        .count(link.end_of(one.number)..ends.of(topic.name.as_str(), one.number).ok()?),
+                )
+            });
+            let (name, records) = (topic.name.to_string(), beyond.sum());
+            if records == 0 || self.0.borrow().get(&name) == Some(&records) {
+                continue;
+            }
+            // On the way back, the source copies this cluster's own records.
+            if origin(&client, topic).await?.is_some_and(|(since, _)| since >= link.since) {
+                self.0.borrow_mut().remove(&name);
+            } else if self.0.borrow_mut().insert(name, records).is_none() {
+                tracing::warn!(mirror = client.mirror.name, topic = %topic.name, "the source has records beyond the promotion; stop its producers there");
+            }
+        }
+        Ok(())
+    }
+}
