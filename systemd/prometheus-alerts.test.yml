@@ -270,6 +270,12 @@ tests:
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenMirrorStopped",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
   - interval: 1m
     input_series:
+      - {series: 'flumen_mirror_warnings{mirror="old"}', values: 0x40 1x400}
+    promql_expr_test:
+      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenMirrorWarning"}'}
+      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenMirrorWarning",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  - interval: 1m
+    input_series:
       - {series: 'flumen_tiering_partitions_failing_uploads{topic="t"}', values: 0x40 1x400}
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenUploadsFailing"}'}

@@ -83,6 +83,11 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "Mirror {{ $labels.mirror }} fails to copy a partition, a topic or offsets: flumen mirror status"}
+      - alert: FlumenMirrorWarning
+        expr: max by (job, mirror) (flumen_mirror_warnings) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Mirror {{ $labels.mirror }} has a warning, such as records at a promoted source: flumen mirror status"}
       - alert: FlumenUploadsFailing
         expr: max by (job, topic) (flumen_tiering_partitions_failing_uploads) > 0
         for: 5m

@@ -42,5 +42,13 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
         one("mirror_promotable", None, "1 while nothing blocks its promotion", |of| {
             Some(Value::Gauge(of.blockers.is_empty().into()))
         }),
+        // A promoted mirror still watches its source.
+        Family::of(
+            "mirror_warnings",
+            "Warnings in the mirror's status",
+            cores.iter().flat_map(|core| &core.mirrors).map(|mirror| {
+                (vec![("mirror", mirror.name.clone())], Value::Gauge(mirror.warnings.len() as u64))
+            }),
+        ),
     ]
 }
