@@ -10,7 +10,7 @@ use uuid::Uuid;
 /// What an operator does about another history.
 pub(super) const CONFLICT_REMEDY: &str = "if this cluster is a copy, run `flumen tiering detach`. Otherwise stop the other one, \
      save what only it has uploaded with `flumen topic restore NAME --as OTHER --from URL`, and run `flumen tiering \
-     attach --accept-loss`";
+     attach --accept-loss`, which deletes the records that only the other one has uploaded, in all tiered topics";
 
 /// Why a cluster in this state does not upload.
 pub fn claim_problem(state: ClaimState) -> Option<String> {

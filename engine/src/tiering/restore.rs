@@ -247,7 +247,7 @@ impl<B: IoBackend> Restore<B> {
         if let Some(number) = all.iter().position(is_unknown).filter(|_| !self.request.accept_loss) {
             return Err(refusal(format!(
                 "partition {number} has no manifest in {}, so records may be missing; copy the store again, or pass \
-                 --accept-loss to restore what it has",
+                 --accept-loss to restore the topic without them",
                 topic.folder
             )));
         }

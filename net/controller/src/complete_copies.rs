@@ -77,7 +77,8 @@ pub(crate) async fn check_disowning<B: IoBackend>(
         .map(|(topic, one)| format!("{}/{}", topic.name, one.number));
     let remedy = match command {
         Command::Drive(_) => {
-            "mount the old drive and run `flumen drive retry`. If it is lost, run `flumen drive replace` with --accept-loss"
+            "mount the old drive and run `flumen drive retry`. If it is lost, run `flumen drive replace` with --accept-loss, \
+             which discards the records that only the old drive has"
         }
         Command::ReplaceNode(_) => {
             "start the node on its old directory. If that is lost, see `flumen cluster recover`"

@@ -117,7 +117,8 @@ async fn check_contents<B: IoBackend>(
         }
         backend.sleep(POLL_INTERVAL).await;
     };
-    let remedy = "mount the store or complete its copy, and run the command again. If the objects are lost, pass --accept-loss";
+    let remedy = "mount the store or complete its copy, and run the command again. If the objects are lost, --accept-loss \
+        continues without the missing records of all tiered topics";
     for PartitionResult { topic, partition, done, result } in &results {
         if let Some(problem) = result.problem.as_deref().or((!done).then_some("the listing takes too long")) {
             return Err(refusal(format!("failed to find the objects of {topic}/{partition}: {problem}")));
