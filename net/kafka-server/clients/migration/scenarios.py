@@ -12,7 +12,7 @@ from pathlib import Path
 from applications import CLIENTS, JVM_OPTIONS, NODE_SETTINGS, Application, scratch_directory
 from compaction import stored
 from confluent_kafka import TopicPartition
-from confluent_kafka.admin import NewPartitions
+from confluent_kafka.admin import NewPartitions, NewTopic
 from lines import PATIENCE_SECONDS
 from migration.secured import a_secured_kafka_is_copied_with_narrow_rights
 from mirror.sites import Clients, done, kafka, mirror, stopping, wait_until_promotable
@@ -26,8 +26,9 @@ MONTH_MS = 30 * 86_400_000
 
 
 @contextmanager
-def sites(version):
-    with kafka(version) as broker, stopping(Cluster(*NODE_SETTINGS, "journal_bytes=128MiB", "limits.retention_grace_ms=1s")) as cluster:
+def sites(version, count=1):
+    settings = *NODE_SETTINGS, "journal_bytes=128MiB", "limits.retention_grace_ms=1s"
+    with kafka(version, count=count) as broker, stopping(Cluster(*settings)) as cluster:
         yield broker, Clients(broker.address), cluster
 
 
@@ -136,6 +137,35 @@ def kafka_3_is_copied_batch_by_batch(*_):
     copies_everything("3.9.1")
 
 
+def three_brokers_are_copied_beyond_the_loss_of_the_only_named_one(*_):
+    with sites("4.3.1", 3) as (broker, source, cluster), ThreadPoolExecutor(1) as thread:
+        done(source.admin.create_topics([NewTopic(topic, 3, 3) for topic in ("codecs", "aborts")]))
+        with source.consumer("billing") as consumer:
+            consumer.commit(offsets=[TopicPartition("codecs", 0, 0)], asynchronous=False)
+        mirror(cluster, "create", "old", "--from", broker.address.split(",")[0], "--topics", ".*", "--groups", ".*")
+        loading = thread.submit(load, source, is_over := threading.Event())
+        try:
+            time.sleep(3)
+            broker.processes[0].kill()
+            for node in cluster.nodes:
+                node.restart()
+            for _ in range(50):
+                assert "--accept-loss" not in str(mirror(cluster, "status", "old")["blockers"])
+                time.sleep(0.2)
+        finally:
+            is_over.set()
+        loading.result()
+        with source.consumer("billing") as consumer:
+            consumer.commit(offsets=[TopicPartition("codecs", 0, 7)], asynchronous=False)
+        wait_until_promotable(cluster, "old")
+        target = Clients(cluster.kafka)
+        assert mirror(cluster, "verify", "old")["records"] == len(source.read("codecs")) + len(source.read("aborts"))
+        mirror(cluster, "promote", "old")
+        assert all(target.read(topic) == source.read(topic) for topic in ("codecs", "aborts"))
+        with target.consumer("billing") as consumer:
+            assert consumer.committed([TopicPartition("codecs", 0)])[0].offset == 7
+
+
 def java(*words):
     command = ["java", *JVM_OPTIONS, "-cp", f"{CLIENTS}/streams:{CLIENTS}/streams/*", *map(str, words)]
     return [*map(int, subprocess.check_output(command, timeout=PATIENCE_SECONDS).split())]
@@ -201,6 +231,7 @@ def applications_continue_where_they_stopped(_, node):
 SCENARIOS = [
     kafka_4_is_copied_batch_by_batch,
     kafka_3_is_copied_batch_by_batch,
+    three_brokers_are_copied_beyond_the_loss_of_the_only_named_one,
     a_secured_kafka_is_copied_with_narrow_rights,
     applications_continue_where_they_stopped,
 ]

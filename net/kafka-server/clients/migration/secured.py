@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import time
 from unittest.mock import patch
 
 from applications import scratch_directory
@@ -67,6 +68,10 @@ def check(broker, open_address, own, node):
         source.write(name, ["later"])
         wait_until_promotable(node, name)
         becomes([name, "later"], lambda name=name: records(node, name))
+    # A connection that does not log in again is closed when its session ends.
+    for _ in range(80):
+        assert not any(one["blockers"] for one in mirror(node, "list")["mirrors"])
+        time.sleep(0.2)
 
 
 def a_secured_kafka_is_copied_with_narrow_rights(*_):

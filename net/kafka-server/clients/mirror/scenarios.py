@@ -7,14 +7,16 @@ from pathlib import Path
 
 from confluent_kafka import TopicPartition
 from mirror.sites import ROOT, Clients, kafka, mirror, stopping, wait_until_promotable
+from mirror.standby import queues_and_groups_continue_as_at_the_source, users_and_acls_follow
 from node import FLUMEN, Node
 
 
 class Manual:
     def __init__(self, source, east, west):
         self.blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/mirroring.md").read_text(), re.DOTALL)
-        self.addresses = {"kafka1:9092": source.address.replace("127.0.0.1", "localhost")}
-        self.addresses |= {"east:9092": east.kafka, "east:9644": east.native, "west:9092": west.kafka, "west:9644": west.native}
+        self.addresses = {"kafka1:9092": source.address.replace("127.0.0.1", "localhost"), "kafka2:9092": source.address}
+        for name, site in ("east", east), ("west", west):
+            self.addresses |= {f"{name}1:9092": site.kafka, f"{name}2:9092": site.kafka, f"{name}:9644": site.native}
         self.directory, self.environment = Path(east.directory.name), os.environ | {"FLUMEN_SERVER": east.native}
 
     def next(self):
@@ -36,7 +38,10 @@ def move_from_kafka(manual, source, east):
     assert mirror(east, "list") == {"mirrors": []} and "orders" not in east.flumen("topic", "list")
     assert "mirroring" in manual.next()
     source.write("orders", range(10, 20))
+    wait_until_promotable(east, "old")
+    assert "compared 30 records in 3 partitions: 0 differences\nthe promotion would succeed" in manual.next()
     manual.next()
+    assert "warnings" not in manual.next()
     assert Clients(east.kafka).read("orders") == source.read("orders") and "other" not in east.flumen("topic", "list")
 
 
@@ -100,4 +105,9 @@ def mistakes_are_refused_with_their_remedy(_, node):
     assert "there is no mirror wrong" in mirror(node, "status", "wrong", fails=True)
 
 
-SCENARIOS = [the_manual_runs_as_written, mistakes_are_refused_with_their_remedy]
+SCENARIOS = [
+    the_manual_runs_as_written,
+    mistakes_are_refused_with_their_remedy,
+    queues_and_groups_continue_as_at_the_source,
+    users_and_acls_follow,
+]

@@ -27,12 +27,12 @@ KAFKA_SETTINGS += [f"share.coordinator.state.topic.{key}=1" for key in ("num.par
 
 
 @contextmanager
-def kafka(version=brokers.KAFKA_VERSION, settings=()):
+def kafka(version=brokers.KAFKA_VERSION, settings=(), count=1):
     broker = brokers.Kafka()
     broker.java_options = ("-XX:TieredStopAtLevel=1", "-Xms128m")
     with tempfile.TemporaryDirectory(prefix="flumen-kafka-") as directory:
         try:
-            broker.start(brokers.kafka_jars(version), directory, 1, [*KAFKA_SETTINGS, *settings])
+            broker.start(brokers.kafka_jars(version), directory, count, [*KAFKA_SETTINGS, *settings])
             yield broker
         finally:
             for process in broker.processes:

@@ -1,14 +1,15 @@
 //! Tests of a mirror from a Kafka source that misbehaves.
 
+mod cutover;
 mod kafka;
+mod standby;
 
 use super::client::{committed, fetch, produce};
 use super::each;
 use super::nodes::{NATIVE, Nodes, ms};
 use crate::common::raw::{RawClient, opening};
 use bytes::{Bytes, BytesMut};
-use flumen_io::mem::MemBackend;
-use flumen_io::{IoBackend, Listener};
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{FetchResponse, OffsetFetchResponse, ProduceResponse};
 use flumen_mirror::api::{MirrorStatus, NewMirror, Operation, Response, State, to_json};
@@ -38,15 +39,10 @@ fn with_kafka<F: Future<Output = ()> + 'static>(script: impl Fn(Sites) -> F + Co
             logs: vec![Log::default()],
             settings,
             committed: -1,
+            ..Kafka::default()
         }));
         let (shared, address) = (kafka.clone(), nodes.machine(SOURCE).address(kafka::PORT));
-        let main = move |backend: MemBackend| async move {
-            let listener = backend.listen(address).await.unwrap();
-            while let Ok(stream) = listener.accept().await {
-                drop(backend.spawn(kafka::serve(backend.clone(), stream, shared.clone())));
-            }
-        };
-        nodes.machine(SOURCE).start(|_| vec![main]);
+        nodes.machine(SOURCE).start(|_| vec![move |backend| kafka::listen(backend, address, shared)]);
         script(Sites { nodes, kafka }).await;
     });
 }
@@ -167,10 +163,14 @@ impl Sites {
     }
 
     async fn committed(&self) -> (i64, i32, String) {
+        self.committed_by("billing").await
+    }
+
+    async fn committed_by(&self, group: &str) -> (i64, i32, String) {
         let first = |response: OffsetFetchResponse| {
             (response.error_code == 0).then(|| response.topics[0].partitions[0].clone())
         };
-        let one = self.nodes.call((Api::OffsetFetch, 7), &committed("billing", "t"), first).await;
+        let one = self.nodes.call((Api::OffsetFetch, 7), &committed(group, "t"), first).await;
         (one.committed_offset, one.committed_leader_epoch, one.metadata.unwrap().to_string())
     }
 
@@ -294,7 +294,10 @@ fn a_source_with_another_history_stops_its_partition_and_truncates_nothing() {
                 sites.log(1).write(&["other"]);
             };
             sites.restart(rewrite).await;
-            sites.run(Operation::Resume { name: name(), accept_loss: true }).await.unwrap();
+            sites
+                .run(Operation::Resume { name: name(), topics: Vec::new(), accept_loss: true })
+                .await
+                .unwrap();
             sites.assert_blocked(cause).await;
             assert_eq!([sites.read(0, 0).await.0, sites.read(1, 0).await.0], ["0=a 1=b", "0=other"]);
         });
@@ -328,7 +331,7 @@ fn records_that_the_source_has_deleted_are_skipped_only_on_request_and_only_once
         sites.log(0).start = 4;
         sites.log(0).stable = None;
         sites.assert_blocked("deleted the offsets from 2 to 4").await;
-        sites.run(Operation::Resume { name: name(), accept_loss: true }).await.unwrap();
+        sites.run(Operation::Resume { name: name(), topics: Vec::new(), accept_loss: true }).await.unwrap();
         sites.wait(2).await;
         assert_eq!(sites.read(0, 0).await.0, "1=kept 4=next");
         sites.log(0).write(&["gone"]).start = 7;
@@ -356,7 +359,7 @@ fn a_pause_that_outlasts_the_tombstones_stops_a_partition_only_if_records_were_r
         sites.assert_blocked("paused").await;
         sites.restart(|| ()).await;
         assert_eq!(sites.read(1, 0).await.0, "0=a");
-        sites.run(Operation::Resume { name: name(), accept_loss: false }).await.unwrap();
+        sites.run(Operation::Resume { name: name(), topics: Vec::new(), accept_loss: false }).await.unwrap();
         sites.assert_blocked("delete.retention.ms").await;
         assert_eq!([sites.read(0, 0).await.0, sites.read(1, 0).await.0], ["0=a", "0=a 1=b"]);
     });
@@ -381,7 +384,10 @@ fn compaction_settings_that_changed_during_a_pause_do_not_hide_a_missed_tombston
             sites.wait(6).await;
             sites.log(0).end += 1;
             sites.log(0).write(&["b"]);
-            sites.run(Operation::Resume { name: name(), accept_loss: false }).await.unwrap();
+            sites
+                .run(Operation::Resume { name: name(), topics: Vec::new(), accept_loss: false })
+                .await
+                .unwrap();
             sites.assert_blocked("delete.retention.ms").await;
             assert_eq!(sites.read(0, 0).await.0, "0=a");
         });

@@ -1,10 +1,10 @@
-//! A simulated Kafka 2.1 broker with one topic `t` and one group `billing`, whose logs a test writes directly.
+//! A simulated Kafka 2.1 broker with one topic `t` and the group `billing`, whose logs a test writes directly.
 
 use crate::cluster::client::text;
 use crate::cluster::nodes::ms;
 use bytes::{Bytes, BytesMut};
 use flumen_io::mem::{MemBackend, MemStream};
-use flumen_io::{IoBackend, Read, Stream};
+use flumen_io::{IoBackend, Listener, Read, Stream};
 use flumen_kafka::client::{Decodable, next_response};
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, Header, encode_reply};
@@ -24,6 +24,8 @@ pub struct Log {
     pub end: i64,
     pub stable: Option<i64>,
     pub epoch: i32,
+    /// The leader epoch of new batches, as the difference from 77.
+    pub batch_epoch: i32,
     /// Each with the offset after it.
     pub batches: Vec<(i64, BytesMut)>,
     /// Producer, first offset and marker offset.
@@ -47,7 +49,7 @@ pub fn batch(values: &[&str], producer: Option<i64>, is_transactional: bool) -> 
 impl Log {
     pub fn push(&mut self, batch: impl Into<BytesMut>) -> &mut Log {
         let mut batch = batch.into();
-        assign(&mut batch, Offset(self.end as u64), 77);
+        assign(&mut batch, Offset(self.end as u64), (77 + self.batch_epoch) as u32);
         self.end = BatchView::parse(&batch).unwrap().next_offset().0 as i64;
         self.batches.push((self.end, batch));
         self
@@ -113,12 +115,24 @@ impl Log {
     }
 }
 
+#[derive(Default)]
 pub struct Kafka {
     pub cluster: &'static str,
     pub logs: Vec<Log>,
     pub settings: std::collections::BTreeMap<&'static str, &'static str>,
     /// In partition 0.
     pub committed: i64,
+    /// Further groups, with their offsets there.
+    pub groups: std::collections::BTreeMap<String, i64>,
+    /// No broker lists the groups, as during a change of their coordinator.
+    pub hides_groups: bool,
+    pub has_offline_coordinator: bool,
+    /// It has Kafka 3.0's OffsetFetch.
+    pub is_current: bool,
+    /// The entries of a Flumen source that was promoted from the test's cluster.
+    pub origin: Vec<String>,
+    /// The requests that it has received, without fetches.
+    pub requests: usize,
 }
 
 /// Adds a default element to a list.
@@ -127,23 +141,73 @@ fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
     list.last_mut().unwrap()
 }
 
+macro_rules! reply {
+    ($header:ident, $name:ident: $type:ty => $fill:expr) => {{
+        let mut $name = <$type>::default();
+        $fill;
+        encode_reply($header, &$name).unwrap()
+    }};
+}
+
 impl Kafka {
-    fn respond(&self, header: Header, body: &mut Bytes) -> Bytes {
-        macro_rules! reply {
-            ($name:ident: $type:ty => $fill:expr) => {{
-                let mut $name = <$type>::default();
-                $fill;
-                encode_reply(header, &$name).unwrap()
-            }};
+    fn offset_of(&self, group: &str) -> i64 {
+        self.groups.get(group).copied().unwrap_or(if group == "billing" { self.committed } else { -1 })
+    }
+
+    fn respond_with_offsets(&self, header: Header, body: &mut Bytes) -> Bytes {
+        match header.api {
+            Api::FindCoordinator => {
+                reply!(header, response: FindCoordinatorResponse => response.node_id = 0.into())
+            }
+            Api::ListGroups => reply!(header, response: ListGroupsResponse => {
+                for name in self.groups.keys().map(String::as_str).chain(["billing"]).filter(|_| !self.hides_groups) {
+                    let group = add(&mut response.groups);
+                    (group.group_id, group.protocol_type) = (text(name).into(), text("consumer"));
+                }
+            }),
+            Api::OffsetFetch if self.is_current => reply!(header, response: OffsetFetchResponse => {
+                for requested in OffsetFetchRequest::decode(body, 8).unwrap().groups {
+                    let group = add(&mut response.groups);
+                    add(&mut group.topics).name = text("t").into();
+                    add(&mut group.topics[0].partitions).committed_offset = self.offset_of(&requested.group_id);
+                    group.group_id = requested.group_id;
+                }
+            }),
+            Api::OffsetFetch => reply!(header, response: OffsetFetchResponse => {
+                let offset = self.offset_of(&OffsetFetchRequest::decode(body, 5).unwrap().group_id);
+                add(&mut response.topics).name = text("t").into();
+                let one = add(&mut response.topics[0].partitions);
+                (one.committed_offset, one.committed_leader_epoch, one.metadata) = (offset, 77, Some(text("note")));
+            }),
+            Api::ListOffsets => reply!(header, response: ListOffsetsResponse => {
+                let request = ListOffsetsRequest::decode(body, 2).unwrap();
+                add(&mut response.topics).name = text("t").into();
+                for requested in &request.topics[0].partitions {
+                    let (log, one) = (&self.logs[requested.partition_index as usize], add(&mut response.topics[0].partitions));
+                    let end = log.stable.filter(|_| request.isolation_level == 1).unwrap_or(log.end);
+                    (one.partition_index, one.offset) = (requested.partition_index, if requested.timestamp == -2 { log.start } else { end });
+                }
+            }),
+            Api::OffsetForLeaderEpoch => reply!(header, response: OffsetForLeaderEpochResponse => {
+                let requested = OffsetForLeaderEpochRequest::decode(body, 2).unwrap().topics.remove(0).partitions.remove(0);
+                let log = &self.logs[requested.partition as usize];
+                let mut batches = log.batches.iter().map(|(_, batch)| BatchView::parse(batch).unwrap());
+                let later = batches.find(|batch| batch.leader_epoch() > requested.leader_epoch);
+                add(&mut add(&mut response.topics).partitions).end_offset = later.map_or(log.end, |batch| batch.base_offset().0 as i64);
+            }),
+            other => panic!("a mirror must not send {other:?}"),
         }
+    }
+
+    fn respond(&self, header: Header, body: &mut Bytes) -> Bytes {
         let reply = match header.api {
             Api::ApiVersions => {
-                reply!(response: ApiVersionsResponse => for version in [(1, 10), (2, 4), (3, 7), (9, 5), (16, 2), (32, 2), (35, 1)] {
+                reply!(header, response: ApiVersionsResponse => for version in [(1, 10), (2, 4), (3, 7), (9, if self.is_current { 8 } else { 5 }), (10, 2), (16, 2), (23, 2), (32, 2), (35, 1)] {
                     let api = add(&mut response.api_keys);
                     (api.api_key, api.max_version) = version;
                 })
             }
-            Api::Metadata => reply!(response: MetadataResponse => {
+            Api::Metadata => reply!(header, response: MetadataResponse => {
                 assert!(!MetadataRequest::decode(body, 7).unwrap().allow_auto_topic_creation);
                 let (broker, topic) = (add(&mut response.brokers), add(&mut response.topics));
                 (broker.host, broker.port, response.cluster_id) = (text(HOST), PORT.into(), Some(text(self.cluster)));
@@ -152,29 +216,24 @@ impl Kafka {
                     let partition = add(&mut topic.partitions);
                     (partition.partition_index, partition.leader_epoch) = (number, log.epoch);
                 }
+                let offsets = add(&mut response.topics);
+                (offsets.name, offsets.is_internal) = (Some(text("__consumer_offsets").into()), true);
+                add(&mut offsets.partitions).leader_id = (-i32::from(self.has_offline_coordinator)).into();
             }),
-            Api::DescribeConfigs => reply!(response: DescribeConfigsResponse => {
+            Api::DescribeConfigs => reply!(header, response: DescribeConfigsResponse => {
                 let result = add(&mut response.results);
-                for (key, value) in &self.settings {
+                result.resource_name = text("t");
+                let origin = self.origin.iter().map(|value| (flumen_kafka::source::MIRROR_ORIGIN, value.as_str()));
+                let is_all = DescribeConfigsRequest::decode(body, 1).unwrap().resources[0].configuration_keys.is_none();
+                for (key, value) in self.settings.iter().map(|(key, value)| (*key, *value)).chain(origin.filter(|_| !is_all)) {
                     let setting = add(&mut result.configs);
                     (setting.name, setting.value) = (text(key), Some(text(value)));
                 }
             }),
-            Api::DescribeLogDirs => reply!(response: DescribeLogDirsResponse => response.results.clear()),
-            Api::ListGroups => reply!(response: ListGroupsResponse => {
-                let group = add(&mut response.groups);
-                (group.group_id, group.protocol_type) = (text("billing").into(), text("consumer"));
-            }),
-            Api::OffsetFetch => reply!(response: OffsetFetchResponse => {
-                add(&mut response.topics).name = text("t").into();
-                let one = add(&mut response.topics[0].partitions);
-                (one.committed_offset, one.committed_leader_epoch, one.metadata) = (self.committed, 77, Some(text("note")));
-            }),
-            Api::ListOffsets => reply!(response: ListOffsetsResponse => {
-                let number = ListOffsetsRequest::decode(body, 2).unwrap().topics[0].partitions[0].partition_index;
-                add(&mut add(&mut response.topics).partitions).offset = self.logs[number as usize].start;
-            }),
-            Api::Fetch => reply!(response: FetchResponse => {
+            Api::DescribeLogDirs => {
+                reply!(header, response: DescribeLogDirsResponse => response.results.clear())
+            }
+            Api::Fetch => reply!(header, response: FetchResponse => {
                 add(&mut response.responses).topic = text("t").into();
                 for part in FetchRequest::decode(body, 10).unwrap().topics.iter().flat_map(|topic| &topic.partitions) {
                     // A former leader has no records.
@@ -187,13 +246,20 @@ impl Kafka {
                     response.responses[0].partitions.push(log.fetch(part.fetch_offset).with_partition_index(part.partition));
                 }
             }),
-            other => panic!("a mirror must not send {other:?}"),
+            _ => self.respond_with_offsets(header, body),
         };
         [&(reply.len() as u32).to_be_bytes()[..], &reply].concat().into()
     }
 }
 
-pub async fn serve(backend: MemBackend, stream: MemStream, kafka: Rc<RefCell<Kafka>>) {
+pub async fn listen(backend: MemBackend, address: std::net::SocketAddr, kafka: Rc<RefCell<Kafka>>) {
+    let listener = backend.listen(address).await.unwrap();
+    while let Ok(stream) = listener.accept().await {
+        drop(backend.spawn(serve(backend.clone(), stream, kafka.clone())));
+    }
+}
+
+async fn serve(backend: MemBackend, stream: MemStream, kafka: Rc<RefCell<Kafka>>) {
     let mut received = BytesMut::new();
     loop {
         while let Some(mut request) = next_response(&mut received) {
@@ -203,6 +269,11 @@ pub async fn serve(backend: MemBackend, stream: MemStream, kafka: Rc<RefCell<Kaf
                 version: read.request_api_version,
                 correlation: read.correlation_id,
             };
+            if header.api.is_flexible(header.version) {
+                // The header's tagged fields.
+                request = request.slice(1..);
+            }
+            kafka.borrow_mut().requests += usize::from(header.api != Api::Fetch);
             backend.sleep(ms(if header.api == Api::Fetch { 50 } else { 1 })).await;
             let response = kafka.borrow().respond(header, &mut request);
             let _ = stream.write(vec![response]).await;

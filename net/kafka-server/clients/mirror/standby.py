@@ -1,0 +1,94 @@
+"""A standby of a Flumen source: its queues, dead letters and groups after a planned switch, and its users and ACLs."""
+
+import json
+import os
+import shutil
+import subprocess
+from unittest.mock import patch
+
+from applications import scratch_directory
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from mirror.sites import Clients, done, mirror, stopping, wait_until_promotable
+from node import FLUMEN, HOST, Node
+from programs import becomes
+
+ISOLATION = "share.isolation.level"
+
+
+def redriven(site):
+    return json.loads(site.flumen("queue", "redrive", "jobs", "--json"))["records"]
+
+
+def fail_jobs(site, jobs):
+    site.flumen("produce", "jobs", given="".join(f"{job}\n" for job in jobs))
+    site.flumen("queue", "consume", "jobs", "--exec", "exit 100", "--count", str(len(jobs)))
+    becomes(True, lambda: f"{jobs[-1]}\n" in site.flumen("queue", "dead-letters", "jobs"))
+
+
+def queues_and_groups_continue_as_at_the_source(_, east):
+    with stopping(Node()) as west:
+        source, copy = Clients(east.kafka), Clients(west.kafka)
+        for queue in "jobs", "batch":
+            east.flumen("topic", "create", queue, "--queue", "--partitions", "1")
+        east.flumen("produce", "batch", given="".join(f"{job}\n" for job in range(10)))
+        setting = ConfigEntry(ISOLATION, "read_committed", incremental_operation=AlterConfigOpType.SET)
+        done(source.admin.incremental_alter_configs([ConfigResource("group", "payouts", incremental_configs=[setting])]))
+        fail_jobs(east, [1, 2])
+        mirror(west, "create", "east", "--from", east.kafka, "--topics", ".*", "--groups", ".*")
+        wait_until_promotable(west, "east")
+        assert redriven(east) == 2
+        east.flumen("queue", "consume", "jobs", "--exec", "true", "--count", "2")
+        done(source.admin.delete_records([TopicPartition("batch", 0, 6)]))
+        assert any("4 jobs" in warning for warning in mirror(west, "promote", "east", "--dry-run")["warnings"])
+        mirror(west, "promote", "east")
+
+        with copy.consumer("batch") as owner:
+            assert owner.committed([TopicPartition("batch", 0)])[0].offset == 6
+        assert done(copy.admin.describe_configs([ConfigResource("group", "payouts")]))[0][ISOLATION].value == "read_committed"
+        assert (copy.values("dlq.jobs"), redriven(west), redriven(west)) == ([1, 2], 0, 0)
+        fail_jobs(west, [3])
+        assert (redriven(west), copy.values("jobs")) == (1, [3])
+
+
+def users_and_acls_follow(*_):
+    with scratch_directory() as directory:
+        files = directory / "security"
+        subprocess.run([FLUMEN, "security", "init", files, "--hosts", HOST], check=True, capture_output=True)
+        shutil.copytree(files / "admin", directory / "mirrors/east")
+        settings = f"{HOST}:0", f"security={files / HOST}", f"mirror_credentials={directory / 'mirrors'}"
+        with (
+            stopping(Node(*settings)) as east,
+            stopping(Node(*settings)) as west,
+            patch.dict(os.environ, FLUMEN_CREDENTIALS=str(files / "admin")),
+        ):
+
+            def add(site, name, folder, *flags):
+                site.flumen("user", "add", name, "--out", str(directory / folder), *flags)
+
+            def may_read(folder):
+                words = ["consume", "orders", "--from", "start", "--to-end", "--credentials", directory / folder, "--server", west.native]
+                return subprocess.run([FLUMEN, *words], capture_output=True, check=False).returncode == 0
+
+            def names(*listing):
+                return west.flumen(*listing, "list", "--json")
+
+            east.flumen("topic", "create", "orders")
+            add(east, "ann", "ann", "--consume", "orders", "--group", "g")
+            add(east, "bob", "east-bob")
+            add(east, "boss", "boss", "--super")
+            add(east, "reader", "mirrors/reader")
+            add(west, "bob", "west-bob", "--consume", "orders", "--group", "g")
+            east.flumen("quota", "set", "--user", "ann", "--produce", "1MiB")
+            create = ["create", "east", "--from", east.kafka, "--topics", ".*", "--groups", ".*", "--follow-users", "--source-credentials"]
+            assert "super user" in mirror(west, *create, "reader", fails=True)
+            mirror(west, *create, "east", "--follow-acls")
+            becomes(True, lambda: may_read("ann"))
+            assert "ann" in names("quota") and "boss" not in names("user")
+            becomes(["user bob is not copied, because this cluster has its own"], lambda: mirror(west, "status", "east")["warnings"])
+
+            west.restart()
+            for name in "ann", "bob":
+                east.flumen("user", "delete", name)
+            becomes(False, lambda: "ann" in names("user") + names("acl") + names("quota"))
+            assert may_read("west-bob") and not may_read("ann")
