@@ -1,6 +1,7 @@
 //! A second cluster that mirrors the first while that runs the scenario `combined`. It has faults of its own, and a lossy
 //! link to its source. Half of the seeds force its promotion at a random moment, and the others promote it at the end.
 
+mod applications;
 pub(super) mod reader;
 
 use super::context::ClusterContext;
@@ -11,6 +12,7 @@ use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
 use crate::transport::kafka::topic_name;
 use crate::transport::{NativeClient, Response as Reply};
+use applications::Consumers;
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, join2};
 use flumen_io::mem::{ClusterMachine, Link, MemProcess};
@@ -54,12 +56,18 @@ pub(super) struct Standby {
     /// The operator has let partitions skip what the source had deleted.
     has_skipped: Cell<bool>,
     is_forced: Cell<bool>,
+    /// Those of the promotion and of its dry run.
+    warnings: RefCell<Vec<String>>,
     /// What was read from the source and from the standby during the workload.
     readers: LocalQueue<(SiteReader, SiteReader)>,
 }
 
 fn name() -> String {
     "primary".to_owned()
+}
+
+fn main_end(site: &SiteReader) -> u64 {
+    site.logs.get(&(TOPICS[0].to_owned(), 0)).map_or(0, |log| log.next)
 }
 
 impl Standby {
@@ -80,6 +88,7 @@ impl Standby {
             calls,
             has_skipped,
             is_forced,
+            warnings: RefCell::default(),
             readers: LocalQueue::unbounded(),
         });
         this.processes.replace((0..NODES).map(|node| this.start(node)).collect());
@@ -144,8 +153,12 @@ impl Standby {
         };
         let (mut source, mut standby) = self.new_readers();
         let reading = async {
+            let mut rng = rng::stream(context.plan.seed, 0x57aa);
             while !context.is_over() && context.wait(STEP).await {
                 join2(source.advance(), standby.advance()).await;
+                if rng.coin() {
+                    applications::act(context, &mut rng, main_end(&source)).await;
+                }
                 if !self.is_forced.get() {
                     standby.logs.values_mut().for_each(|log| log.stable_before_gap = log.next);
                 }
@@ -199,15 +212,20 @@ impl Standby {
     }
 
     async fn promote(&self) -> Result<(), String> {
-        let Err(why) = self
+        let why = match self
             .call(Operation::Promote { name: name(), topics: Vec::new(), accept_loss: self.is_forced.get() })
             .await
-        else {
-            return Ok(());
+        {
+            Ok(response) => {
+                self.warnings.borrow_mut().extend(response.warnings);
+                return Ok(());
+            }
+            Err(why) => why,
         };
-        if why.contains("resume --accept-loss") {
+        if why.contains("mirror resume") && why.contains("--accept-loss` continues") {
             self.has_skipped.set(true);
-            let _ = self.call(Operation::Resume { name: name(), accept_loss: true }).await;
+            let _ =
+                self.call(Operation::Resume { name: name(), topics: Vec::new(), accept_loss: true }).await;
         }
         // The skipped records can include an abort marker.
         self.is_forced.update(|is_forced| {
@@ -232,7 +250,24 @@ impl Standby {
     pub(super) async fn finish(&self) {
         let ((mut history, early), (mut source, mut standby)) =
             (self.readers.pop().await.expect("it stays open"), self.new_readers());
-        self.retry(async || self.promote().await).await;
+        // The operator is early: a consumer commits for some seconds more.
+        let consuming = async {
+            for step in 0..self.context.plan.seed % 8 {
+                applications::commit(&self.context, main_end(&history).saturating_sub(8 - step)).await;
+                self.context.backend.sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let promoting = async {
+            self.context.backend.sleep(Duration::from_secs(1)).await;
+            // A lost response to the promotion would lose its warnings too.
+            if let Ok(rehearsal) =
+                self.call(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await
+            {
+                self.warnings.replace(rehearsal.warnings);
+            }
+            self.retry(async || self.promote().await).await;
+        };
+        join2(consuming, promoting).await;
         for reader in [&mut history, &mut source, &mut standby] {
             self.retry(async || {
                 reader.advance().await.then_some(()).ok_or("a partition cannot be read to its end".to_owned())
@@ -257,14 +292,7 @@ impl Standby {
                 copy.and_then(|copy| self.check_complete(&key.0, log, copy))
                     .unwrap_or_else(|what| differs(format!("{key:?} was promoted, but {what}")));
             }
-            let (expected, found) = (source.committed().await, standby.committed().await);
-            self.context.count(
-                "standby: committed offsets compared",
-                expected.values().filter(|offset| **offset > 0).count() as u64,
-            );
-            if expected.iter().any(|(key, offset)| found.get(key) != Some(offset)) {
-                differs(format!("the committed offsets are {found:?}, and not {expected:?}"));
-            }
+            self.retry(async || self.check_consumers(&source, &standby).await).await;
         }
         self.context.count(
             if self.is_forced.get() { "standby: forced promotions" } else { "standby: complete promotions" },
@@ -277,6 +305,16 @@ impl Standby {
             *process = self.start(node);
         }
         self.retry(async || self.produce_as_source_did(&mut standby).await).await;
+    }
+
+    async fn check_consumers(&self, source: &SiteReader, standby: &SiteReader) -> Result<(), String> {
+        let (expected, found) = (Consumers::of(source).await, Consumers::of(standby).await);
+        let (expected, found) = expected.zip(found).ok_or("the groups cannot be read")?;
+        match expected.check(source, &found, standby, &self.warnings.borrow()) {
+            Ok(count) => self.context.count("standby: committed offsets compared", count),
+            Err(what) => self.context.report(Invariant::MirrorMatchesSource, what),
+        }
+        Ok(())
     }
 
     /// Compares the ends of both logs, and the keys of a compacted topic.

@@ -28,7 +28,8 @@ pub enum Invariant {
     OneOwnerPerGeneration,
     /// A former member of a consumer group cannot commit.
     FormerMembersFenced,
-    /// A mirror has its source's committed records at their offsets, and no others.
+    /// A mirror has its source's committed records at their offsets, and no others. After a clean promotion, each kind
+    /// of consumer continues where it would have at the source.
     MirrorMatchesSource,
     /// A mirror of a quiet source can be promoted, and then stores what producers send.
     MirrorPromotes,

@@ -7,8 +7,7 @@ use flumen_io::mem::MemBackend;
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::client::next_response;
 use flumen_kafka::source::{
-    Fetch, FetchPosition, FetchedPartition, ListGroups, LogStart, Metadata, OffsetFetch, SourceRequest,
-    decode, encode,
+    Fetch, FetchPosition, FetchedPartition, LogStart, Metadata, SourceRequest, decode, encode,
 };
 use flumen_model::Code;
 use flumen_model::batch::{Batches, Sequence};
@@ -37,6 +36,7 @@ pub(in crate::cluster) struct SeenLog {
     pub(in crate::cluster) records: BTreeMap<u64, Seen>,
     /// The offsets that were read, including those without a record.
     pub(in crate::cluster) covered: RangeSet<u64>,
+    pub(in crate::cluster) start: u64,
     pub(in crate::cluster) next: u64,
     /// The producer, sequence and record count of the last idempotent batch.
     pub(in crate::cluster) last_batch: Option<(Sequence, u32)>,
@@ -47,7 +47,8 @@ pub(in crate::cluster) struct SeenLog {
 
 impl SeenLog {
     fn add(&mut self, mut part: FetchedPartition, frame: &[u8]) {
-        let from = self.next.max(part.log_start as u64);
+        self.start = part.log_start as u64;
+        let from = self.next.max(self.start);
         for batch in Batches::new(&frame[part.records]) {
             self.next = batch.next_offset().0;
             let aborted = part
@@ -99,8 +100,8 @@ impl SeenLog {
 }
 
 pub(in crate::cluster) struct SiteReader {
-    backend: MemBackend,
-    machines: Range<usize>,
+    pub(super) backend: MemBackend,
+    pub(super) machines: Range<usize>,
     turn: usize,
     pub(in crate::cluster) logs: BTreeMap<(String, i32), SeenLog>,
 }
@@ -126,7 +127,7 @@ pub(in crate::cluster) async fn exchange(
     timeout(backend, TIMEOUT, call).await.ok()?
 }
 
-async fn call<R: SourceRequest>(
+pub(super) async fn call<R: SourceRequest>(
     backend: &MemBackend,
     machine: usize,
     request: R,
@@ -182,30 +183,5 @@ impl SiteReader {
             is_complete &= fetch.await == Some(true);
         }
         is_complete
-    }
-
-    /// The committed offsets of the main topic.
-    pub(in crate::cluster) async fn committed(&self) -> BTreeMap<(String, i32), i64> {
-        let mut all = BTreeMap::new();
-        for machine in self.machines.clone() {
-            for (group, _) in
-                call(&self.backend, machine, ListGroups).await.into_iter().flat_map(|((_, groups), _)| groups)
-            {
-                let found =
-                    call(&self.backend, machine, OffsetFetch { group: &group, require_stable: false }).await;
-                let offsets = found
-                    .into_iter()
-                    .flat_map(|(found, _)| found.topics)
-                    .filter(|(topic, _)| topic == TOPICS[0])
-                    .flat_map(|(_, all)| all);
-                all.extend(offsets.map(|one| {
-                    (
-                        (group.clone(), one.partition),
-                        one.offset.min(self.logs[&(TOPICS[0].to_owned(), one.partition)].next as i64),
-                    )
-                }));
-            }
-        }
-        all
     }
 }
