@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::OPEN_TRANSACTIONS_PER_PARTITION_MAX;
-use flumen_model::node::transactions::{Decision, ProducerEpoch, TransactionNumber, marker};
+use flumen_model::node::transactions::{Decision, ProducerEpoch, TransactionNumber, gap_marker, marker};
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 use flumen_replication::Term;
 use flumen_state::mirrored::{MirrorCommand, MirroredState, SourceState};
@@ -183,7 +183,7 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         }
         self.release_committed()?;
         let last = Offset(end.0 - 1);
-        self.append(marker(NO_PRODUCER, Decision::Commit, last, time), last, BytesMut::freeze)
+        self.append(gap_marker(time), last, BytesMut::freeze)
     }
 
     /// Aborts the open transactions. Each marker takes an offset.

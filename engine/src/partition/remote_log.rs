@@ -8,7 +8,7 @@ use crate::mirrored::MirrorCommand;
 use crate::open_transactions::TransactionCommand;
 use crate::tiered::{Extent, ManifestSummary, TierCommand, TieredState};
 use flumen_io::IoBackend;
-use flumen_model::node::transactions::{Decision, TransactionNumber, marker};
+use flumen_model::node::transactions::{TransactionNumber, gap_marker};
 use flumen_model::{Code, Offset, Result, UnixMillis, batch};
 use flumen_replication::{Index, Term};
 use std::ops::Range;
@@ -121,7 +121,7 @@ impl<B: IoBackend> RemoteLog<'_, B> {
         if partition.log_end() < end {
             let resume = partition.next_base_offset(term).max(after_gap(end));
             let last = Offset(resume.0 - 1);
-            let mut placeholder = marker(NO_PRODUCER, Decision::Commit, last, time);
+            let mut placeholder = gap_marker(time);
             batch::assign(&mut placeholder, last, term.0);
             let mut driver = partition.driver.borrow_mut();
             partition.propose_batch(

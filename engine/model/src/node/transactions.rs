@@ -10,6 +10,9 @@ use std::ops::Range;
 /// The keys of Kafka's control records: version 0, and the type.
 const ABORT_KEY: [u8; 4] = [0, 0, 0, 0];
 const COMMIT_KEY: [u8; 4] = [0, 0, 0, 1];
+/// A commit's key with a version that Kafka does not have. A closing librdkafka consumer commits the offset after each
+/// marker that it has prefetched, and so skips its unread records. It ignores a control record of another version.
+const GAP_KEY: [u8; 4] = [0, 1, 0, 1];
 /// Kafka's value of a marker: version 0, and a coordinator epoch, which is always 0 here.
 const KAFKA_VALUE_BYTES: usize = 6;
 
@@ -135,11 +138,15 @@ pub fn placeholder(aborted: &BatchView<'_>) -> BytesMut {
     bytes
 }
 
-/// Encodes a control batch that moves a client's position past `last`, the last offset of a gap. It has no
-/// producer, so it ends no transaction.
-pub fn gap_placeholder(last: Offset, leader_epoch: u32) -> BytesMut {
+/// Encodes a control batch at offset 0 that only moves a client's position. It has no producer, so it ends no transaction.
+pub fn gap_marker(time: UnixMillis) -> BytesMut {
     let producer = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
-    let mut bytes = marker(producer, Decision::Commit, last, UnixMillis(-1));
+    batch::control_batch(producer, time, 0, &GAP_KEY, &[0; KAFKA_VALUE_BYTES])
+}
+
+/// A [`gap_marker`] at `last`, the last offset of a gap.
+pub fn gap_placeholder(last: Offset, leader_epoch: u32) -> BytesMut {
+    let mut bytes = gap_marker(UnixMillis(-1));
     batch::assign(&mut bytes, last, leader_epoch);
     bytes
 }
