@@ -196,7 +196,7 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
         );
         return Err(Error::new(Code::NotReady, message));
     }
-    let mut records = 0;
+    let (mut records, mut gaps) = (0, flumen_admin::groups::offset_gaps(node_client, &states)?);
     for (number, partition) in topic.partitions.iter().enumerate() {
         let Some(state) = states.get(&partition.group) else { continue };
         // The high watermark can be in the middle of a transaction.
@@ -209,7 +209,7 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
         }
         let trim = TrimRequest { group: partition.group, before_offset: stable };
         let log_start = node_client.call_shard(partition.shard, &trim)?.log_start;
-        records += log_start.0.saturating_sub(state.log_start.0);
+        records += gaps.remove(&partition.group).unwrap_or_default().count(state.log_start..log_start);
     }
     let purged = PurgeResult { name: name.to_owned(), records };
     output.print(&purged, |it| format!("deleted {} of {}\n", units::counted(it.records, "record"), it.name));

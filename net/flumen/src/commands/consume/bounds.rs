@@ -63,6 +63,13 @@ impl Bounds {
             // The records of open transactions, and those after them, cannot be read yet.
             let is_intact = state.log_start < end && state.state != PartitionState::Damaged;
             let end = if is_intact { node_client.resolve(partition, OffsetSpec::End)?.min(end) } else { end };
+            if end < state.high_watermark && args.until.is_none() {
+                flumen_cli::print::note(&format!(
+                    "warning: an open transaction hides the records of {}/{number} from offset {end} on; see `flumen \
+                     transaction list --open`",
+                    topic.name
+                ));
+            }
             let end = args.until.map_or(Ok(end), |until| node_client.resolve(partition, until))?.min(end);
             // An empty partition is skipped, unless a committed offset has to pass the deleted records.
             if state.log_start < end || committed.get(&partition.group).is_some_and(|offset| *offset < end) {

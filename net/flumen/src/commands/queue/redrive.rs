@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use flumen_access::Resource;
+use flumen_admin::groups::offset_gaps;
 use flumen_admin::node_client::{NodeClient, connect, connect_for, now, settings};
 use flumen_cli::commands::Rights;
 use flumen_cli::print::{self, OutputFormat, units};
@@ -144,7 +145,9 @@ impl Redrive {
             Err(error) if error.code == Code::UnknownGroup => Vec::new(),
             reply => reply?.positions,
         };
-        let mut skipped = 0;
+        let states = self.node_client.describe(&dead_letters.partitions)?;
+        let (mut gaps, mut skipped, mut keeps_offsets) =
+            (offset_gaps(&mut self.node_client, &states)?, 0, false);
         for source in &dead_letters.partitions {
             // Jobs that fail again during this run stay in the dead-letter topic.
             let end = self.node_client.offset(source, OffsetOf::Latest)?.unwrap_or_default();
@@ -161,7 +164,8 @@ impl Redrive {
                 start = next;
             }
             // A move deletes the earlier records too.
-            skipped += if start == first { first.0 - log_start.0 } else { 0 };
+            keeps_offsets |= start == first && first > log_start;
+            skipped += gaps.remove(&source.group).unwrap_or_default().count(log_start..first);
         }
         if self.invalid_due_times > 0 {
             print::note(&format!(
@@ -174,6 +178,8 @@ impl Redrive {
                 "note: skipped {} that the mirror's source has redriven or deleted",
                 units::counted(skipped, "dead letter")
             ));
+        }
+        if keeps_offsets {
             return Ok(self.records);
         }
         match self.node_client.call(&DeleteSubscriptionRequest { subscription: self.subscription.clone() }) {
@@ -256,6 +262,11 @@ impl Redrive {
             }
             for batch in Batches::new(&run) {
                 batch.check_crc()?;
+                next = batch.next_offset();
+                // Markers and the end of a gap are no jobs.
+                if batch.is_control() {
+                    continue;
+                }
                 for record in records::open(&batch, &mut scratch, DECOMPRESSED_BYTES_MAX)? {
                     let record = record?;
                     if !(start..end).contains(&record.offset) {
@@ -271,7 +282,6 @@ impl Redrive {
                     }
                     jobs.push(job);
                 }
-                next = batch.next_offset();
             }
         }
         Ok(jobs)
