@@ -32,6 +32,7 @@ pub(crate) use expiry::StateExpiry;
 pub use follower_reads::ReadFrom;
 pub use health::essential_nodes;
 pub use mirror_log::MirrorLog;
+pub use offset_gap::gaps_of;
 pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;

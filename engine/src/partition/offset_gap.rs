@@ -38,18 +38,19 @@ pub(super) fn after_gap(end: Offset) -> Offset {
     Offset((end.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP))
 }
 
-impl<B: IoBackend> Partition<B> {
-    /// The gaps among the local records.
-    pub fn offset_gaps(&self) -> OffsetGaps {
-        let start = self.log.log_start();
-        let segments = self.log.segments().filter(|_| OffsetGaps::may_be_in(start..self.high_watermark()));
-        let gaps = segments.into_iter().flat_map(|segments| segments.gaps(start, GAP_OFFSETS_MIN));
-        // A promotion ends its gap with a placeholder.
-        OffsetGaps(
-            gaps.map(|(from, to)| (from, to.plus((to.0 + 1).is_multiple_of(OFFSET_STEP).into()))).collect(),
-        )
-    }
+/// The gaps among a partition's local records.
+pub fn gaps_of<B: IoBackend>(partition: &Partition<B>) -> OffsetGaps {
+    let start = partition.log.log_start();
+    let segments =
+        partition.log.segments().filter(|_| OffsetGaps::may_be_in(start..partition.high_watermark()));
+    let gaps = segments.into_iter().flat_map(|segments| segments.gaps(start, GAP_OFFSETS_MIN));
+    // A promotion ends its gap with a placeholder.
+    OffsetGaps(
+        gaps.map(|(from, to)| (from, to.plus((to.0 + 1).is_multiple_of(OFFSET_STEP).into()))).collect(),
+    )
+}
 
+impl<B: IoBackend> Partition<B> {
     fn resume_offset(&self, term: Term) -> Option<Offset> {
         let state = self.log.state();
         let last_batch_term = state.epochs.last().map_or(Term(0), |(term, _)| *term);

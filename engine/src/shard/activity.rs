@@ -5,6 +5,7 @@ use super::status::SCAN_PARTITIONS;
 use crate::activity::*;
 use crate::health::PartitionStatus;
 use crate::metadata::Topic;
+use crate::partition::gaps_of;
 use crate::table::RaftGroupTable;
 use flumen_io::local::ScanPacer;
 use flumen_io::{IoBackend, Mono};
@@ -154,7 +155,8 @@ impl<B: IoBackend> Shard<B> {
                     }
                     if status != PartitionStatus::Unavailable || partition.is_serving() {
                         sum.bytes += bytes;
-                        sum.records += partition.high_watermark().0.saturating_sub(partition.log_start().0);
+                        sum.records +=
+                            gaps_of(partition).count(partition.log_start()..partition.high_watermark());
                     }
                 }
                 visited += 1;

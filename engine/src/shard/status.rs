@@ -6,6 +6,7 @@ use super::disk_health::DiskState;
 use crate::Partition;
 use crate::catch_up::blocks_partition;
 use crate::metadata::node_of_state_replica;
+use crate::offset_gaps::OffsetGaps;
 use crate::raft_replica::{RaftReplica, Role};
 use crate::retention::Mismatch;
 use flumen_io::IoBackend;
@@ -153,7 +154,12 @@ impl<B: IoBackend> Shard<B> {
 impl ShardStatus {
     fn add<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
         self.catching_up += usize::from(!replica.log().is_complete());
-        self.records_missing += replica.log().missing().iter().map(|(from, to)| to.0 - from.0).sum::<u64>();
+        self.records_missing += replica
+            .log()
+            .missing()
+            .iter()
+            .map(|(from, to)| OffsetGaps::default().count(*from..*to))
+            .sum::<u64>();
         if let Some(driver) = replica.driver().borrow().as_ref() {
             let serves = matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
             self.leaderless += usize::from(driver.leader().is_none() || blocks_partition(replica));

@@ -3,6 +3,7 @@
 
 use super::SharePartitions;
 use crate::oneshot::Receiver;
+use crate::partition::gaps_of;
 use crate::partition::{Partition, unknown_share_group};
 use crate::shares::{
     AcknowledgeType, Acquired, Command, Counts, Holder, JobOrder, Member, RecordState, Rules, Share, Start,
@@ -353,7 +354,7 @@ impl<B: IoBackend> SharePartitions<B> {
     /// # Errors
     /// The errors of a read on a follower.
     pub fn share_counts(&self, partition: &Partition<B>, share: &str) -> Result<Option<(Counts, Offset)>> {
-        let (start, gaps) = (partition.log_start(), partition.offset_gaps());
+        let (start, gaps) = (partition.log_start(), gaps_of(partition));
         let counts =
             partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, rules| {
                 (acquisitions.counts(bounds, rules, &gaps), bounds.start.max(start))

@@ -4,6 +4,7 @@
 use super::SharePartitions;
 use crate::activity::QueueDepth;
 use crate::partition::Partition;
+use crate::partition::gaps_of;
 use crate::shares::{Counts, HeldJobs};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
@@ -45,7 +46,7 @@ impl<B: IoBackend> SharePartitions<B> {
             let _ = indexer.wait(&self.shard.backend, || false).await;
         }
         let (mut counts, mut first) = self.share_counts(partition, &owner.name)?.unwrap_or_default();
-        let (mut held, mut due, gaps) = (HeldJobs::default(), UnixMillis(0), partition.offset_gaps());
+        let (mut held, mut due, gaps) = (HeldJobs::default(), UnixMillis(0), gaps_of(partition));
         partition.with_acquisitions(&owner.name, self.delivery_time(), |acquisitions, bounds, rules| {
             if let Some(jobs) = acquisitions.indexed(bounds, rules) {
                 (held, (first, due)) = (jobs.held(), jobs.oldest());

@@ -18,6 +18,18 @@ impl OffsetGaps {
         range.end.0.saturating_sub(range.start.0) >= GAP_OFFSETS_MIN
     }
 
+    /// Adds the gap of a mirror's promotion at `start`, which the segments do not show once it is among tiered records.
+    pub fn with_promotion(mut self, start: Offset, high_watermark: Offset) -> OffsetGaps {
+        let is_known = self.0.first().is_some_and(|(first, _)| first.0 < start.0 + GAP_OFFSETS_MIN);
+        let end = Offset((start.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP));
+        if !is_known && end <= high_watermark {
+            // The local records can start within it.
+            let last = self.0.extract_if(.., |(first, _)| *first < end).last();
+            self.0.insert(0, (start, last.map_or(end, |(_, known_end)| known_end)));
+        }
+        self
+    }
+
     /// The offsets in a range that are in no gap. If the start of a gap is unknown, as among tiered records, only those
     /// after it count.
     pub fn count(&self, Range { start, end }: Range<Offset>) -> u64 {
@@ -42,6 +54,16 @@ mod tests {
         assert_eq!(
             [count(&known, 4, 9), count(&known, 9, 4), count(&unknown, 4, OFFSET_STEP + 2)],
             [5, 0, 2]
+        );
+        for local in
+            [known.clone(), unknown.clone(), OffsetGaps(vec![(Offset(OFFSET_STEP / 2), Offset(OFFSET_STEP))])]
+        {
+            assert_eq!(local.with_promotion(Offset(10), Offset(OFFSET_STEP + 2)), known);
+        }
+        assert_eq!(
+            unknown.clone().with_promotion(Offset(10), Offset(99)),
+            unknown,
+            "a clean promotion leaves none"
         );
         assert_eq!(count(&unknown, OFFSET_STEP - 3, OFFSET_STEP + 2), 5, "a log can grow past the step");
     }

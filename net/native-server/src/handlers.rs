@@ -220,14 +220,10 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Describe(request) => {
                 Ok(reply::<DescribeRequest>(correlation, &describe::describe(context, &request).await?))
             }
-            AnyRequest::DescribeHealth(request) => Ok(reply::<node::DescribeHealthRequest>(
-                correlation,
-                &partition_health::describe_health(context, request).await?,
-            )),
-            AnyRequest::DescribeGaps(request) => Ok(reply::<node::DescribeGapsRequest>(
-                correlation,
-                &partition_health::describe_gaps(context, request).await?,
-            )),
+            AnyRequest::DescribeHealth(of) => {
+                partition_health::describe_health(context, correlation, of).await
+            }
+            AnyRequest::DescribeGaps(of) => partition_health::describe_gaps(context, correlation, of).await,
             AnyRequest::Activity(request) => Ok(reply::<ActivityRequest>(
                 correlation,
                 &operations::activity_page(context, request.from).await,

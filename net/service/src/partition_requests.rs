@@ -95,7 +95,19 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: DescribeGaps,
     ) -> Result<Vec<Result<Vec<(Offset, Offset)>>>> {
-        self.each(request.0, async |raft_group| Ok(self.shard.partition(raft_group)?.offset_gaps().0)).await
+        let view = self.shard.view();
+        self.each(request.0, async |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
+            let link = view.topic_by_id(partition.topic()).and_then(|topic| topic.link.as_deref());
+            let gaps = flumen_engine::partition::gaps_of(&partition);
+            Ok(match link.filter(|link| link.phase == flumen_engine::metadata::LinkPhase::Promoted) {
+                Some(link) => {
+                    gaps.with_promotion(link.end_of(partition.number()), partition.high_watermark()).0
+                }
+                None => gaps.0,
+            })
+        })
+        .await
     }
 
     pub(crate) async fn delete_records(

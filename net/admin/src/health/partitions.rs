@@ -1,7 +1,9 @@
 //! The offsets and the health of partitions, as `flumen topic` and the console show them.
 
+use crate::groups::offset_gaps;
 use crate::node_client::NodeClient;
 use flumen_engine::health::PartitionStatus;
+use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_model::{NodeId, RaftGroupId, Result};
 use flumen_wire::node::{DescribeHealthRequest, FEATURE_HEALTH, HEALTH_PARTITIONS_MAX, PartitionHealth};
 use flumen_wire::{PartitionDescription, PartitionState, ReplicasRequest, TopicMetadata};
@@ -14,6 +16,9 @@ pub struct PartitionView {
     /// `None` if the offsets and the size are unknown.
     #[serde(skip)]
     pub description: Option<PartitionDescription>,
+    /// The offsets from the log start to the high watermark, without the gaps of data losses.
+    #[serde(skip)]
+    pub records: u64,
     pub status: PartitionStatus,
     /// `None` if it is unknown.
     pub isr: Option<Vec<u32>>,
@@ -23,6 +28,7 @@ pub struct PartitionView {
 /// The views of the partitions of some topics.
 pub struct PartitionViews {
     descriptions: BTreeMap<RaftGroupId, PartitionDescription>,
+    gaps: BTreeMap<RaftGroupId, OffsetGaps>,
     reports: BTreeMap<RaftGroupId, PartitionHealth>,
     /// The status of a served partition without a report.
     unreported: PartitionStatus,
@@ -45,7 +51,7 @@ impl PartitionViews {
                 unreported = PartitionStatus::Healthy;
             }
         }
-        Ok(PartitionViews { descriptions, reports, unreported })
+        Ok(PartitionViews { gaps: offset_gaps(client, &descriptions)?, descriptions, reports, unreported })
     }
 
     pub fn of(&self, raft_group: RaftGroupId) -> PartitionView {
@@ -59,7 +65,9 @@ impl PartitionViews {
         };
         let report = self.reports.get(&raft_group);
         let numbers = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(|node| node.0));
+        let gaps = self.gaps.get(&raft_group).cloned().unwrap_or_default();
         PartitionView {
+            records: description.as_ref().map_or(0, |one| gaps.count(one.log_start..one.high_watermark)),
             description,
             status: described.max(report.map_or(self.unreported, |one| one.status.clone().into())),
             isr: report.map(|one| numbers(&one.isr)).filter(|isr| !isr.is_empty()),

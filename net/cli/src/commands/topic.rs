@@ -29,8 +29,7 @@ use flumen_model::security::Operation;
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GrowTopicRequest, ListOffsetsRequest,
-    OffsetOf, PartitionDescription, PartitionMetadata, PartitionReplicas, ReplicasRequest, TopicMetadata,
-    TrimRequest,
+    OffsetOf, PartitionMetadata, PartitionReplicas, ReplicasRequest, TopicMetadata, TrimRequest,
 };
 use serde::{Serialize, Serializer};
 
@@ -303,7 +302,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
             name: topic.name,
             id: topic.id.to_string(),
             partitions: views.len(),
-            records: described().map(records).sum(),
+            records: views.iter().map(|view| view.records).sum(),
             bytes: described().map(|state| state.bytes).sum(),
             health: views
                 .iter()
@@ -484,10 +483,6 @@ impl Serialize for Health {
     }
 }
 
-fn records(description: &PartitionDescription) -> u64 {
-    description.high_watermark.0.saturating_sub(description.log_start.0)
-}
-
 /// A difference of offsets as a number of records. For a compacted topic it is an upper bound.
 fn record_count(offsets: u64, bytes: u64, is_compacted: bool) -> String {
     let count = units::record_count(offsets, bytes);
@@ -504,7 +499,7 @@ impl Partition {
             leader_epoch: state.map_or(partition.leader_epoch, |state| state.leader_epoch),
             log_start: state.map_or(0, |state| state.log_start.0),
             high_watermark: state.map_or(0, |state| state.high_watermark.0),
-            records: state.map_or(0, records),
+            records: view.records,
             bytes: state.map_or(0, |state| state.bytes),
             health: Health::of(view.status),
             corrupt_from: state.and_then(|state| state.damaged_from).map(|offset| offset.0),

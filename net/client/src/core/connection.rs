@@ -131,6 +131,7 @@ impl Connection {
                 | node::FEATURE_HEALTH
                 | node::FEATURE_BACKUP
                 | node::FEATURE_RIGHTS
+                | node::FEATURE_GAPS
                 | node::FEATURE_MIRRORS
                 | node::FEATURE_TIERING,
             ..hello.clone()

@@ -1,7 +1,9 @@
 //! The handlers of DescribeHealth and DescribeGaps, which collect the reports of the partitions' leaders.
 
+use super::reply;
 use crate::context::RequestContext;
 use crate::fan_out::Calls;
+use bytes::Bytes;
 use flumen_engine::health::{HealthReport, PartitionStatus};
 use flumen_engine::metadata::{MetadataView, Partition};
 use flumen_io::IoBackend;
@@ -32,8 +34,9 @@ fn visible<'a, B: IoBackend>(
 
 pub(crate) async fn describe_gaps<B: IoBackend>(
     context: &RequestContext<B>,
+    correlation: u32,
     request: DescribeGapsRequest,
-) -> Result<DescribeGapsReply> {
+) -> Result<Vec<Bytes>> {
     let (view, mut calls) = (context.shard.view(), Calls::new());
     for partition in visible(context, &view, request.raft_groups)? {
         if let Ok(leader) = context.leader_of(partition) {
@@ -45,13 +48,14 @@ pub(crate) async fn describe_gaps<B: IoBackend>(
             let gaps = gaps.ok()?.into_iter().map(|(start, end)| OffsetGap { start, end }).collect();
             Some(PartitionGaps { raft_group, gaps })
         });
-    Ok(DescribeGapsReply { partitions: found.collect() })
+    Ok(reply::<DescribeGapsRequest>(correlation, &DescribeGapsReply { partitions: found.collect() }))
 }
 
 pub(crate) async fn describe_health<B: IoBackend>(
     context: &RequestContext<B>,
+    correlation: u32,
     request: DescribeHealthRequest,
-) -> Result<DescribeHealthReply> {
+) -> Result<Vec<Bytes>> {
     let view = context.shard.view();
     let (mut calls, mut partitions) = (Calls::new(), Vec::new());
     for partition in visible(context, &view, request.raft_groups)? {
@@ -62,7 +66,7 @@ pub(crate) async fn describe_health<B: IoBackend>(
     }
     let reports = context.call_shards(calls, DescribeHealth).await;
     partitions.extend(reports.into_iter().map(|(partition, _, report)| health(&view, partition, report)));
-    Ok(DescribeHealthReply { partitions })
+    Ok(reply::<DescribeHealthRequest>(correlation, &DescribeHealthReply { partitions }))
 }
 
 fn health(view: &MetadataView, partition: &Partition, report: Result<HealthReport>) -> PartitionHealth {
