@@ -25,11 +25,18 @@ pub struct MirrorWriter<B: IoBackend> {
     watched: RefCell<BTreeSet<RaftGroupId>>,
     /// Notified when the shard gets a mirrored partition, or metadata with a mirror.
     pub changed: Notify,
+    /// On the controller, the mirrors that have a stopped partition or an error.
+    pub failing: RefCell<Vec<String>>,
 }
 
 impl<B: IoBackend> MirrorWriter<B> {
     pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> Self {
-        MirrorWriter { shard: shard.clone(), watched: RefCell::default(), changed: Notify::new() }
+        MirrorWriter {
+            shard: shard.clone(),
+            watched: RefCell::default(),
+            changed: Notify::new(),
+            failing: RefCell::default(),
+        }
     }
 
     /// Applies a topic's link to one of its partitions.

@@ -124,6 +124,7 @@ pub fn kafka_response(data: &[u8]) {
     );
     let _ = (all::<ListGroups>(data), all::<OffsetFetch<'_>>(data), all::<ShareOffsets<'_>>(data));
     let _ = (all::<FindCoordinator<'_>>(data), all::<ListOffsets<'_>>(data), all::<EpochEnd<'_>>(data));
+    let _ = all::<ListConfiguredGroups>(data);
     for response in all::<Fetch<'_>>(data) {
         let partitions = response.topics.iter().flat_map(|(.., partitions)| partitions);
         let bounds = partitions.flat_map(|partition| [partition.records.start, partition.records.end]);

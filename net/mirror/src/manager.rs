@@ -23,7 +23,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Notify, Semaphore, SemaphorePermit, select2, timeout};
 use flumen_model::{Code, Error, Result};
 use late_writes::LateWrites;
-use offsets::OffsetSync;
+use offsets::{Depth, OffsetSync};
 use security::SecuritySync;
 use status::LagTrend;
 use std::cell::{Cell, RefCell};
@@ -55,6 +55,13 @@ impl<B: IoBackend> Context<B> {
     /// Fails unless this node is the active controller.
     fn view(&self) -> Result<MetadataView> {
         self.controller()?.metadata.read(|metadata| metadata.view())
+    }
+
+    /// Gives the metrics the statuses, and the node's status the mirrors that fail.
+    fn publish(&self, statuses: Vec<MirrorStatus>) {
+        let failing = statuses.iter().filter(|status| status.progress.partitions_stopped + status.errors > 0);
+        self.shard.jobs().mirrors.failing.replace(failing.map(|status| status.name.clone()).collect());
+        self.node.statuses.store(Arc::new(statuses));
     }
 
     async fn change(&self, change: MirrorChange) -> Result<()> {
@@ -131,7 +138,7 @@ impl<B: IoBackend> Manager<B> {
         if phase == MirrorPhase::Running {
             let source = self.topics.run(self, false).await?;
             definition::remember_brokers(self).await?;
-            self.offsets.run(self, &source, &self.unpromoted()?, false).await?;
+            self.offsets.run(self, &source, &self.unpromoted()?, Depth::Background).await?;
             if self.rounds.replace(self.rounds.get() + 1).is_multiple_of(ROUNDS_PER_SECURITY) {
                 Box::pin(self.security.run(self)).await;
             }
@@ -160,7 +167,7 @@ impl<B: IoBackend> Manager<B> {
                     let mut all = Vec::clone(&self.context.node.statuses());
                     all.retain(|other| other.name != status.name);
                     all.push(MirrorStatus { topics: Vec::new(), group_statuses: Vec::new(), ..status });
-                    self.context.node.statuses.store(Arc::new(all));
+                    self.context.publish(all);
                 }
                 backend.sleep(INTERVAL).await;
             }
@@ -187,7 +194,7 @@ impl<B: IoBackend> Managers<B> {
     pub(crate) fn update(&self) {
         let (view, mut all) = (self.context.view().unwrap_or_default(), self.all.borrow_mut());
         if all.extract_if(.., |id, _| view.mirror(*id).is_none()).count() > 0 {
-            self.context.node.statuses.store(Arc::default());
+            self.context.publish(Vec::new());
         }
         for mirror in view.mirrors() {
             all.entry(mirror.id).or_insert_with(|| self.start(mirror));

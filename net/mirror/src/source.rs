@@ -176,6 +176,9 @@ impl<B: IoBackend> Source<B> {
     }
 
     pub(crate) async fn connect_to(&self, broker: i32) -> Result<Connection<B>> {
+        if broker < 0 {
+            return Err(Error::new(Code::NotReady, "a partition has no leader at the source"));
+        }
         let address = self.brokers.borrow().get(&broker).cloned();
         self.connect(
             &address.ok_or_else(|| {

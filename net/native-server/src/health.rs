@@ -43,6 +43,9 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         status["min_insync_all"] =
             topics(&view, |topic| assigned(topic) > 1 && min_insync(topic) >= assigned(topic));
     }
+    if let failing @ [_, ..] = &shard.jobs().mirrors.failing.borrow()[..] {
+        status["failing_mirrors"] = failing.into();
+    }
     if let Some(health) = shard.jobs().tiering.health() {
         status["tiering"] = tiering(&health);
     }

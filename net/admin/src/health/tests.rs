@@ -180,6 +180,12 @@ fn a_directory_that_lacks_recent_writes_is_a_warning() {
 }
 
 #[test]
+fn a_failing_mirror_is_a_warning() {
+    let cluster = cluster(|all| all[0]["failing_mirrors"] = json!(["old"]));
+    assert!(results(&cluster).0 && cluster.warnings()[0].starts_with("mirror old fails"));
+}
+
+#[test]
 fn a_replica_names_its_partition_if_the_routes_still_have_a_leader() {
     let cluster = cluster(|all| all[2]["cluster"]["without_leader"] = json!(["moved/0"]));
     assert_eq!(cluster.without_leader, ["moved/0"]);

@@ -56,6 +56,10 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
                 )
             })
         });
+    let mirrors = shards().flat_map(|shard| strings(&shard["failing_mirrors"]));
+    let mirrors = mirrors.map(|name| {
+        format!("mirror {name} fails to copy a partition, a topic or offsets; see `flumen mirror status`")
+    });
     let clocks = shards().filter_map(clock_skew);
     let limits = shards().flat_map(super::limits::warnings);
     let security = shards().flat_map(super::security::warnings).chain(super::security::mismatches(shards()));
@@ -65,6 +69,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(hardware::slow_drives(shards()))
         .chain(hardware::lost_writes(shards()))
         .chain(super::tiering::warnings(&Vec::from_iter(shards())))
+        .chain(mirrors)
         .chain(clocks)
         .chain(held)
         .chain(compaction)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from confluent_kafka import TopicPartition
 from mirror.sites import ROOT, Clients, kafka, mirror, stopping, wait_until_promotable
-from mirror.standby import queues_and_groups_continue_as_at_the_source, users_and_acls_follow
+from mirror.standby import a_failover_invents_no_job_and_skips_no_record, queues_and_groups_continue_as_at_the_source, users_and_acls_follow
 from node import FLUMEN, Node
 
 
@@ -61,6 +61,7 @@ def fail_over_and_back(manual, east, west):
     assert "was promoted at" in mirror(east, "promote", "west", fails=True)
     manual.next()
     assert "stranded" in (manual.directory / "orders.jsonl").read_text()
+    manual.next()
     assert "problems" not in manual.next()
     Clients(east.kafka).write("orders", [21])
     wait_until_promotable(west, "east")
@@ -109,5 +110,6 @@ SCENARIOS = [
     the_manual_runs_as_written,
     mistakes_are_refused_with_their_remedy,
     queues_and_groups_continue_as_at_the_source,
+    a_failover_invents_no_job_and_skips_no_record,
     users_and_acls_follow,
 ]

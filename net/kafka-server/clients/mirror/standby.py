@@ -4,11 +4,13 @@ import json
 import os
 import shutil
 import subprocess
+import time
 from unittest.mock import patch
 
 from applications import scratch_directory
-from confluent_kafka import TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from lines import PATIENCE_SECONDS
 from mirror.sites import Clients, done, mirror, stopping, wait_until_promotable
 from node import FLUMEN, HOST, Node
 from programs import becomes
@@ -18,6 +20,11 @@ ISOLATION = "share.isolation.level"
 
 def redriven(site):
     return json.loads(site.flumen("queue", "redrive", "jobs", "--json"))["records"]
+
+
+def commit(clients, topic, offset):
+    with clients.consumer("billing") as consumer:
+        consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
 
 
 def fail_jobs(site, jobs):
@@ -49,6 +56,36 @@ def queues_and_groups_continue_as_at_the_source(_, east):
         assert (copy.values("dlq.jobs"), redriven(west), redriven(west)) == ([1, 2], 0, 0)
         fail_jobs(west, [3])
         assert (redriven(west), copy.values("jobs")) == (1, [3])
+
+
+def a_failover_invents_no_job_and_skips_no_record(_, east):
+    with stopping(Node()) as west:
+        source, copy = Clients(east.kafka), Clients(west.kafka)
+        east.flumen("topic", "create", "jobs", "--queue", "--partitions", "1")
+        fail_jobs(east, [1, 2])
+        for topic in "orders", "recreated":
+            source.create(topic)
+            source.write(topic, range(100))
+        commit(source, "recreated", 20)
+        mirror(west, "create", "east", "--from", east.kafka, "--topics", ".*", "--groups", ".*", "--drop-deleted-groups")
+        wait_until_promotable(west, "east")
+        done(source.admin.delete_topics(["recreated"]))
+        source.create("recreated")
+        source.write("recreated", range(100))
+        commit(source, "recreated", 90)
+        mirror(west, "verify", "east", fails=True)
+        mirror(west, "pause", "east")
+        mirror(west, "promote", "east", "--accept-loss")
+
+        reader = Consumer(copy.settings | {"group.id": "early", "auto.offset.reset": "earliest"})
+        reader.subscribe(["orders"])
+        assert len(reader.consume(5, PATIENCE_SECONDS)) == 5
+        # It prefetches the end of the gap meanwhile.
+        time.sleep(1)
+        reader.close()
+        lags = {one["name"]: one["lag_records"] for one in json.loads(west.flumen("group", "list", "--json"))["details"]}
+        assert (lags["early"], lags["billing"], copy.values("orders")) == (95, 80, list(range(100))), lags
+        assert (redriven(west), copy.values("jobs")) == (2, [1, 2])
 
 
 def users_and_acls_follow(*_):

@@ -148,3 +148,24 @@ impl SourceRequest for ShareOffsets<'_> {
         })
     }
 }
+
+/// Requests the names that have group settings (KIP-1142). The response is empty without DescribeConfigs on the cluster.
+pub struct ListConfiguredGroups;
+
+impl SourceRequest for ListConfiguredGroups {
+    const API: Api = Api::ListConfigResources;
+    const VERSIONS: &'static [i16] = &[1];
+    type Response = Vec<String>;
+
+    fn put(&self, out: &mut Encoder, _: i16) {
+        out.0.length(1);
+        out.i8(super::ResourceKind::Group as i8);
+    }
+
+    fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
+        from.skip_throttle_time()?.skip(2)?.list(|from| {
+            let name = from.text()?;
+            from.skip(1).map(|_| name)
+        })
+    }
+}

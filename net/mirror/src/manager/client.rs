@@ -7,7 +7,7 @@ use crate::source::{Connection, Source, UNKNOWN_SERVER_ERROR, check_code};
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::SHARE;
-use flumen_engine::metadata::{Mirror, MirrorOptions};
+use flumen_engine::metadata::{Mirror, MirrorOptions, Topic};
 use flumen_io::IoBackend;
 use flumen_kafka::source::*;
 use flumen_model::node::topic::{REDRIVE_GROUP_PREFIX, check_name, check_not_reserved};
@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+const DOWNLOAD_WAITS: usize = 3;
+const DOWNLOAD_WAIT_MS: i32 = 5000;
 const GROUPS_PER_REQUEST: usize = 100;
 const RESOURCES_PER_REQUEST: usize = 50;
 const PATTERN_MEMORY_MAX: usize = 256 << 10;
@@ -68,6 +70,12 @@ pub(super) struct SourceView {
 }
 
 impl SourceView {
+    /// The topic from which a local one was copied, unless it was deleted or recreated.
+    pub(super) fn source_of(&self, local: &Topic) -> Option<&SourceTopic> {
+        let expected = local.link.as_ref()?.source_topic;
+        self.topic(local.name.as_str()).filter(|source| expected.is_nil() || source.id == expected)
+    }
+
     pub(super) fn topic(&self, name: &str) -> Option<&SourceTopic> {
         self.topics.binary_search_by_key(&name, |topic| topic.name.as_str()).ok().map(|at| &self.topics[at])
     }
@@ -339,13 +347,29 @@ impl<B: IoBackend> SourceClient<B> {
         found
     }
 
-    /// Fetches one partition without waiting.
+    /// Fetches one partition. It waits only for records that exist, which a source may have to download from its tier.
     pub(super) async fn fetch(
         &self,
         topic: &SourceTopic,
         partition: SourcePartition,
         offset: Offset,
         bytes_max: i32,
+    ) -> Result<(FetchedPartition, Bytes)> {
+        let mut fetched = self.fetch_once(topic, partition, offset, (bytes_max, 0)).await?;
+        for _ in 0..DOWNLOAD_WAITS {
+            if fetched.0.error == 0 && fetched.1.is_empty() && (offset.0 as i64) < fetched.0.last_stable {
+                fetched = self.fetch_once(topic, partition, offset, (bytes_max, DOWNLOAD_WAIT_MS)).await?;
+            }
+        }
+        Ok(fetched)
+    }
+
+    async fn fetch_once(
+        &self,
+        topic: &SourceTopic,
+        partition: SourcePartition,
+        offset: Offset,
+        (bytes_max, wait_ms): (i32, i32),
     ) -> Result<(FetchedPartition, Bytes)> {
         let SourcePartition { number, leader, leader_epoch, .. } = partition;
         let positions = &[FetchPosition {
@@ -357,7 +381,7 @@ impl<B: IoBackend> SourceClient<B> {
         }];
         let fetch = async |connection: &mut Connection<B>| {
             let version = connection.version::<Fetch<'_>>(FETCH_BY_ID - i16::from(topic.id.is_nil()))?;
-            connection.send(&Fetch { wait_ms: 0, bytes_max, session: (0, -1), positions }, version).await?;
+            connection.send(&Fetch { wait_ms, bytes_max, session: (0, -1), positions }, version).await?;
             connection.receive::<Fetch<'_>>(version).await
         };
         let (response, frame) = self.with_connection(Some(leader), fetch).await?;

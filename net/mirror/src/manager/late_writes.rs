@@ -2,7 +2,7 @@
 
 use super::Manager;
 use super::topics::origin;
-use flumen_engine::metadata::{LinkPhase, MirrorLink, Topic};
+use flumen_engine::metadata::{LinkPhase, MirrorLink, MirrorPhase};
 use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_kafka::source::Bound;
@@ -13,9 +13,13 @@ use std::collections::BTreeMap;
 /// The source is watched for this long after a topic's promotion.
 const WATCH_MS: i64 = 86_400_000;
 
-/// By topic, the offsets that the source has beyond the copy.
 #[derive(Default)]
-pub(super) struct LateWrites(RefCell<BTreeMap<String, u64>>);
+pub(super) struct LateWrites {
+    /// By topic, the offsets that the source has beyond the copy.
+    records: RefCell<BTreeMap<String, u64>>,
+    /// The matching topics that this cluster lacks after the promotion of the whole mirror.
+    new_topics: RefCell<Vec<String>>,
+}
 
 impl LateWrites {
     pub(super) fn warnings(&self) -> Vec<String> {
@@ -24,7 +28,15 @@ impl LateWrites {
                 "{topic}: the source has {records} records beyond the promotion, which are not in this cluster; stop its producers there, and save those records"
             )
         };
-        self.0.borrow().iter().map(warning).collect()
+        let missing = |topic| {
+            format!("{topic}: the source has this topic, but the mirror is promoted and no longer copies it")
+        };
+        self.records
+            .borrow()
+            .iter()
+            .map(warning)
+            .chain(self.new_topics.borrow().iter().map(missing))
+            .collect()
     }
 
     /// An error is expected once the source is shut down. The findings then stay.
@@ -38,13 +50,13 @@ impl LateWrites {
             return Ok(());
         }
         let metadata = client.metadata().await?;
-        let source_of = |topic: &Topic, link: &MirrorLink| {
-            metadata.topic(topic.name.as_str()).filter(|source| source.id == link.source_topic)
-        };
+        let is_over = manager.mirror()?.phase == MirrorPhase::Promoted;
+        let new = metadata.topics.iter().filter(|source| is_over && view.topic(&source.name).is_none());
+        self.new_topics.replace(new.map(|source| source.name.clone()).collect());
         let ends = client
             .bounds(
                 Bound::End,
-                &Vec::from_iter(watched.iter().filter_map(|(topic, link)| source_of(topic, link))),
+                &Vec::from_iter(watched.iter().filter_map(|(topic, _)| metadata.source_of(topic))),
             )
             .await;
         for (topic, link) in watched {
@@ -55,13 +67,13 @@ impl LateWrites {
                 )
             });
             let (name, records) = (topic.name.to_string(), beyond.sum());
-            if records == 0 || self.0.borrow().get(&name) == Some(&records) {
+            if records == 0 || self.records.borrow().get(&name) == Some(&records) {
                 continue;
             }
             // On the way back, the source copies this cluster's own records.
             if origin(&client, topic).await?.is_some_and(|(since, _)| since >= link.since) {
-                self.0.borrow_mut().remove(&name);
-            } else if self.0.borrow_mut().insert(name, records).is_none() {
+                self.records.borrow_mut().remove(&name);
+            } else if self.records.borrow_mut().insert(name, records).is_none() {
                 tracing::warn!(mirror = client.mirror.name, topic = %topic.name, "the source has records beyond the promotion; stop its producers there");
             }
         }

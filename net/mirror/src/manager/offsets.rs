@@ -24,6 +24,7 @@ use activity::Activity;
 use deleted::DeletedGroups;
 use flumen_engine::groups::SHARE;
 use flumen_engine::metadata::Topic;
+use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{GroupOffsets, SourceGroup};
 use flumen_model::{Offset, RaftGroupId, Result};
@@ -57,6 +58,16 @@ pub(super) struct OffsetSync {
     latest: RefCell<Rc<Outcome>>,
 }
 
+/// How much a round reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// A part of the settings and of the deleted groups.
+    Background,
+    Complete,
+    /// Everything, and an offset that an open transaction may change is an error.
+    Final,
+}
+
 /// What the steps of one round share.
 struct Round<'a, B: IoBackend> {
     context: &'a Context<B>,
@@ -65,8 +76,9 @@ struct Round<'a, B: IoBackend> {
     topics: BTreeMap<&'a str, &'a Topic>,
     reports: status::Reports,
     number: usize,
-    /// It reads everything, and an offset that an open transaction may change is an error.
-    is_final: bool,
+    gaps: BTreeMap<RaftGroupId, OffsetGaps>,
+    is_complete: bool,
+    require_stable: bool,
 }
 
 impl OffsetSync {
@@ -81,17 +93,22 @@ impl OffsetSync {
         manager: &Manager<B>,
         source: &SourceView,
         topics: &[Arc<Topic>],
-        is_final: bool,
+        depth: Depth,
     ) -> Result<Rc<Outcome>> {
         let (client, mut outcome) = (manager.client(), Outcome::default());
+        let reports = status::reports(&manager.context, topics, false).await?;
+        // The offsets in a deleted or recreated topic say nothing about the copy.
+        let topics = topics.iter().filter(|topic| source.source_of(topic).is_some());
         let round = Round {
             context: &manager.context,
             client: &client,
             source,
-            topics: topics.iter().map(|topic| (topic.name.as_str(), &**topic)).collect(),
-            reports: status::reports(&manager.context, topics, false).await?,
+            topics: topics.map(|topic| (topic.name.as_str(), &**topic)).collect(),
+            gaps: status::gaps(&manager.context, &reports).await?,
+            reports,
             number: self.rounds.replace(self.rounds.get() + 1),
-            is_final,
+            is_complete: depth != Depth::Background,
+            require_stable: depth == Depth::Final,
         };
         outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
         outcome.note(source.coordinators.clone().map(drop));
@@ -106,12 +123,13 @@ impl OffsetSync {
         Box::pin(self.queues.run(&round, &listed, &mut outcome)).await;
         listed.iter_mut().for_each(|(_, groups)| groups.retain(|group| client.matches_group(&group.name)));
         let all = Vec::from_iter(listed.iter().flat_map(|(_, groups)| groups));
-        outcome.note(Box::pin(self.settings.run(&round, &all)).await);
+        let settings = Box::pin(self.settings.run(&round, &all, &mut outcome.warnings)).await;
+        outcome.note(settings);
         for (broker, groups) in &listed {
             let copy = async |group: &SourceGroup, found| {
                 outcome.groups.extend(Box::pin(self.copy(&round, group, found)).await)
             };
-            let result = Box::pin(client.offsets(*broker, groups, is_final, copy)).await;
+            let result = Box::pin(client.offsets(*broker, groups, round.require_stable, copy)).await;
             outcome.note(result);
         }
         if outcome.failure.is_none() {
@@ -141,8 +159,8 @@ impl OffsetSync {
                 .filter(|(name, _)| !listed.contains(name.as_str()))
                 .map(|(_, known)| known.listing.clone()),
         );
-        for group in unlisted.iter().take(if round.is_final { usize::MAX } else { CONFIRMED_PER_ROUND }) {
-            match round.client.confirm_group(group, round.is_final).await {
+        for group in unlisted.iter().take(if round.is_complete { usize::MAX } else { CONFIRMED_PER_ROUND }) {
+            match round.client.confirm_group(group, round.require_stable).await {
                 Ok(Some(found)) => outcome.groups.extend(Box::pin(self.copy(round, group, found)).await),
                 Ok(None) => {
                     self.known.borrow_mut().remove(&group.name);
@@ -203,6 +221,14 @@ impl OffsetSync {
             self.known.borrow_mut().insert(group.name.clone(), known);
         }
         (!outcome.topics.is_empty() || outcome.status.state != GroupState::Copied).then_some(outcome)
+    }
+}
+
+impl<B: IoBackend> Round<'_, B> {
+    /// The check before offsets are deleted. A source also drops those of a topic that it has just deleted.
+    async fn has_same_topics(&self) -> Result<bool> {
+        let source = self.client.metadata().await?;
+        Ok(self.topics.values().all(|topic| source.source_of(topic).is_some()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Promotion. The controller checks that nothing would be lost and marks the topics. Each leader then ends its copy
 //! with a command in its log, and the controller records where. Any later controller completes what one has begun.
 
-use super::offsets::{Outcome, QUIET_WITH_MEMBERS};
+use super::offsets::{Depth, Outcome, QUIET_WITH_MEMBERS};
 use super::settings::while_mirrored;
 use super::status::{self, QUIET};
 use super::{Manager, refusal};
@@ -176,7 +176,8 @@ async fn copy_offsets<B: IoBackend>(
     let context = &manager.context;
     let mut deadline = None;
     loop {
-        let outcome = manager.offsets.run(manager, &manager.client().metadata().await?, topics, true).await?;
+        let outcome =
+            manager.offsets.run(manager, &manager.client().metadata().await?, topics, Depth::Final).await?;
         let deadline = *deadline.get_or_insert(context.now().plus(QUIET_WITH_MEMBERS + OFFSETS_INTERVAL));
         if context.now() >= deadline || !ready.iter().any(|topic| outcome.is_unsettled(topic.name.as_str())) {
             return Ok(outcome);

@@ -59,6 +59,22 @@ pub(super) async fn reports<B: IoBackend>(
     call_leaders(context, all, |raft_groups| DescribeCopies { raft_groups, accept_loss }).await
 }
 
+/// The gaps of the partitions that may have any.
+pub(super) async fn gaps<B: IoBackend>(
+    context: &Context<B>,
+    reports: &Reports,
+) -> Result<BTreeMap<RaftGroupId, OffsetGaps>> {
+    let long = reports
+        .iter()
+        .filter(|(_, report)| report.as_ref().is_ok_and(|one| OffsetGaps::may_be_in(one.log_start..one.end)));
+    let found =
+        call_leaders(context, long.map(|(raft_group, _)| *raft_group).collect(), DescribeGaps).await?;
+    Ok(found
+        .into_iter()
+        .filter_map(|(raft_group, gaps)| Some((raft_group, OffsetGaps(gaps.ok()?))))
+        .collect())
+}
+
 /// Why a partition cannot be promoted, the most serious first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Blocker<'a> {
@@ -99,7 +115,9 @@ pub(super) fn blocker(
         let cause = match blocker {
             Blocker::Stopped(cause) | Blocker::Failing(cause) => cause,
             Blocker::NoResponse => "the source has not confirmed where it ends; check that it is reachable",
-            Blocker::Writing => "the source must be idle for 3 s; stop its producers",
+            Blocker::Writing => {
+                "the mirror has not seen the source idle for 3 s; stop any producers there, and retry"
+            }
             Blocker::OpenTransaction => {
                 "a transaction is open; stop the source's producers, and wait until it has ended"
             }
@@ -155,10 +173,7 @@ impl Progress {
 async fn of_topics<B: IoBackend>(manager: &Manager<B>, state: State) -> Result<Vec<TopicStatus>> {
     let (context, mut topics) = (&manager.context, Vec::new());
     let (view, reports) = (context.view()?, reports(context, &manager.unpromoted()?, false).await?);
-    let long = reports
-        .iter()
-        .filter(|(_, report)| report.as_ref().is_ok_and(|one| OffsetGaps::may_be_in(one.log_start..one.end)));
-    let gaps = call_leaders(context, long.map(|(raft_group, _)| *raft_group).collect(), DescribeGaps).await?;
+    let gaps = gaps(context, &reports).await?;
     let age_max = QUIET.max(FETCH_WAITS_MAX * context.fetch_wait(&manager.client().source));
     for (topic, link) in view.topics_of_mirror(manager.id) {
         let mut own = Progress::new(match link.phase {
@@ -171,8 +186,7 @@ async fn of_topics<B: IoBackend>(manager: &Manager<B>, state: State) -> Result<V
         for (raft_group, report) in
             topic.partitions.iter().filter_map(|partition| reports.get_key_value(&partition.raft_group))
         {
-            let gaps =
-                OffsetGaps(gaps.get(raft_group).and_then(|gaps| gaps.clone().ok()).unwrap_or_default());
+            let gaps = gaps.get(raft_group).cloned().unwrap_or_default();
             own.add(&report.as_ref().map(|report| Progress::of_partition(report, &gaps)).unwrap_or_default());
         }
         topics.push(TopicStatus { name: topic.name.to_string(), progress: own, blocker });

@@ -157,6 +157,12 @@ pub(super) async fn check_adoption<B: IoBackend>(
                 "ends at offset {end} in partition {number}, but the source was promoted at {expected}"
             ),
         };
+        if reports.values().flatten().any(|report| report.has_open_transaction) {
+            return Err(refusal(format!(
+                "it is not copied, because the local topic {conflict}. An open transaction hides some of its records; \
+                 see `flumen transaction list --open` in this cluster, and abort it"
+            )));
+        }
         return Err(refusal(format!(
             "it is not copied, because the local topic {conflict}; save what you need with `flumen consume`. Then {} in this cluster discards all of its records, and starts the copy",
             advice::command("topic delete", &[local.name.as_str()], "")

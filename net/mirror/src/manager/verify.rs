@@ -4,6 +4,7 @@
 mod records;
 
 use super::client::{SourceClient, SourceView};
+use super::offsets::Depth;
 use super::settings::{translate, while_mirrored};
 use super::{Manager, refusal, status};
 use crate::Context;
@@ -12,6 +13,7 @@ use crate::source::within;
 use flumen_engine::metadata::{MirrorPhase, Topic};
 use flumen_io::IoBackend;
 use flumen_kafka::source::{Bound, ResourceKind, SourceTopic};
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Offset, Result};
 use records::PartitionPair;
 use std::sync::Arc;
@@ -113,7 +115,7 @@ async fn compare_surroundings<B: IoBackend>(
             .map(|(topic, cause)| format!("{topic}: {cause}")),
     );
     differences.extend(compare_settings(&manager.context, &manager.client(), &source, &topics).await?);
-    let offsets = manager.offsets.run(manager, &source, &topics, true).await?;
+    let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
     differences.extend(offsets.failure.clone());
     for group in &offsets.groups {
         differences.extend(match group.status.state {
@@ -183,7 +185,9 @@ async fn compare_bounds<B: IoBackend>(
         local = pair.describe().await?;
     }
     let settings = context.shard.settings_of(topic);
-    let has_retention = settings.retention_ms().or(settings.retention_bytes()).is_some();
+    // Each side's redrives delete its dead letters.
+    let has_retention = settings.retention_ms().or(settings.retention_bytes()).is_some()
+        || topic.name.as_str().starts_with(DEAD_LETTER_PREFIX);
     let difference = if is_longer || local.end < stable {
         Some(format!(
             "it ends at offset {} here, and at {} at the source",

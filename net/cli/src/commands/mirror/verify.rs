@@ -6,7 +6,7 @@ use crate::print::{self, OutputFormat, units};
 use flumen_admin::mirrors;
 use flumen_admin::node_client::NodeClient;
 use flumen_mirror::api::{Operation, ROWS_MAX};
-use flumen_model::{Code, Result};
+use flumen_model::{Code, Error, Result};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,11 @@ struct Summary {
     differences: Vec<String>,
 }
 
+/// The controller gives a source's errors one code. In the first step, that is also the code of a mistake in the request.
+fn is_transient(error: &Error, has_begun: bool) -> bool {
+    error.code == Code::InvalidRequest && (has_begun || error.message.starts_with("failed to"))
+}
+
 /// Returns whether it has found a difference.
 pub(super) fn run(
     client: &mut NodeClient,
@@ -32,21 +37,18 @@ pub(super) fn run(
     output: OutputFormat,
 ) -> Result<bool> {
     let (bar, mut summary, mut from) = (progress::fraction("comparing"), Summary::default(), None);
-    let (mut advanced, mut printed) = (None::<Instant>, Instant::now());
+    let (mut advanced, mut printed) = (Instant::now(), Instant::now());
     loop {
         let operation =
             Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
         let step = match mirrors::call(client, &operation) {
-            Err(error)
-                if error.code == Code::InvalidRequest
-                    && advanced.is_some_and(|at| at.elapsed() < RETRY_TIMEOUT) =>
-            {
+            Err(error) if is_transient(&error, from.is_some()) && advanced.elapsed() < RETRY_TIMEOUT => {
                 std::thread::sleep(RETRY_INTERVAL);
                 continue;
             }
             response => response.inspect_err(|_| bar.finish_and_clear())?.verification.unwrap_or_default(),
         };
-        (summary.partitions, from, advanced) = (step.partitions, step.next, Some(Instant::now()));
+        (summary.partitions, from, advanced) = (step.partitions, step.next, Instant::now());
         summary.records += step.records;
         summary.difference_count += step.differences.len() as u64;
         summary.differences.extend(step.differences.into_iter().take(ROWS_MAX - summary.differences.len()));

@@ -114,7 +114,7 @@ async fn drop_deleted<B: IoBackend>(
         topics.entry(topic.id).or_insert_with(new).partitions.push(one.partition);
     }
     let Some(first) = topics.values().next().map(|topic| topic.name.clone()) else { return Ok(()) };
-    if round.client.mirror.options.drops_deleted_groups {
+    if round.client.mirror.options.drops_deleted_groups && round.has_same_topics().await? {
         let request = DeleteOffsets { group: group.to_owned(), topics: topics.into_values().collect() };
         // Members in this cluster keep them.
         if round

@@ -13,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 const ROUNDS_PER_SCAN: usize = 15;
-/// Each takes two requests to the source.
+/// Each takes three requests to the source.
 const DROPPED_PER_ROUND: usize = 10;
 const WARNING_PERCENT: usize = 80;
 
@@ -71,7 +71,7 @@ impl DeletedGroups {
         let is_growing = listed.len() + self.names.borrow().len() > self.local_groups.get();
         if self.is_scan_due.get()
             || is_growing
-            || round.is_final
+            || round.is_complete
             || round.number.is_multiple_of(ROUNDS_PER_SCAN)
         {
             let (local, mut names) = (router.call_coordinator(ListGroups).await?, BTreeSet::new());
@@ -83,7 +83,7 @@ impl DeletedGroups {
                 let name = &*one.group;
                 if !listed.contains(name)
                     && round.client.matches_group(name)
-                    && (self.names.borrow().contains(name) && !round.is_final
+                    && (self.names.borrow().contains(name) && !round.is_complete
                         || has_only_copies(round, name).await?)
                 {
                     names.insert(name.to_owned());
@@ -92,11 +92,12 @@ impl DeletedGroups {
             self.names.replace(names);
             self.is_scan_due.set(false);
         }
-        let count = if round.is_final { usize::MAX } else { DROPPED_PER_ROUND };
+        let count = if round.is_complete { usize::MAX } else { DROPPED_PER_ROUND };
         let names = Vec::from_iter(self.names.borrow().iter().take(count).cloned());
         for name in names.into_iter().filter(|_| round.client.mirror.options.drops_deleted_groups) {
             let group = SourceGroup { name, protocol: String::new(), has_members: false };
             if round.client.confirm_group(&group, false).await?.is_none()
+                && round.has_same_topics().await?
                 && is_unused(round, &group.name).await?
             {
                 let deleted =

@@ -7,7 +7,6 @@ use super::{GroupOutcome, Outcome, Round, consumers};
 use crate::api::{GroupKind, GroupState};
 use crate::manager::client::Bounds;
 use flumen_engine::metadata::Topic;
-use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{Bound, GroupOffsets, SourceGroup};
 use flumen_model::node::topic::{DEAD_LETTER_PREFIX, REDRIVE_GROUP_PREFIX};
@@ -70,7 +69,12 @@ impl QueueSync {
             all.push((partition.number.0 as i32, start.0 as i64));
             match &round.reports[&partition.raft_group] {
                 Ok(report) if report.log_start >= start => {
-                    jobs += OffsetGaps::default().count(report.log_start..report.end)
+                    jobs += round
+                        .gaps
+                        .get(&partition.raft_group)
+                        .cloned()
+                        .unwrap_or_default()
+                        .count(report.log_start..report.end)
                 }
                 _ => {
                     outcome.set(GroupState::Behind);

@@ -86,7 +86,9 @@ impl Selection {
     ) -> Result<()> {
         self.at_source.insert((topic.id, partition.number));
         let report = match &round.reports[&partition.raft_group] {
-            Err(error) if round.is_final => return Err(error.clone()),
+            Err(error) if round.is_complete => return Err(error.clone()),
+            // The source may have given these offsets to other records.
+            Ok(report) if report.problem.is_some() => None,
             // Offset 0 would be out of range once the partition has the source's log start offset.
             report => report
                 .as_ref()

@@ -3,7 +3,7 @@
 
 use super::{GroupOutcome, Round};
 use crate::manager::client::SourceClient;
-use crate::source::{check_code, within};
+use crate::source::{Connection, check_code, within};
 use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, DescribeShareGroups,
@@ -11,7 +11,7 @@ use flumen_engine::groups::{
 };
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
-use flumen_kafka::source::{ResourceKind, SourceGroup, SourceSettings};
+use flumen_kafka::source::{ListConfiguredGroups, ResourceKind, SourceGroup, SourceSettings};
 use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, Result};
 use std::cell::RefCell;
@@ -19,11 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A round reads the settings of about this many known groups.
 const REFRESHED_PER_ROUND: usize = 100;
+/// The protocol type of a name that has settings, but no group yet.
+const ONLY_SETTINGS: &str = "settings";
 const SHARE_SETTINGS_PREFIX: &str = "share.";
 
 /// The settings that a group has at a source.
 #[derive(Clone, Default)]
 pub(in crate::manager) struct GroupSettings {
+    is_share: bool,
     /// Those that this cluster accepts.
     pub(in crate::manager) values: Vec<(String, String)>,
     /// A description of each that is not copied.
@@ -31,7 +34,10 @@ pub(in crate::manager) struct GroupSettings {
 }
 
 fn translate(group: &SourceGroup, (error, source): SourceSettings) -> Result<GroupSettings> {
-    let (is_share, mut settings) = (group.protocol == SHARE, GroupSettings::default());
+    let has_share_setting =
+        || source.iter().any(|one| !one.is_default && one.key.starts_with(SHARE_SETTINGS_PREFIX));
+    let is_share = group.protocol == SHARE || (group.protocol == ONLY_SETTINGS && has_share_setting());
+    let mut settings = GroupSettings { is_share, ..GroupSettings::default() };
     match check_code(error, "DescribeConfigs on the group") {
         // Kafka has them from 4.0 on, and those of a consumer group are only timeouts.
         Err(_) if !is_share => return Ok(settings),
@@ -76,19 +82,60 @@ pub(in crate::manager) async fn read<B: IoBackend>(
     client.settings(ResourceKind::Group, &names, translated).await
 }
 
+/// The matching names that have settings, and are not among the `listed` groups. It needs DescribeConfigs on the cluster.
+async fn unlisted<B: IoBackend>(
+    client: &SourceClient<B>,
+    listed: &[&SourceGroup],
+) -> Result<Vec<SourceGroup>> {
+    let list = async |one: &mut Connection<B>| match one.version::<ListConfiguredGroups>(i16::MAX) {
+        Ok(_) => one.call(&ListConfiguredGroups).await,
+        Err(_) => Ok(Vec::new()),
+    };
+    let names = if client.mirror.source.groups.is_empty() {
+        Vec::new()
+    } else {
+        client.with_connection(None, list).await?
+    };
+    let listed = BTreeSet::from_iter(listed.iter().map(|group| &group.name));
+    let names = names.into_iter().filter(|name| client.matches_group(name) && !listed.contains(name));
+    Ok(names
+        .map(|name| SourceGroup { name, protocol: ONLY_SETTINGS.to_owned(), has_members: false })
+        .collect())
+}
+
 /// By group: the settings that were last copied, and why the last attempt has failed.
 #[derive(Default)]
 pub(super) struct SettingsSync(RefCell<BTreeMap<String, (GroupSettings, Option<Error>)>>);
 
 impl SettingsSync {
+    /// It adds warnings about the names that have only settings. [`SettingsSync::report`] has those of groups.
     pub(super) async fn run<B: IoBackend>(
         &self,
         round: &Round<'_, B>,
-        groups: &[&SourceGroup],
+        listed: &[&SourceGroup],
+        warnings: &mut Vec<String>,
     ) -> Result<()> {
+        let unlisted = unlisted(round.client, listed).await?;
+        self.copy(round, &Vec::from_iter(listed.iter().copied().chain(&unlisted))).await?;
+        for (name, (settings, error)) in
+            unlisted.iter().filter_map(|group| Some((&group.name, self.0.borrow().get(&group.name)?.clone())))
+        {
+            let error = error.map(|error| format!("failed to copy its settings: {}", error.message));
+            warnings.extend(
+                settings
+                    .differences
+                    .into_iter()
+                    .chain(error)
+                    .map(|text| format!("group {name:.255}: {text}")),
+            );
+        }
+        Ok(())
+    }
+
+    async fn copy<B: IoBackend>(&self, round: &Round<'_, B>, groups: &[&SourceGroup]) -> Result<()> {
         let names = BTreeSet::from_iter(groups.iter().map(|group| &group.name));
         self.0.borrow_mut().retain(|name, _| names.contains(name));
-        let period = if round.is_final { 1 } else { groups.len().div_ceil(REFRESHED_PER_ROUND) };
+        let period = if round.is_complete { 1 } else { groups.len().div_ceil(REFRESHED_PER_ROUND) };
         let is_due = |(at, group): &(usize, &&SourceGroup)| {
             (at + round.number).is_multiple_of(period)
                 || self.0.borrow().get(&group.name).is_none_or(|(_, error)| error.is_some())
@@ -129,7 +176,7 @@ async fn apply<B: IoBackend>(
         return Ok(new);
     }
     let (router, name) = (round.context.router()?, group.name.clone());
-    if group.protocol == SHARE {
+    if new.is_share || old.is_share {
         let described = router.call_coordinator(DescribeShareGroups { groups: vec![name.clone()] }).await?;
         let (stored, change) = (
             described.into_iter().flatten().next().map(|local| local.stored).unwrap_or_default(),

@@ -84,9 +84,7 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         topic: &'a Topic,
         number: u32,
     ) -> Option<Self> {
-        let expected = topic.link.as_ref()?.source_topic;
-        let source =
-            view.topic(topic.name.as_str()).filter(|source| expected.is_nil() || source.id == expected)?;
+        let source = view.source_of(topic)?;
         let (own, source_partition) =
             (topic.partitions.get(number as usize)?, *source.partitions.get(number as usize)?);
         Some(PartitionPair {
@@ -98,6 +96,11 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
             source,
             source_partition,
         })
+    }
+
+    fn is_compacted(&self) -> bool {
+        self.topic.settings.is_compacted()
+            || self.topic.link.as_ref().is_some_and(|link| link.source_settings.is_compacted())
     }
 
     pub(super) async fn describe(&self) -> Result<CopyReport> {
@@ -112,8 +115,6 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         // Retention on either side may overtake the comparison.
         let start = range.start.max(their_start).max(own_start);
         let next = theirs.next.min(own.next).min(range.end).max(start);
-        let is_compacted = self.topic.settings.is_compacted()
-            || self.topic.link.as_ref().is_some_and(|link| link.source_settings.is_compacted());
         let offsets = theirs
             .records
             .range(start..next)
@@ -122,7 +123,7 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         let differences =
             offsets.filter_map(|offset| match (theirs.records.get(&offset), own.records.get(&offset)) {
                 (Some(theirs), Some(own)) => (theirs != own).then_some((offset, "differs from the source's")),
-                _ if is_compacted => None,
+                _ if self.is_compacted() => None,
                 (Some(_), None) => Some((offset, "is missing or aborted here")),
                 (None, _) => Some((offset, "is missing or aborted at the source")),
             });
@@ -153,10 +154,10 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         match found.next > range.start {
             true => Ok((start, found)),
             // Compaction can leave a log without its last batches.
-            false if is_empty => Ok((start, Checksums { next: range.end, ..found })),
+            false if is_empty && self.is_compacted() => Ok((start, Checksums { next: range.end, ..found })),
             false => Err(Error::new(
                 Code::InvalidBatch,
-                format!("the source returns no whole batch at offset {}", range.start),
+                format!("the source returns no batch at offset {}", range.start),
             )),
         }
     }

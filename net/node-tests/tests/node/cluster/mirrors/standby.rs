@@ -165,6 +165,11 @@ fn an_excluded_topic_is_copied_once_it_matches_and_goes_on_when_it_no_longer_doe
 fn many_idle_groups_take_few_requests() {
     with_kafka(|sites| async move {
         sites.log(0).write(&["a"]);
+        for node in 0..3 {
+            sites.nodes.kill(node);
+            sites.nodes.start_with(node, |config| config.limits.consumer_groups_max = 1000);
+        }
+        sites.nodes.wait_ready().await;
         sites.kafka.borrow_mut().is_current = true;
         sites.kafka.borrow_mut().groups = (0..500).map(|number| (format!("g{number}"), 1)).collect();
         sites.create().await;
