@@ -7,7 +7,11 @@ from pathlib import Path
 
 from confluent_kafka import TopicPartition
 from mirror.sites import ROOT, Clients, kafka, mirror, stopping, wait_until_promotable
-from mirror.standby import a_failover_invents_no_job_and_skips_no_record, queues_and_groups_continue_as_at_the_source, users_and_acls_follow
+from mirror.standby import (
+    a_failover_invents_no_job_and_skips_no_record,
+    queues_and_groups_continue_as_at_the_source,
+    users_and_acls_follow,
+)
 from node import FLUMEN, Node
 
 
