@@ -230,7 +230,11 @@ async fn former_leaders<B: IoBackend>(manager: &Manager<B>, topics: &[Arc<Topic>
     let (all, reports) =
         (manager.client().metadata().await?, status::reports(&manager.context, topics, false).await?);
     let find = |topic: &Arc<Topic>| {
-        let source = all.topic(topic.name.as_str())?;
+        // Its offsets were not copied either.
+        let Some(source) = all.source_of(topic) else {
+            let cause = format!("{}: a broker of the source does not have it; retry", topic.name);
+            return Some((topic.name.to_string(), cause));
+        };
         let (stale, _) = topic.partitions.iter().zip(&source.partitions).find(|(own, theirs)| {
             reports[&own.raft_group].as_ref().is_ok_and(|report| report.source_epoch < theirs.leader_epoch)
         })?;

@@ -97,6 +97,7 @@ impl Selection {
         };
         if report.is_none_or(|report| offset > report.end && report.source_end != Some(report.end)) {
             outcome.set(GroupState::Behind);
+            outcome.unsettled.insert(topic.name.to_string());
         }
         self.offsets.extend(report.map(|report| {
             let (offset, metadata) = (offset.min(report.end), metadata.into());
