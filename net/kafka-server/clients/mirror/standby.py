@@ -33,8 +33,8 @@ def fail_jobs(site, jobs):
     becomes(True, lambda: f"{jobs[-1]}\n" in site.flumen("queue", "dead-letters", "jobs"))
 
 
-def queues_and_groups_continue_as_at_the_source(_, east):
-    with stopping(Node()) as west:
+def queues_and_groups_continue_as_at_the_source(*_):
+    with stopping(Node()) as east, stopping(Node()) as west:
         source, copy = Clients(east.kafka), Clients(west.kafka)
         for queue in "jobs", "batch":
             east.flumen("topic", "create", queue, "--queue", "--partitions", "1")
@@ -55,11 +55,13 @@ def queues_and_groups_continue_as_at_the_source(_, east):
         assert done(copy.admin.describe_configs([ConfigResource("group", "payouts")]))[0][ISOLATION].value == "read_committed"
         assert (copy.values("dlq.jobs"), redriven(west), redriven(west)) == ([1, 2], 0, 0)
         fail_jobs(west, [3])
-        assert (redriven(west), copy.values("jobs")) == (1, [3])
+        assert redriven(west) == 1
+        # The queue deletes the failed job a moment after it has become a dead letter.
+        becomes([3], lambda: copy.values("jobs"))
 
 
-def a_failover_invents_no_job_and_skips_no_record(_, east):
-    with stopping(Node()) as west:
+def a_failover_invents_no_job_and_skips_no_record(*_):
+    with stopping(Node()) as east, stopping(Node()) as west:
         source, copy = Clients(east.kafka), Clients(west.kafka)
         east.flumen("topic", "create", "jobs", "--queue", "--partitions", "1")
         fail_jobs(east, [1, 2])

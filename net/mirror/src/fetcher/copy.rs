@@ -346,6 +346,14 @@ impl<B: IoBackend> PartitionCopy<B> {
         Ok(true)
     }
 
+    fn move_log_start(&self, to: Offset) -> Result<()> {
+        if to > self.partition.log_start().max(self.proposed_log_start.get()) {
+            self.with_log(|log| log.move_log_start(to))?;
+            self.proposed_log_start.set(to);
+        }
+        Ok(())
+    }
+
     /// Completes a successful fetch, also one in which the source has reported no change.
     pub(super) fn confirm(&self, requested: RequestTime) -> Result<()> {
         let (mut progress, end) = (self.progress.borrow_mut(), self.partition.log_end());
@@ -356,7 +364,14 @@ impl<B: IoBackend> PartitionCopy<B> {
         if !self.context.shard.admits(0) {
             return Ok(());
         }
-        let Some(state) = self.state()? else {
+        let state = self.state()?;
+        // A former source has no state until it copies a record, but its jobs can be finished before that.
+        let log_start = match self.follows_log_start() {
+            true => progress.source_start,
+            false => state.as_ref().map_or(Offset(0), |state| state.log_start),
+        };
+        self.move_log_start(log_start.min(end))?;
+        let Some(state) = state else {
             let (generation, time) = (self.link.borrow().generation, progress.complete.at);
             // From now on, the copy of an empty partition must get all of its records.
             return match progress.source_end == Some(Offset(0)) {
@@ -366,15 +381,9 @@ impl<B: IoBackend> PartitionCopy<B> {
                 false => Ok(()),
             };
         };
-        let log_start =
-            if self.follows_log_start() { progress.source_start } else { state.log_start }.min(end);
         let interval =
             (self.tombstone_ms().unwrap_or(u64::MAX) / 8).clamp(SYNCED_INTERVAL_MS.0, SYNCED_INTERVAL_MS.1);
         self.with_log(|log| {
-            if log_start > self.partition.log_start().max(self.proposed_log_start.get()) {
-                log.move_log_start(log_start)?;
-                self.proposed_log_start.set(log_start);
-            }
             if progress.complete.at.0.abs_diff(state.synced_at.0) >= interval {
                 log.command(MirrorCommand::Synced(progress.complete.at))?;
             }

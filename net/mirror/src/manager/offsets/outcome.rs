@@ -53,7 +53,11 @@ impl GroupOutcome {
     }
 
     fn unsettled_cause(&self) -> String {
-        format!("the offsets of {} still move at the source; stop its consumers there", self.title())
+        let cause = match self.status.state {
+            GroupState::Behind => "are not copied yet; retry",
+            _ => "still move at the source; stop its consumers there",
+        };
+        format!("the offsets of {} {cause}", self.title())
     }
 }
 
