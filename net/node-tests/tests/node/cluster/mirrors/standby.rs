@@ -170,6 +170,7 @@ fn many_idle_groups_take_few_requests() {
             sites.nodes.start_with(node, |config| config.limits.consumer_groups_max = 1000);
         }
         sites.nodes.wait_ready().await;
+        sites.wait(4).await;
         sites.kafka.borrow_mut().is_current = true;
         sites.kafka.borrow_mut().groups = (0..500).map(|number| (format!("g{number}"), 1)).collect();
         sites.create().await;
