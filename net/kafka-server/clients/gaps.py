@@ -1,5 +1,6 @@
-"""Scenarios in which a client reads compacted partitions, from every offset to the end."""
+"""Scenarios in which a client reads across offsets without records, which compaction and failovers leave."""
 
+import json
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -115,7 +116,37 @@ def a_group_resumes_at_every_offset_of_a_compacted_partition(client: Any, node: 
     assert [one.offset for one in committed.topic_partitions] == [end] * end
 
 
+def a_group_reads_across_the_gap_of_a_failover(client: Any, node: Node | Cluster) -> None:
+    """The gap ends with a control record of a version that Kafka does not have."""
+    source = Node()
+    try:
+        source.flumen("topic", "create", "failover", "--partitions", "1")
+        source.flumen("produce", "failover", given="before\n")
+        node.flumen("mirror", "create", "lost", "--from", source.kafka, "--topics", "failover")
+        assert soon(lambda: json.loads(node.flumen("mirror", "status", "lost", "--json"))["records"] == 1)
+        node.flumen("mirror", "pause", "lost")
+    finally:
+        source.stop()
+    node.flumen("mirror", "promote", "lost", "--accept-loss")
+    member = client.member("survivors", "failover")
+    received: list[tuple[int, int]] = []
+
+    def has_received(count: int) -> bool:
+        received.extend(member.poll())
+        return len(received) >= count
+
+    assert soon(lambda: has_received(1))
+    node.flumen("produce", "failover", given="after\n")
+    assert soon(lambda: has_received(2))
+    member.leave()
+    assert received == [(0, 0), (0, 10**12)]
+
+
 def scenarios_of(client: str) -> list[Callable[[Any, Node | Cluster], None]]:
     """A client with the newer group protocol differs from its classic form only in groups."""
-    without_groups = [a_client_reads_its_own_batches_after_compaction, a_consumer_seeks_to_every_offset_of_a_compacted_partition]
-    return [*([] if client.endswith("-848") else without_groups), a_group_resumes_at_every_offset_of_a_compacted_partition]
+    of_fetches = [
+        a_client_reads_its_own_batches_after_compaction,
+        a_consumer_seeks_to_every_offset_of_a_compacted_partition,
+        a_group_reads_across_the_gap_of_a_failover,
+    ]
+    return [*([] if client.endswith("-848") else of_fetches), a_group_resumes_at_every_offset_of_a_compacted_partition]

@@ -8,7 +8,7 @@ use flumen_engine::{Partition, StableRead, TailRead, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
-use flumen_model::node::transactions::Isolation;
+use flumen_model::node::transactions::{Isolation, upgrade_gap_markers};
 use flumen_model::{Offset, Result};
 use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart, REFUSED_WAIT, fetch_deadline};
 use std::cell::{Cell, RefCell};
@@ -216,6 +216,9 @@ impl<B: IoBackend> ShardService<B> {
         };
         if (!is_first && bytes_of(&found.runs) > bytes_max) || partition.snapshots_installed() != snapshots {
             found = StableRead::default();
+        }
+        if partition.has_transactions() {
+            found.runs.iter_mut().for_each(upgrade_gap_markers);
         }
         let StableRead { runs: records, aborted } = found;
         let next = match records.is_empty() {

@@ -1,9 +1,9 @@
 //! Transaction markers, and the other values of transactions that the log, the engine and the protocols share.
 
-use crate::batch::{self, BatchView};
+use crate::batch::{self, BatchView, Batches};
 use crate::ids::{Offset, ProducerId, UnixMillis};
 use crate::records::Records;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::ops::Range;
 
@@ -151,6 +151,30 @@ pub fn gap_placeholder(last: Offset, leader_epoch: u32) -> BytesMut {
     bytes
 }
 
+/// Replaces the gap markers of release 0.1.2, which have the key of a commit, in a run of batches for a Kafka client.
+/// It copies only a run that has one.
+pub fn upgrade_gap_markers(run: &mut Bytes) {
+    let is_outdated = |batch: &BatchView<'_>| {
+        batch.is_control()
+            && batch.producer_id().is_none()
+            && Records::new(batch, batch.payload()).flatten().any(|record| record.key == Some(&COMMIT_KEY))
+    };
+    if !Batches::new(run).any(|batch| is_outdated(&batch)) {
+        return;
+    }
+    let mut upgraded = BytesMut::with_capacity(run.len());
+    for stored in Batches::new(run) {
+        if is_outdated(&stored) {
+            let mut marker = gap_marker(stored.max_timestamp());
+            batch::assign(&mut marker, stored.base_offset(), stored.leader_epoch() as u32);
+            upgraded.extend_from_slice(&marker);
+        } else {
+            upgraded.extend_from_slice(stored.bytes());
+        }
+    }
+    *run = upgraded.freeze();
+}
+
 /// The aborted transactions that overlap a range of offsets, for lookups by batch.
 #[derive(Clone, Debug, Default)]
 pub struct AbortedSet(Vec<(ProducerId, Range<Offset>)>);
@@ -194,6 +218,18 @@ mod tests {
         let mut bytes = BytesMut::from(builder.finish());
         batch::assign(&mut bytes, Offset(offset), 1);
         bytes
+    }
+
+    #[test]
+    fn only_a_commit_marker_without_a_producer_becomes_a_gap_marker() {
+        let commit = |producer| marker(producer, Decision::Commit, Offset(0), UnixMillis(5));
+        let run_with = |mut middle: BytesMut| {
+            batch::assign(&mut middle, Offset(999), 4);
+            Bytes::from([commit(PRODUCER), middle, records_at(1000, 7)].concat())
+        };
+        let mut run = run_with(commit(ProducerEpoch { id: ProducerId(-1), epoch: -1 }));
+        upgrade_gap_markers(&mut run);
+        assert_eq!(run, run_with(gap_marker(UnixMillis(5))));
     }
 
     #[test]
