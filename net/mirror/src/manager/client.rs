@@ -275,27 +275,26 @@ impl<B: IoBackend> SourceClient<B> {
         Ok(())
     }
 
-    /// A group's offsets according to its coordinator; `None` if that confirms that it has none. A listing proves no
-    /// such thing, because no broker lists a group while its coordinator changes.
-    pub(super) async fn confirm_group(
+    /// Reads the offsets of groups from their coordinators. `handle` gets `None` if one confirms that a group has none.
+    /// A listing proves no such thing, because no broker lists a group while its coordinator changes.
+    pub(super) async fn confirm_groups(
         &self,
-        group: &SourceGroup,
+        groups: &[SourceGroup],
         require_stable: bool,
-    ) -> Result<Option<GroupOffsets>> {
-        let (error, broker) = self.call(None, &FindCoordinator(&group.name)).await?;
-        check_code(error, "Describe on the group")?;
-        let mut found = None;
-        self.offsets(broker, std::slice::from_ref(group), require_stable, async |_, offsets| {
-            found = Some(offsets)
-        })
-        .await?;
-        let Some(found) = found.filter(|found| found.error != Code::UnknownGroup.kafka()) else {
-            return Ok(None);
+        mut handle: impl AsyncFnMut(&SourceGroup, Result<Option<GroupOffsets>>),
+    ) -> Result<()> {
+        let requests = Vec::from_iter(groups.iter().map(|group| FindCoordinator(&group.name)));
+        let mut by_coordinator = BTreeMap::<i32, Vec<SourceGroup>>::new();
+        let sort = async |at: usize, (error, broker)| match check_code(error, "Describe on the group") {
+            Ok(()) => by_coordinator.entry(broker).or_default().push(groups[at].clone()),
+            Err(error) => handle(&groups[at], Err(error)).await,
         };
-        check_code(found.error, "Describe on the group")?;
-        let has_any =
-            found.topics.iter().flat_map(|(_, offsets)| offsets).any(|one| one.offset >= 0 || one.error != 0);
-        Ok(has_any.then_some(found))
+        self.call_each(None, &requests, sort).await?;
+        for (broker, groups) in by_coordinator {
+            let confirm = async |group: &SourceGroup, found| handle(group, unless_deleted(found)).await;
+            self.offsets(broker, &groups, require_stable, confirm).await?;
+        }
+        Ok(())
     }
 
     /// Reads the settings of resources. `handle` gets each one's index too.
@@ -392,6 +391,17 @@ impl<B: IoBackend> SourceClient<B> {
         let records = frame.bytes.freeze().slice(part.records.clone());
         Ok((part, records))
     }
+}
+
+/// `None` if a coordinator's response says that the group has no offsets.
+fn unless_deleted(found: GroupOffsets) -> Result<Option<GroupOffsets>> {
+    if found.error == Code::UnknownGroup.kafka() {
+        return Ok(None);
+    }
+    check_code(found.error, "Describe on the group")?;
+    let has_any =
+        found.topics.iter().flat_map(|(_, offsets)| offsets).any(|one| one.offset >= 0 || one.error != 0);
+    Ok(has_any.then_some(found))
 }
 
 /// Offsets at a source, by topic and partition.

@@ -37,7 +37,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// A round in the background looks up this many groups that no broker lists any more.
-const CONFIRMED_PER_ROUND: usize = 10;
+const CONFIRMED_PER_ROUND: usize = 100;
 
 /// A group that has had offsets in the mirror's topics.
 #[derive(Clone)]
@@ -66,6 +66,8 @@ pub(super) enum Depth {
     Complete,
     /// Everything, and an offset that an open transaction may change is an error.
     Final,
+    /// The same within the short timeout of a forced promotion, so it drops only a part of the deleted groups.
+    Forced,
 }
 
 /// What the steps of one round share.
@@ -79,6 +81,7 @@ struct Round<'a, B: IoBackend> {
     gaps: BTreeMap<RaftGroupId, OffsetGaps>,
     is_complete: bool,
     require_stable: bool,
+    drops_all_deleted: bool,
 }
 
 impl OffsetSync {
@@ -108,7 +111,8 @@ impl OffsetSync {
             reports,
             number: self.rounds.replace(self.rounds.get() + 1),
             is_complete: depth != Depth::Background,
-            require_stable: depth == Depth::Final,
+            require_stable: matches!(depth, Depth::Final | Depth::Forced),
+            drops_all_deleted: matches!(depth, Depth::Complete | Depth::Final),
         };
         outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
         outcome.note(source.coordinators.clone().map(drop));
@@ -157,22 +161,23 @@ impl OffsetSync {
                 .borrow()
                 .iter()
                 .filter(|(name, _)| !listed.contains(name.as_str()))
-                .map(|(_, known)| known.listing.clone()),
+                .map(|(_, known)| known.listing.clone())
+                .take(if round.is_complete { usize::MAX } else { CONFIRMED_PER_ROUND }),
         );
-        for group in unlisted.iter().take(if round.is_complete { usize::MAX } else { CONFIRMED_PER_ROUND }) {
-            match round.client.confirm_group(group, round.require_stable).await {
-                Ok(Some(found)) => outcome.groups.extend(Box::pin(self.copy(round, group, found)).await),
-                Ok(None) => {
-                    self.known.borrow_mut().remove(&group.name);
-                    self.deleted.scan_soon();
-                }
-                Err(error) => {
-                    let mut failed = GroupOutcome::new(&group.name, kind_of(group));
-                    failed.fail(within("no broker lists it", error));
-                    outcome.groups.push(failed);
-                }
+        let handle = async |group: &SourceGroup, confirmed| match confirmed {
+            Ok(Some(found)) => outcome.groups.extend(Box::pin(self.copy(round, group, found)).await),
+            Ok(None) => {
+                self.known.borrow_mut().remove(&group.name);
+                self.deleted.scan_soon();
             }
-        }
+            Err(error) => {
+                let mut failed = GroupOutcome::new(&group.name, kind_of(group));
+                failed.fail(within("no broker lists it", error));
+                outcome.groups.push(failed);
+            }
+        };
+        let result = round.client.confirm_groups(&unlisted, round.require_stable, handle).await;
+        outcome.note(result);
     }
 
     /// `None` for a group that has nothing to do with the mirror's topics.

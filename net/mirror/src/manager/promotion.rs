@@ -172,12 +172,13 @@ async fn copy_offsets<B: IoBackend>(
     manager: &Manager<B>,
     topics: &[Arc<Topic>],
     ready: &[Arc<Topic>],
+    depth: Depth,
 ) -> Result<Rc<Outcome>> {
     let context = &manager.context;
     let mut deadline = None;
     loop {
         let outcome =
-            manager.offsets.run(manager, &manager.client().metadata().await?, topics, Depth::Final).await?;
+            manager.offsets.run(manager, &manager.client().metadata().await?, topics, depth).await?;
         let deadline = *deadline.get_or_insert(context.now().plus(QUIET_WITH_MEMBERS + OFFSETS_INTERVAL));
         if context.now() >= deadline || !ready.iter().any(|topic| outcome.is_unsettled(topic.name.as_str())) {
             return Ok(outcome);
@@ -200,7 +201,8 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
     let mut ready =
         Vec::from_iter(topics.iter().filter(|topic| !blockers.contains_key(topic.name.as_str())).cloned());
     // Consumers that still commit lose no record, so they cause no gap in a forced promotion.
-    let offsets = Box::pin(copy_offsets(manager, &topics, if accept_loss { &[] } else { &ready })).await?;
+    let (awaited, depth) = if accept_loss { (&[][..], Depth::Forced) } else { (&ready[..], Depth::Final) };
+    let offsets = Box::pin(copy_offsets(manager, &topics, awaited, depth)).await?;
     ready.retain(|topic| {
         let cause = offsets.blocker(topic.name.as_str(), !accept_loss);
         cause

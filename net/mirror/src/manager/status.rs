@@ -225,6 +225,10 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
     blockers.extend((state == State::Paused).then(|| paused(&mirror.name)));
     blockers.extend(topics.iter().filter_map(|topic| topic.blocker.clone()));
     blockers.extend(group_blockers(GroupState::Active).filter(|_| state == State::Mirroring));
+    // While a topic lags, so do its groups.
+    if blockers.is_empty() && state == State::Mirroring {
+        blockers.extend(group_blockers(GroupState::Behind));
+    }
     let lag = progress.lag_records.filter(|_| progress.state == State::Mirroring);
     let groups = || offsets.groups.iter().map(|group| &group.status);
     Ok(MirrorStatus {

@@ -13,8 +13,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 const ROUNDS_PER_SCAN: usize = 15;
-/// Each takes three requests to the source.
-const DROPPED_PER_ROUND: usize = 10;
+/// These share their requests to the source, except for FindCoordinator.
+const DROPPED_PER_ROUND: usize = 100;
 const WARNING_PERCENT: usize = 80;
 
 #[derive(Default)]
@@ -92,21 +92,42 @@ impl DeletedGroups {
             self.names.replace(names);
             self.is_scan_due.set(false);
         }
-        let count = if round.is_complete { usize::MAX } else { DROPPED_PER_ROUND };
-        let names = Vec::from_iter(self.names.borrow().iter().take(count).cloned());
-        for name in names.into_iter().filter(|_| round.client.mirror.options.drops_deleted_groups) {
-            let group = SourceGroup { name, protocol: String::new(), has_members: false };
-            if round.client.confirm_group(&group, false).await?.is_none()
-                && round.has_same_topics().await?
-                && is_unused(round, &group.name).await?
-            {
-                let deleted =
-                    router.call_coordinator(DeleteGroups { groups: vec![group.name.clone()] }).await?;
-                deleted.into_iter().collect::<Result<()>>()?;
-                self.local_groups.update(|count| count.saturating_sub(1));
-                tracing::info!(mirror = round.client.mirror.name, group = ?group.name, "deleted a copied group that the source has deleted");
+        while round.client.mirror.options.drops_deleted_groups && !self.names.borrow().is_empty() {
+            self.drop_some(round).await?;
+            if !round.drops_all_deleted {
+                break;
             }
-            self.names.borrow_mut().remove(&group.name);
+        }
+        Ok(())
+    }
+
+    /// Takes the first names off the list, and deletes the groups whose coordinator confirms that they are gone.
+    async fn drop_some<B: IoBackend>(&self, round: &Round<'_, B>) -> Result<()> {
+        let listing = |name| SourceGroup { name, protocol: String::new(), has_members: false };
+        let groups = Vec::from_iter(self.names.borrow().iter().take(DROPPED_PER_ROUND).cloned().map(listing));
+        let mut responses = Vec::new();
+        let collect = async |group: &SourceGroup, found: Result<Option<_>>| {
+            responses.push((group.name.clone(), found.map(|found| found.is_none())))
+        };
+        round.client.confirm_groups(&groups, false, collect).await?;
+        let has_same_topics = round.has_same_topics().await?;
+        // One group's error must not keep the others.
+        responses.sort_by_key(|(_, is_gone)| is_gone.is_err());
+        for (name, is_gone) in responses {
+            if is_gone? && has_same_topics && is_unused(round, &name).await? {
+                let request = DeleteGroups { groups: vec![name.clone()] };
+                round
+                    .context
+                    .router()?
+                    .call_coordinator(request)
+                    .await?
+                    .into_iter()
+                    .collect::<Result<()>>()?;
+                self.local_groups.update(|count| count.saturating_sub(1));
+                let mirror = &round.client.mirror.name;
+                tracing::info!(mirror, group = ?name, "deleted a copied group that the source has deleted");
+            }
+            self.names.borrow_mut().remove(&name);
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ impl GroupOutcome {
             GroupState::Failed => {
                 Some(format!("failed to copy the offsets of {}: {}", self.title(), self.status.notes[0]))
             }
-            GroupState::Active => Some(self.unsettled_cause()),
+            GroupState::Active | GroupState::Behind => Some(self.unsettled_cause()),
             _ => None,
         }
     }

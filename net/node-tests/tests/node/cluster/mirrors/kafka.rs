@@ -21,6 +21,8 @@ pub const PORT: u16 = 9092;
 #[derive(Clone, Default)]
 pub struct Log {
     pub start: i64,
+    /// The log start offset in ListOffsets, if fetches do not have it yet.
+    pub listed_start: Option<i64>,
     pub end: i64,
     pub stable: Option<i64>,
     pub epoch: i32,
@@ -185,7 +187,7 @@ impl Kafka {
                 for requested in &request.topics[0].partitions {
                     let (log, one) = (&self.logs[requested.partition_index as usize], add(&mut response.topics[0].partitions));
                     let end = log.stable.filter(|_| request.isolation_level == 1).unwrap_or(log.end);
-                    (one.partition_index, one.offset) = (requested.partition_index, if requested.timestamp == -2 { log.start } else { end });
+                    (one.partition_index, one.offset) = (requested.partition_index, if requested.timestamp == -2 { log.listed_start.unwrap_or(log.start) } else { end });
                 }
             }),
             Api::OffsetForLeaderEpoch => reply!(header, response: OffsetForLeaderEpochResponse => {

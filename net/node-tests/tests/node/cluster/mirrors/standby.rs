@@ -8,6 +8,20 @@ impl Sites {
     async fn edit(&self, edit: MirrorEdit) -> Result<Response> {
         self.run(Operation::Alter(MirrorEdit { name: name(), ..edit })).await
     }
+
+    async fn copy_groups(&self, count: usize) {
+        self.log(0).write(&["a"]);
+        for node in 0..3 {
+            self.nodes.kill(node);
+            self.nodes.start_with(node, |config| config.limits.consumer_groups_max = 1000);
+        }
+        self.nodes.wait_ready().await;
+        self.wait(4).await;
+        self.kafka.borrow_mut().is_current = true;
+        self.kafka.borrow_mut().groups = (0..count).map(|number| (format!("g{number}"), 1)).collect();
+        self.create().await;
+        self.wait(10).await;
+    }
 }
 
 #[test]
@@ -164,21 +178,35 @@ fn an_excluded_topic_is_copied_once_it_matches_and_goes_on_when_it_no_longer_doe
 #[test]
 fn many_idle_groups_take_few_requests() {
     with_kafka(|sites| async move {
-        sites.log(0).write(&["a"]);
-        for node in 0..3 {
-            sites.nodes.kill(node);
-            sites.nodes.start_with(node, |config| config.limits.consumer_groups_max = 1000);
-        }
-        sites.nodes.wait_ready().await;
-        sites.wait(4).await;
-        sites.kafka.borrow_mut().is_current = true;
-        sites.kafka.borrow_mut().groups = (0..500).map(|number| (format!("g{number}"), 1)).collect();
-        sites.create().await;
-        sites.wait(10).await;
+        sites.copy_groups(500).await;
         sites.kafka.borrow_mut().requests = 0;
         sites.wait(10).await;
         let requests = sites.kafka.borrow().requests;
         let groups = sites.status().await.groups;
         assert!((1..60).contains(&requests) && groups == 500, "{requests} requests for {groups} groups");
+    });
+}
+
+#[test]
+fn many_deleted_groups_are_dropped_within_seconds() {
+    with_kafka(|sites| async move {
+        sites.copy_groups(300).await;
+        sites.edit(MirrorEdit { drop_deleted_groups: Some(true), ..MirrorEdit::default() }).await.unwrap();
+        sites.kafka.borrow_mut().groups.clear();
+        sites.wait(20).await;
+        assert_eq!(sites.status().await.group_statuses.len(), 0);
+        assert_eq!(sites.committed_by("g99").await.0, -1);
+    });
+}
+
+#[test]
+fn the_status_names_a_queue_whose_finished_jobs_are_still_here() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.insert("queue", "true");
+        sites.log(0).write(&["a"]).write(&["b"]).listed_start = Some(1);
+        sites.create().await;
+        sites.assert_blocked("the offsets of queue t are not copied yet").await;
+        sites.log(0).start = 1;
+        sites.promote(false).await.unwrap();
     });
 }
