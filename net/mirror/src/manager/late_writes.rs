@@ -6,7 +6,7 @@ use flumen_engine::metadata::{LinkPhase, MirrorLink, MirrorPhase};
 use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_kafka::source::Bound;
-use flumen_model::Result;
+use flumen_model::{PartitionNumber, Result};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -60,10 +60,12 @@ impl LateWrites {
             )
             .await;
         for (topic, link) in watched {
-            let beyond = topic.partitions.iter().filter_map(|one| {
+            // The source may have gained partitions since.
+            let partitions = metadata.source_of(topic).map_or(0, |source| source.partitions.len() as u32);
+            let beyond = (0..partitions).map(PartitionNumber).filter_map(|number| {
                 Some(
                     OffsetGaps::default()
-                        .count(link.end_of(one.number)..ends.of(topic.name.as_str(), one.number).ok()?),
+                        .count(link.end_of(number)..ends.of(topic.name.as_str(), number).ok()?),
                 )
             });
             let (name, records) = (topic.name.to_string(), beyond.sum());

@@ -234,3 +234,15 @@ fn records_at_the_source_after_a_promotion_cause_a_warning() {
         );
     });
 }
+
+#[test]
+fn a_late_record_in_a_partition_that_the_source_has_gained_gets_a_warning() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a"]);
+        sites.create().await;
+        sites.promote(false).await.unwrap();
+        sites.log(1).write(&["late", "later"]);
+        sites.wait(30).await;
+        assert!(sites.status().await.warnings.concat().contains("2 records beyond the promotion"));
+    });
+}
