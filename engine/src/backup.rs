@@ -304,6 +304,9 @@ impl<B: IoBackend> BackupShard<B> {
 
     /// Stores the state machine last, because it refers to all records of its snapshot.
     async fn finish(&self, log: &Rc<RaftGroupLog<B>>, snapshot: &RaftGroupState) -> Result<()> {
+        if !log.raft_group().is_state() && partition_snapshot::split(&snapshot.machine)?.shares.has_locks() {
+            self.log.enable_feature(crate::Feature::QueueLocks).await?;
+        }
         self.log.follow_snapshot(log, snapshot, snapshot.next_offset);
         self.machines.0.borrow_mut().insert(log.raft_group(), snapshot.machine.clone());
         self.checkpoint(log).await

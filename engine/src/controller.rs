@@ -281,6 +281,9 @@ impl<B: IoBackend> Controller<B> {
             self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::JobOrder).await?;
         }
+        if command.settings().is_some_and(TopicSettings::names_key_order) {
+            self.enable_queue_locks().await?;
+        }
         if matches!(command, Command::Tiering(_)) {
             // Adopted and restored records may have markers.
             self.enable_feature(Feature::Tiering).await?;

@@ -36,7 +36,7 @@ pub use offset_gap::gaps_of;
 pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;
-pub(crate) use share_groups::unknown_share_group;
+pub(crate) use share_groups::{unknown_share_group, withdraw_jobs};
 pub(crate) use state::PartitionState;
 
 use crate::PartitionName;

@@ -5,10 +5,12 @@ mod acquire_indexed;
 mod excerpt;
 mod indexer;
 mod job_reader;
+mod locks;
 mod maintenance;
 mod queue_depth;
 
 pub use acquire::{AcquireLimits, AcquireResult};
+pub use locks::PendingLocks;
 pub use maintenance::DeadLetterRange;
 pub use queue_depth::Backlog;
 

@@ -130,6 +130,7 @@ impl<B: IoBackend> CatchUp<B> {
                 parts.orders.map(|_| Feature::Compaction),
                 parts.transactions.map(|_| Feature::Transactions),
                 parts.mirrored.map(|_| Feature::Mirroring),
+                parts.shares.has_locks().then_some(Feature::QueueLocks),
             ];
             for feature in features.into_iter().flatten() {
                 self.shard.log.enable_feature(feature).await?;

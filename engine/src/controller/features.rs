@@ -93,6 +93,17 @@ impl<B: IoBackend> Controller<B> {
         self.wait_until_applied().await
     }
 
+    /// Enables replicated locks if all nodes support them. An ordered queue works without, as in release 0.1.2, and the
+    /// status then warns.
+    pub(super) async fn enable_queue_locks(&self) -> Result<()> {
+        match self.enable_feature(Feature::QueueLocks).await {
+            // The shards learn of it from the metadata, also on a standalone node.
+            Ok(()) => self.finalize(Feature::QueueLocks.bit()).await,
+            Err(error) if error.code == Code::Unsupported => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Enables all features of this release.
     ///
     /// # Errors

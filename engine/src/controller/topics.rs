@@ -4,7 +4,9 @@
 use super::Controller;
 use crate::metadata::{AlterTopic, Command, CreateTopic, Outcome, Topic, topic_exists};
 use flumen_io::IoBackend;
-use flumen_model::node::topic::{Change, DEAD_LETTER_PREFIX, TopicName, TopicSettings, check_not_reserved};
+use flumen_model::node::topic::{
+    Change, DEAD_LETTER_PREFIX, QUEUE_ORDER, TopicName, TopicSettings, check_not_reserved,
+};
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
 
@@ -156,10 +158,15 @@ impl<B: IoBackend> Controller<B> {
         let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
         let command = alter_command(&topic, old.changed(&self.shard().topic_defaults, changes)?)?;
-        match validate_only {
-            true => self.metadata.with(|metadata| metadata.validate(&command)).map(drop),
-            false => self.commit_and_wait(&command).await.map(drop),
+        if validate_only {
+            return self.metadata.with(|metadata| metadata.validate(&command)).map(drop);
         }
+        self.commit_and_wait(&command).await?;
+        // Setting the order again upgrades a queue of release 0.1.2, although the command then changes nothing.
+        let sets_order = |(key, change): &(String, Change)| {
+            key == QUEUE_ORDER && matches!(change, Change::Set(order) if order == "key")
+        };
+        if changes.iter().any(sets_order) { self.enable_queue_locks().await } else { Ok(()) }
     }
 
     /// Deletes a topic. Clients no longer see it when this returns; its files are deleted in the background.

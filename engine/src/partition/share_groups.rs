@@ -9,7 +9,8 @@ use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::raft_replica::Role;
 use crate::shares::{
-    Acknowledge, Acquisitions, Command, PartitionBounds, RecordState, Rules, Share, Shares, Terms,
+    Acknowledge, Acquired, Acquisitions, Command, Holder, PartitionBounds, RecordState, Rules, Share, Shares,
+    Terms,
 };
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -232,7 +233,7 @@ impl<B: IoBackend> Partition<B> {
         let rules = Rules::of(&terms, ledger.deletes_acknowledged().then_some(&settings));
         let mut by_group = self.shares.acquisitions.borrow_mut();
         if !by_group.contains_key(share) {
-            by_group.insert(share.into(), Acquisitions::new(ledger, &rules));
+            by_group.insert(share.into(), Acquisitions::new(ledger, &rules, now.mono));
         }
         let acquisitions = by_group.get_mut(share).expect("it was just inserted");
         acquisitions.refresh(&bounds, &rules);
@@ -282,6 +283,21 @@ impl<B: IoBackend> Partition<B> {
         let nothing = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
         self.waiters.append(place, nothing, (Requirement::Commit, ack));
         receiver
+    }
+}
+
+/// Takes back jobs whose locks were not proposed. It needs no lease.
+pub(crate) fn withdraw_jobs<B: IoBackend>(
+    partition: &Partition<B>,
+    share: &str,
+    holder: Holder,
+    acquired: &[Acquired],
+) {
+    let shares = &partition.shares;
+    if let Some(ledger) = shares.ledgers.borrow().get(share)
+        && let Some(acquisitions) = shares.acquisitions.borrow_mut().get_mut(share)
+    {
+        acquisitions.withdraw(holder, acquired, ledger);
     }
 }
 

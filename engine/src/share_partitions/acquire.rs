@@ -15,7 +15,7 @@ use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::SHARE_WINDOW_RECORDS;
-use flumen_model::{Code, Error, Offset, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,6 +37,8 @@ pub struct AcquireLimits {
     /// The request already has records of another partition, so skip oversized batches and records that must
     /// be delivered alone.
     pub has_records: bool,
+    /// The worker is a Kafka member; see [`crate::shares::IndexedJobs::resume`].
+    pub resumes: bool,
 }
 
 impl AcquireLimits {
@@ -91,7 +93,7 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(Share { name: name.into(), terms: Terms { lock_ms, ..Terms::default() } })
     }
 
-    fn is_owner(&self, partition: &Partition<B>, share: &str) -> bool {
+    pub(super) fn is_owner(&self, partition: &Partition<B>, share: &str) -> bool {
         partition.settings().is_queue()
             && self
                 .shard
@@ -332,6 +334,17 @@ impl<B: IoBackend> SharePartitions<B> {
         // Without new states, this still waits for earlier acknowledgements to commit.
         self.schedule(partition.raft_group());
         self.await_commit(partition, partition.propose_states(share, states)?).await
+    }
+
+    /// Whether a connection's end leaves its locks in place. A node that shuts down closes the connections of healthy
+    /// workers, and the order of their keys must hold.
+    pub fn keeps_locks(&self, raft_group: RaftGroupId) -> bool {
+        self.shard.is_closing()
+            && self
+                .shard
+                .view()
+                .partition(raft_group)
+                .is_some_and(|(topic, _)| topic.settings.orders_by_key())
     }
 
     /// Releases the records that were acquired over a closed connection, so that other workers get them at

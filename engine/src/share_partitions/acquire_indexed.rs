@@ -28,7 +28,8 @@ struct Selection {
 
 impl Selection {
     /// The offset and the size of the next read.
-    fn next_read(&self, jobs: &IndexedJobs<'_>) -> Option<(Offset, usize)> {
+    fn next_read(&self, jobs: &mut IndexedJobs<'_>) -> Option<(Offset, usize)> {
+        jobs.resume(self.left.resumes.then_some(self.holder));
         let mut ready = jobs.ready(self.from).take(self.left.records_max as usize);
         let first = ready.next()?;
         let count = 1 + ready.take_while(|offset| *offset < first.plus(READ_OFFSETS)).count();
@@ -36,6 +37,7 @@ impl Selection {
     }
 
     fn acquire(&mut self, jobs: &mut IndexedJobs<'_>, runs: &[Bytes]) {
+        jobs.resume(self.left.resumes.then_some(self.holder));
         for (run, batch) in runs.iter().flat_map(|run| Batches::new(run).map(move |batch| (run, batch))) {
             let (left, ranges) = (&mut self.left, self.acquired.len());
             if left.records_max == 0 || (left.has_records && batch.total_bytes() > left.bytes_max) {
@@ -57,6 +59,11 @@ impl Selection {
     }
 }
 
+fn has_job_for(jobs: &mut IndexedJobs<'_>, member: Option<Holder>) -> bool {
+    jobs.resume(member);
+    jobs.ready(Offset(0)).next().is_some()
+}
+
 impl<B: IoBackend> SharePartitions<B> {
     pub(super) async fn acquire_indexed(
         self: &Rc<Self>,
@@ -65,16 +72,17 @@ impl<B: IoBackend> SharePartitions<B> {
         holder: Holder,
         limits: AcquireLimits,
     ) -> Result<AcquireResult> {
-        let has_ready = || {
-            self.with_index(partition, &share.name, |jobs| jobs.ready(Offset(0)).next().is_some())
-                == Ok(Some(true))
-        };
-        let (wants_scan, nothing) = self.poll_index(partition, share)?;
+        let member = limits.resumes.then_some(holder);
+        let has_ready =
+            || self.with_index(partition, &share.name, |jobs| has_job_for(jobs, member)) == Ok(Some(true));
+        let (wants_scan, nothing) = self.poll_index(partition, share, member)?;
         match (wants_scan.then(|| self.start_indexer(partition)).flatten(), nothing) {
             (Some(indexer), Some(_)) => indexer.wait(&self.shard.backend, has_ready).await?,
             (None, Some(nothing)) => return Ok(nothing),
             (_, None) => {}
         }
+        // The locks of an ordered queue need a command.
+        self.wait_to_acknowledge().await;
         let mut selection =
             Selection { holder, left: limits, from: Offset(0), acquired: Vec::new(), batches: Vec::new() };
         let selected = self.select(partition, share, &mut selection).await;
@@ -83,20 +91,25 @@ impl<B: IoBackend> SharePartitions<B> {
         }
         selected?;
         Ok(self
-            .poll_index(partition, share)?
+            .poll_index(partition, share, member)?
             .1
             .unwrap_or(AcquireResult::Nothing(Some(self.shard.backend.now()))))
     }
 
     /// Whether the index needs a scan, and the response if no job is ready.
-    fn poll_index(&self, partition: &Partition<B>, share: &Share) -> Result<(bool, Option<AcquireResult>)> {
+    fn poll_index(
+        &self,
+        partition: &Partition<B>,
+        share: &Share,
+        member: Option<Holder>,
+    ) -> Result<(bool, Option<AcquireResult>)> {
         let polled = partition.with_acquisitions(
             &share.name,
             self.delivery_time(),
             |acquisitions, bounds, rules| {
-                let jobs = acquisitions.indexed(bounds, rules)?;
-                let (wants_scan, is_empty) =
-                    (jobs.next_scan().is_some(), jobs.ready(Offset(0)).next().is_none());
+                let mut jobs = acquisitions.indexed(bounds, rules)?;
+                let wants_scan = jobs.next_scan().is_some();
+                let is_empty = !has_job_for(&mut jobs, member);
                 Some((
                     wants_scan,
                     is_empty.then(|| AcquireResult::Nothing(acquisitions.next_change(bounds, rules))),

@@ -112,7 +112,7 @@ impl ShareSessions {
 
 impl ShareSession {
     fn new(member: &str, connection_id: u64) -> ShareSession {
-        // The hash never leaves this process, so it need not be stable.
+        // If a later release hashes differently, a member's locks merely expire after a change of the leader.
         let member = Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(member));
         ShareSession {
             holder: Holder { member, connection: connection_id },

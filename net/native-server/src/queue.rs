@@ -137,6 +137,9 @@ pub(crate) async fn acknowledge<B: IoBackend>(
 
 /// If this fails, the acquisition locks expire soon anyway.
 fn release<B: IoBackend>(context: &RequestContext<B>, raft_group: RaftGroupId) {
+    if context.shard.jobs().shares.keeps_locks(raft_group) {
+        return;
+    }
     let here = (context.shard.node(), context.shard.id());
     if let Ok((node, shard)) = context.remote_leader(raft_group).unwrap_or(Ok(here)) {
         let leave = LeaveQueue { raft_group, connection: context.id };

@@ -3,7 +3,8 @@
 
 use crate::ShardService;
 use crate::fetch::FetchWaiter;
-use flumen_engine::shares::{HeldJobs, Holder, Share};
+use flumen_engine::share_partitions::PendingLocks;
+use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -82,13 +83,7 @@ impl<B: IoBackend> ShardService<B> {
         while !waiter.must_complete() {
             let (outcome, retry_at) = self.scan(mode, request).await;
             if waiter.must_complete() {
-                for acquired in outcome.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
-                    self.shard
-                        .jobs()
-                        .shares
-                        .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.connection)
-                        .await?;
-                }
+                Box::pin(self.return_unsent(mode, request.holder, &outcome.acquired)).await?;
                 break;
             }
             let is_refused = match mode {
@@ -109,6 +104,23 @@ impl<B: IoBackend> ShardService<B> {
         Ok(AcquireOutcome::default())
     }
 
+    /// The worker's other records stay with it, since this node may have ended the request by shutting down.
+    async fn return_unsent(&self, mode: &AcquireMode, holder: Holder, all: &[AcquiredRecords]) -> Result<()> {
+        let shares = &self.shard.jobs().shares;
+        for records in all.iter().filter(|records| !records.acquired.is_empty()) {
+            let partition = self.partition(records.raft_group, None)?;
+            let share = match mode {
+                AcquireMode::Native => &shares.owner_of(&partition)?,
+                // Its member may still be running some of them for an earlier leader.
+                AcquireMode::Shared { .. } if partition.settings().orders_by_key() => continue,
+                AcquireMode::Shared { share, .. } => share,
+            };
+            let unsent = records.acquired.iter().map(|one| (one.first..one.end, AcknowledgeType::Return));
+            shares.acknowledge(&partition, &share.name, holder.member, &Vec::from_iter(unsent)).await?;
+        }
+        Ok(())
+    }
+
     /// Acquires from one partition after another until the limits are reached. Also returns when more records
     /// may become available.
     async fn scan(&self, mode: &AcquireMode, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
@@ -119,16 +131,19 @@ impl<B: IoBackend> ShardService<B> {
             bytes_max: request.bytes_max,
             whole_batches,
             has_records: false,
+            resumes: matches!(mode, AcquireMode::Shared { .. }),
         };
+        let mut pending = Vec::new();
         for (index, &raft_group) in request.raft_groups.iter().enumerate() {
             if index % YIELD_EVERY_PARTITIONS == YIELD_EVERY_PARTITIONS - 1 {
                 self.shard.backend().yield_now().await;
             }
             match self.acquire_from(raft_group, mode, request.holder, limits).await {
-                Ok(AcquireResult::Nothing(available_at)) => {
+                Ok((AcquireResult::Nothing(available_at), _)) => {
                     retry_at = [retry_at, available_at].into_iter().flatten().min()
                 }
-                Ok(AcquireResult::Records(acquired, records)) => {
+                Ok((AcquireResult::Records(acquired, records), locks)) => {
+                    pending.extend(locks.map(|locks| (outcome.acquired.len(), locks)));
                     let left =
                         limits.after(&acquired, &records).filter(|_| !matches!(mode, AcquireMode::Native));
                     outcome.acquired.push(AcquiredRecords { raft_group, acquired, records });
@@ -136,6 +151,12 @@ impl<B: IoBackend> ShardService<B> {
                     limits = left;
                 }
                 Err(error) => outcome.refused.push((raft_group, error)),
+            }
+        }
+        for (at, locks) in pending.into_iter().rev() {
+            let committed = locks.committed(&self.shard.jobs().shares, &outcome.acquired[at].acquired);
+            if let Err(error) = Box::pin(committed).await {
+                outcome.refused.push((outcome.acquired.remove(at).raft_group, error));
             }
         }
         (outcome, retry_at)
@@ -147,7 +168,7 @@ impl<B: IoBackend> ShardService<B> {
         mode: &AcquireMode,
         holder: Holder,
         limits: AcquireLimits,
-    ) -> Result<AcquireResult> {
+    ) -> Result<(AcquireResult, Option<PendingLocks<B>>)> {
         let partition = self.partition(raft_group, None)?;
         let share = match mode {
             AcquireMode::Native => &self.shard.jobs().shares.owner_of(&partition)?,
@@ -156,7 +177,11 @@ impl<B: IoBackend> ShardService<B> {
                 share
             }
         };
-        self.shard.jobs().shares.acquire(&partition, share, holder, limits).await
+        let shares = &self.shard.jobs().shares;
+        let result = shares.acquire(&partition, share, holder, limits).await?;
+        let AcquireResult::Records(acquired, _) = &result else { return Ok((result, None)) };
+        let locks = PendingLocks::propose(shares, &partition, &share.name, holder, acquired)?;
+        Ok((result, locks))
     }
 
     pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {

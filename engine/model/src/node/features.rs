@@ -106,6 +106,9 @@ features! {
     /// The options of mirrors in the metadata, and what a mirrored partition has stored about its source.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     MirrorOptions = 134217728, Cluster, "the options and the source's state of mirrors";
+    /// The locks of ordered queues in the logs of partitions.
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    QueueLocks = 268435456, Cluster, "replicated locks of ordered queues";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

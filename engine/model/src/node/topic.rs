@@ -259,7 +259,13 @@ impl TopicSettings {
 
     /// Whether this is a queue with `queue.order=key`.
     pub fn orders_by_key(&self) -> bool {
-        self.set[Key::QueueOrder as usize] == Some(1) && self.is_queue()
+        self.names_key_order() && self.is_queue()
+    }
+
+    /// Whether `queue.order=key` is set, even without `queue=true`.
+    #[inline]
+    pub fn names_key_order(&self) -> bool {
+        self.set[Key::QueueOrder as usize] == Some(1)
     }
 
     /// Whether this is a queue with `queue.schedule.enable=true`.

@@ -53,6 +53,9 @@ impl Metadata {
             tables.features |=
                 Feature::Mirroring.bit() | (self.tables.features & Feature::MirrorOptions.bit());
         }
+        if self.tables.topics.iter().any(|(_, topic)| topic.settings.names_key_order()) {
+            tables.features |= self.tables.features & Feature::QueueLocks.bit();
+        }
         let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
             let replica = Replica {
                 id: ReplicaId(raft_group.0),

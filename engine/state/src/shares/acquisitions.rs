@@ -1,8 +1,9 @@
-//! The records of a share group that workers currently hold, kept only in the partition leader's memory. A
-//! new leader starts from the ledger, so records that were acquired become available and may be delivered
+//! The records of a share group that workers currently hold, in the partition leader's memory. A new leader
+//! starts from the ledger, which has only the locks of ordered queues, so other acquired records may be delivered
 //! again. Nothing here is final: new states are computed, committed as a command, and then applied.
 
 mod indexed;
+mod locks;
 
 pub use indexed::{IndexedJobs, Scan};
 
@@ -12,6 +13,7 @@ use super::{Acknowledge, DeadLetterReason, JobOrder, Ledger, RecordState, Rules,
 use crate::groups::Now;
 use crate::offset_gaps::OffsetGaps;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
+use locks::InheritedLocks;
 use rangemap::RangeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -145,11 +147,12 @@ pub struct Acquisitions {
     gaps: WindowGaps,
     /// Only for a queue with a [`JobOrder`].
     index: Option<Box<JobIndex>>,
+    inherited: InheritedLocks,
 }
 
 impl Acquisitions {
     /// Starts from the durable state.
-    pub fn new(ledger: &Ledger, rules: &Rules) -> Acquisitions {
+    pub fn new(ledger: &Ledger, rules: &Rules, now: Mono) -> Acquisitions {
         let (next, mut slots) = (ledger.acquired_to(), RangeMap::new());
         let acquired = ledger.start()..next;
         if acquired.start < acquired.end {
@@ -158,8 +161,9 @@ impl Acquisitions {
             let unknown = Slot::Free { deliveries: u8::from(rules.order == JobOrder::NONE), due: AT_ONCE };
             ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
         }
+        let inherited = InheritedLocks::restore(ledger, &mut slots, now);
         let mut acquisitions =
-            Acquisitions { slots, next, young: None, gaps: WindowGaps::default(), index: None };
+            Acquisitions { slots, next, young: None, gaps: WindowGaps::default(), index: None, inherited };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
     }
@@ -173,6 +177,8 @@ impl Acquisitions {
             RecordState::Dead { deliveries, reason } => {
                 self.slots.insert(range, Slot::Dead { deliveries, reason })
             }
+            // A lock is in the slots before it is committed.
+            RecordState::Locked { .. } => {}
         }
     }
 
@@ -413,6 +419,10 @@ impl Acquisitions {
     /// `ended`.
     pub fn expired(&self, ended: Option<u64>, rules: &Rules, now: Now) -> Vec<(Range<Offset>, RecordState)> {
         let state = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
+            // Its connection was to an earlier leader, whose response may never have reached the worker.
+            Slot::Acquired { until, deliveries, .. } if self.inherited.contains(range.start) => (until
+                <= now.mono)
+                .then(|| (range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall))),
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
                 Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
             }
@@ -426,9 +436,13 @@ impl Acquisitions {
 
     /// Marks states as being committed. Until then no worker can acquire the records.
     pub fn mark_committing(&mut self, states: &[(Range<Offset>, RecordState)]) {
-        states.iter().for_each(|(range, state)| self.slots.insert(range.clone(), Slot::Committing(*state)));
-        if let Some(index) = &mut self.index {
-            states.iter().for_each(|(range, _)| index.mark_in_flight(range.clone()));
+        for (range, state) in states.iter().filter(|(_, state)| !matches!(state, RecordState::Locked { .. }))
+        {
+            self.slots.insert(range.clone(), Slot::Committing(*state));
+            self.inherited.remove(range);
+            if let Some(index) = &mut self.index {
+                index.mark_in_flight(range.clone());
+            }
         }
     }
 
@@ -438,6 +452,7 @@ impl Acquisitions {
         self.apply_to_index(&acknowledge.states);
         if acknowledge.log_start > Offset(0) {
             self.slots.remove(Offset(0)..acknowledge.log_start);
+            self.inherited.remove(&(Offset(0)..acknowledge.log_start));
         }
     }
 

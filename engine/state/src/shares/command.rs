@@ -1,6 +1,6 @@
 //! A partition's share group commands and their encoding; see the crate's `FORMAT.md`.
 
-use super::{DeadLetterReason, RecordState};
+use super::{DeadLetterReason, Holder, Member, RecordState};
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result, UnixMillis};
@@ -8,7 +8,7 @@ use std::ops::Range;
 
 const READING: ReadContext = ReadContext { what: "share group command", malformed: Code::InvalidRequest };
 
-/// The encoded size of a run: first and end offset, state, delivery count and due time.
+/// The smallest encoded size of a run: first and end offset, state, delivery count and due time.
 const RUN_BYTES: usize = 8 + 8 + 1 + 1 + 8;
 
 /// A change of a partition's share groups.
@@ -110,6 +110,11 @@ pub(super) fn put_runs<'a>(
         out.put_u8(number);
         out.put_u8(deliveries);
         out.put_i64_le(due.0);
+        if let RecordState::Locked { holder, lock_ms, .. } = state {
+            out.put_u64_le(holder.member.0);
+            out.put_u64_le(holder.connection);
+            out.put_u32_le(*lock_ms);
+        }
     }
 }
 
@@ -124,6 +129,7 @@ fn written(state: RecordState) -> (u8, u8, UnixMillis) {
         RecordState::Dead { deliveries, reason: DeadLetterReason::DeliveryLimit } => {
             (3, deliveries, UnixMillis(0))
         }
+        RecordState::Locked { deliveries, .. } => (4, deliveries, UnixMillis(0)),
     }
 }
 
@@ -140,6 +146,11 @@ fn read_run(reader: &mut Reader<'_>) -> Result<(Range<Offset>, RecordState)> {
         1 => RecordState::Released { deliveries, due },
         2 => RecordState::Dead { deliveries, reason: DeadLetterReason::Rejected },
         3 => RecordState::Dead { deliveries, reason: DeadLetterReason::DeliveryLimit },
+        4 => RecordState::Locked {
+            deliveries,
+            holder: Holder { member: Member(reader.u64()?), connection: reader.u64()? },
+            lock_ms: reader.u32()?,
+        },
         _ => return Err(reader.malformed("a record has an unknown state")),
     };
     if written(state) != (number, deliveries, due) {

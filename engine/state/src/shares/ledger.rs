@@ -1,7 +1,7 @@
 //! The replicated record states of one share group in one partition. Records that were never acknowledged or
 //! released take no space; the others are stored as runs of adjacent records with the same state.
 
-use super::Acknowledge;
+use super::{Acknowledge, Holder};
 use flumen_model::{Offset, UnixMillis};
 use rangemap::RangeMap;
 
@@ -25,6 +25,15 @@ pub enum RecordState {
         deliveries: u8,
         /// The earliest time of its next delivery.
         due: UnixMillis,
+    },
+    /// A worker of an ordered queue holds it. It needs `Feature::QueueLocks`.
+    Locked {
+        /// Its delivery count.
+        deliveries: u8,
+        /// The worker.
+        holder: Holder,
+        /// The lock duration. Renewals are not replicated, so a new leader grants all of it again.
+        lock_ms: u32,
     },
     /// It is no longer delivered, and counts as acknowledged once its dead-letter record is durable.
     Dead {

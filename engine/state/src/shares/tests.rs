@@ -1,6 +1,7 @@
 //! Tests of share group state against a per-record model, across leader changes.
 
 mod gaps;
+mod ordered;
 
 use super::*;
 use crate::groups::Now;
@@ -82,7 +83,7 @@ impl Model {
     fn new() -> Model {
         let mut shares = Shares::default();
         shares.apply(&Command::Open { name: "jobs".into(), start: Offset(0), deletes_acknowledged: true });
-        let acquisitions = Acquisitions::new(shares.get("jobs").unwrap(), &Rules::KAFKA);
+        let acquisitions = Acquisitions::new(shares.get("jobs").unwrap(), &Rules::KAFKA, Mono(0));
         let seen = vec![Seen::default(); RECORDS as usize];
         Model { shares, acquisitions, proposed: VecDeque::new(), seen, ms: 0, log_start: 0 }
     }
@@ -227,7 +228,7 @@ impl Model {
                 }
                 let (_, shares) = split(&join(Bytes::new(), &self.shares)).unwrap();
                 assert_eq!(shares, self.shares, "a checkpoint keeps everything");
-                self.acquisitions = Acquisitions::new(self.ledger(), &Rules::KAFKA);
+                self.acquisitions = Acquisitions::new(self.ledger(), &Rules::KAFKA, Mono(0));
             }
         }
         let counts = self.acquisitions.counts(&self.bounds(), &RULES, &Default::default());
@@ -318,8 +319,11 @@ fn a_returned_record_does_not_count_as_delivered() {
 #[test]
 fn an_accept_succeeds_after_lock_expiry_or_failover_unless_another_worker_holds_the_record() {
     let mut model = acquired(2);
-    let mut next =
-        Acquisitions::new(&Ledger { acquired_to: Offset(2), ..model.ledger().clone() }, &Rules::KAFKA);
+    let mut next = Acquisitions::new(
+        &Ledger { acquired_to: Offset(2), ..model.ledger().clone() },
+        &Rules::KAFKA,
+        Mono(0),
+    );
     let accept = [(run(0, 1), AcknowledgeType::Accept)];
     assert_eq!(
         next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap(),
@@ -423,6 +427,9 @@ fn the_window_moves_past_a_bounded_number_of_unwritten_dead_letters() {
         });
         let bounds =
             PartitionBounds { log_start: Offset(0), end: acquired_to.plus(1), start: Offset(0), now: at(0) };
-        assert_eq!(Acquisitions::new(&ledger, &Rules::KAFKA).first_free(&bounds, &RULES).is_some(), is_open);
+        assert_eq!(
+            Acquisitions::new(&ledger, &Rules::KAFKA, Mono(0)).first_free(&bounds, &RULES).is_some(),
+            is_open
+        );
     }
 }

@@ -160,6 +160,9 @@ fn release<B: IoBackend>(
 /// Releases the member's acquired records, so that other members get them at once.
 pub(crate) async fn end_share_session<B: IoBackend>(context: &RequestContext<B>, session: ShareSession) {
     for (shard, raft_group) in session.acquired_from {
+        if context.shard().jobs().shares.keeps_locks(raft_group) {
+            continue;
+        }
         // If this request fails, the acquisition locks expire soon anyway.
         let _ = context
             .router()

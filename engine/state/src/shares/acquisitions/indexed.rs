@@ -4,7 +4,8 @@
 //! a job, which the leader acknowledges itself. A free slot beyond that end is a job that this leader has yet to read.
 
 use super::{
-    ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, PartitionBounds, Slot, not_acquired,
+    ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
+    not_acquired,
 };
 use crate::shares::job_index::{JobIndex, Phase};
 use crate::shares::{HeldJobs, JobInfo, JobOrder, RecordState, Rules};
@@ -59,7 +60,16 @@ impl Acquisitions {
     ) -> Option<IndexedJobs<'a>> {
         let delayed_from = self.delayed(bounds, rules).map_or(bounds.end, |(first, _)| first);
         let index = self.index.as_deref_mut()?;
-        Some(IndexedJobs { index, slots: &mut self.slots, next: &mut self.next, delayed_from, bounds, rules })
+        Some(IndexedJobs {
+            index,
+            slots: &mut self.slots,
+            next: &mut self.next,
+            inherited: &mut self.inherited,
+            resumed: None,
+            delayed_from,
+            bounds,
+            rules,
+        })
     }
 
     /// The jobs in an acknowledged range that have no slot: their lock has expired, or an earlier leader delivered them.
@@ -95,6 +105,7 @@ impl Acquisitions {
                 }
                 // Its key stays blocked until the dead letter is durable.
                 RecordState::Dead { .. } => {}
+                RecordState::Locked { .. } => {}
             }
         }
     }
@@ -114,6 +125,9 @@ pub struct IndexedJobs<'a> {
     index: &'a mut JobIndex,
     slots: &'a mut RangeMap<Offset, Slot>,
     next: &'a mut Offset,
+    inherited: &'a mut InheritedLocks,
+    /// The member whose inherited jobs take the place of the ready ones.
+    resumed: Option<Holder>,
     /// The first record that `queue.delay.ms` holds, or the end of the log.
     delayed_from: Offset,
     bounds: &'a PartitionBounds,
@@ -217,10 +231,35 @@ impl IndexedJobs<'_> {
         states
     }
 
-    /// The jobs from `from` on that workers can acquire now.
+    /// Lets a Kafka member first get the jobs again that it holds from an earlier leader. Kafka's clients drop the
+    /// acknowledgements of those, so their keys would wait until the locks expire. No other worker may have them, because
+    /// the member may still be running them.
+    pub fn resume(&mut self, member: Option<Holder>) {
+        self.resumed = member.filter(|member| self.inherited_by(*member).next().is_some());
+    }
+
+    fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
+        self.inherited.of_earlier_session(member).filter(|offset| self.index.jobs().contains_key(offset))
+    }
+
+    /// The jobs from `from` on that the worker can acquire now.
     pub fn ready(&self, from: Offset) -> impl Iterator<Item = Offset> {
-        let capacity = (self.rules.window as usize).saturating_sub(self.index.count(Phase::InFlight));
-        self.index.ready().range(from..).copied().take(capacity)
+        let capacity = match self.resumed {
+            Some(_) => 0,
+            None => (self.rules.window as usize).saturating_sub(self.index.count(Phase::InFlight)),
+        };
+        let inherited = self.resumed.into_iter().flat_map(|member| self.inherited_by(member));
+        inherited
+            .filter(move |offset| *offset >= from)
+            .chain(self.index.ready().range(from..).copied().take(capacity))
+    }
+
+    /// The count of a job's next delivery. One that a change of the leader has interrupted does not count.
+    fn next_delivery(&self, offset: Offset) -> u8 {
+        match self.resumed.and_then(|_| self.slots.get(&offset)) {
+            Some(Slot::Acquired { deliveries, .. }) => *deliveries,
+            _ => self.index.jobs()[&offset].deliveries.saturating_add(1),
+        }
     }
 
     /// Acquires up to `records_max` ready jobs in a range, adds them to `acquired`, and returns their number. The result is
@@ -235,7 +274,7 @@ impl IndexedJobs<'_> {
     ) -> Option<usize> {
         let (before, mut count) = (acquired.len(), Some(0));
         for first in self.ready(within.start).take_while(|offset| *offset < within.end).take(records_max) {
-            let (end, deliveries) = (first.plus(1), self.index.jobs()[&first].deliveries.saturating_add(1));
+            let (end, deliveries) = (first.plus(1), self.next_delivery(first));
             count = count.filter(|_| deliveries <= ALONE_AFTER).map(|count| count + 1);
             if count.is_none() && (has_records || !acquired.is_empty()) {
                 break;
@@ -251,6 +290,7 @@ impl IndexedJobs<'_> {
         let (since, lock) = (self.bounds.now.mono, self.rules.lock);
         for &Acquired { first, end, deliveries } in &acquired[before..] {
             self.index.mark_in_flight(first..end);
+            self.inherited.remove(&(first..end));
             self.slots.insert(
                 first..end,
                 Slot::Acquired { holder, since, until: since.plus(lock), lock, deliveries },

@@ -19,7 +19,7 @@ struct Leader {
 
 impl Leader {
     fn new(ledger: Ledger, end: u64) -> Leader {
-        Leader { acquisitions: Acquisitions::new(&ledger, &Rules::KAFKA), ledger, end: Offset(end) }
+        Leader { acquisitions: Acquisitions::new(&ledger, &Rules::KAFKA, Mono(0)), ledger, end: Offset(end) }
     }
 
     fn bounds(&self) -> PartitionBounds {

@@ -5,7 +5,8 @@ use crate::common::{NativeClient, values_of};
 use crate::native_cluster::call_with_retry;
 use crate::native_cluster::nodes::{Nodes, on_three};
 use flumen_io::IoBackend;
-use flumen_model::{Code, Offset, RaftGroupId};
+use flumen_model::batch::{BatchBuilder, Compression};
+use flumen_model::{Code, Offset, RaftGroupId, UnixMillis};
 use flumen_wire::{
     Acks, CreateTopicRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement, TakeRequest,
     Verdict,
@@ -139,5 +140,40 @@ fn a_leader_whose_clock_is_ahead_does_not_postpone_a_retry_for_its_successor() {
         let alive: Vec<usize> = (0..3).filter(|node| *node != ahead).collect();
         let (_, connection, _) = leader(&nodes, &alive).await;
         assert_eq!(call_with_retry(&nodes, &connection, &take(raft_group, 1)).await.unwrap().lent.len(), 1);
+    });
+}
+
+#[test]
+fn after_a_failover_only_the_keys_of_running_jobs_wait() {
+    on_three(1, |nodes| async move {
+        let settings = [("queue", "true"), ("queue.order", "key"), ("queue.lock.ms", "8000")];
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
+        call_with_retry(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+        let (dies, old, group) = leader(&nodes, &[0, 1, 2]).await;
+        let mut batch = BatchBuilder::new(1024, Compression::None).unwrap();
+        for key in ["renewed", "abandoned", "idle", "renewed"] {
+            batch.append(UnixMillis(nodes.backend.wall_ms()), Some(key.as_bytes()), None, &[]).unwrap();
+        }
+        let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch.finish() };
+        call_with_retry(&nodes, &old, &produce).await.unwrap();
+        assert_eq!(call_with_retry(&nodes, &old, &take(group, 2)).await.unwrap().lent[0].end, Offset(2));
+        nodes.kill(dies);
+
+        let (_, new, _) = leader(&nodes, &Vec::from_iter((0..3).filter(|node| *node != dies))).await;
+        let settle = async |worker, first: Offset, verdict| {
+            let settlements = vec![Settlement { first, end: first.plus(1), verdict }];
+            call_with_retry(&nodes, &new, &SettleRequest { group, worker, settlements }).await.unwrap();
+        };
+        let other = TakeRequest { worker: 2, ..take(group, 1) };
+        let mut deliveries = Vec::new();
+        for second in 0..16 {
+            settle(1, Offset(0), if second < 15 { Verdict::Renew } else { Verdict::Accept }).await;
+            if let Some(job) = call_with_retry(&nodes, &new, &other).await.unwrap().lent.pop() {
+                deliveries.push((job.first.0, job.deliveries, second));
+                settle(2, job.first, Verdict::Accept).await;
+            }
+        }
+        assert!(matches!(deliveries[..], [(2, 1, 0), (1, 1, 5..=10), (3, 1, 15)]), "{deliveries:?}");
     });
 }

@@ -128,6 +128,7 @@ fn a_new_leader_keeps_the_order_and_takes_a_late_accept() {
         jobs.produce("a b c a b c").await;
         assert_eq!(jobs.take(0).await.len(), 3);
         jobs.settle(0, Verdict::Release(Some(600_000))).await;
+        jobs.settle(1, Verdict::Return).await;
         jobs.settle(2, Verdict::Accept).await;
     });
     with_jobs(&world, &[], async |jobs| {

@@ -1,0 +1,79 @@
+//! The commit of an ordered queue's locks, between the acquisition of jobs and the response to their worker.
+
+use super::SharePartitions;
+use crate::Feature;
+use crate::oneshot::Receiver;
+use crate::partition::{Partition, unknown_share_group, withdraw_jobs};
+use crate::shares::{AcknowledgeType, Acquired, Holder, Member};
+use flumen_io::IoBackend;
+use flumen_model::{Code, Error, Result};
+use std::rc::Rc;
+
+/// Locks that are proposed. A request proposes those of all its partitions before it waits, so they share a write.
+pub struct PendingLocks<B: IoBackend> {
+    partition: Rc<Partition<B>>,
+    share: Box<str>,
+    member: Member,
+    commit: Receiver<Result<()>>,
+}
+
+impl<B: IoBackend> PendingLocks<B> {
+    /// Proposes the locks of jobs that were just acquired; `None` if the share group does not replicate its locks.
+    ///
+    /// # Errors
+    /// Those of a produce. The worker must not get the jobs then.
+    pub fn propose(
+        shares: &SharePartitions<B>,
+        partition: &Rc<Partition<B>>,
+        share: &str,
+        holder: Holder,
+        acquired: &[Acquired],
+    ) -> Result<Option<Self>> {
+        let is_replicated = partition.settings().orders_by_key()
+            && shares.is_owner(partition, share)
+            && shares.shard.with_view(|view| Feature::QueueLocks.is_in(view.features()));
+        if !is_replicated || acquired.is_empty() {
+            return Ok(None);
+        }
+        let states = partition.with_acquisitions(share, shares.delivery_time(), |acquisitions, _, _| {
+            acquisitions.resolve_locks(holder, acquired)
+        });
+        let commit = states
+            .and_then(|states| states.ok_or_else(|| unknown_share_group(share))?)
+            .and_then(|states| partition.propose_states(share, states))
+            .inspect_err(|_| withdraw_jobs(partition, share, holder, acquired))
+            .map_err(retriable)?;
+        shares.shard.mark_dirty(&**partition);
+        Ok(Some(PendingLocks {
+            partition: partition.clone(),
+            share: share.into(),
+            member: holder.member,
+            commit,
+        }))
+    }
+
+    /// Waits for the commit, and starts the lock time again.
+    ///
+    /// # Errors
+    /// As [`PendingLocks::propose`].
+    pub async fn committed(self, shares: &SharePartitions<B>, acquired: &[Acquired]) -> Result<()> {
+        shares.await_commit(&self.partition, self.commit).await?;
+        let renewals =
+            Vec::from_iter(acquired.iter().map(|one| (one.first..one.end, AcknowledgeType::Renew)));
+        let held = shares.check_acquired(&self.partition, &self.share, self.member, &renewals);
+        match held {
+            Ok(()) => shares
+                .acknowledge(&self.partition, &self.share, self.member, &renewals)
+                .await
+                .map_err(retriable),
+            Err(error) if error.code == Code::NotAcquired => Err(retriable(error)),
+            // The leader has changed, and the next one has the locks.
+            Err(_) => Ok(()),
+        }
+    }
+}
+
+/// A lock has expired during a slow write, or its job was deleted. The worker only has to send its request again.
+fn retriable(error: Error) -> Error {
+    if error.code == Code::NotAcquired { Error::new(Code::NotReady, error.message) } else { error }
+}

@@ -1,0 +1,91 @@
+//! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next leader
+//! knows exactly which jobs may be running, and delivers all other keys at once.
+
+use super::{AT_ONCE, Acquired, Acquisitions, Holder, Slot, not_acquired};
+use crate::shares::{Ledger, RecordState};
+use flumen_model::{Mono, Offset, Result};
+use rangemap::RangeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+/// The locks that an earlier leader has granted. Each of them is an acquired slot too.
+#[derive(Clone, Debug)]
+pub(super) struct InheritedLocks(RangeMap<Offset, Holder>);
+
+impl InheritedLocks {
+    /// Adds a ledger's locks to the slots. Their leader's lease has ended before `now`, and so have its renewals.
+    pub(super) fn restore(ledger: &Ledger, slots: &mut RangeMap<Offset, Slot>, now: Mono) -> InheritedLocks {
+        let mut holders = RangeMap::new();
+        for (range, state) in ledger.runs().iter() {
+            if let RecordState::Locked { deliveries, holder, lock_ms } = *state {
+                let lock = Duration::from_millis(lock_ms.into());
+                // The start differs from that of any new lock, so their slots never merge.
+                let since = Mono(now.0.saturating_sub(1));
+                slots.insert(
+                    range.clone(),
+                    Slot::Acquired { holder, since, until: now.plus(lock), lock, deliveries },
+                );
+                holders.insert(range.clone(), holder);
+            }
+        }
+        InheritedLocks(holders)
+    }
+
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        self.0.contains_key(&offset)
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, range: &Range<Offset>) {
+        if !self.0.is_empty() {
+            self.0.remove(range.clone());
+        }
+    }
+
+    /// The jobs that a member has acquired in another session.
+    pub(super) fn of_earlier_session(&self, holder: Holder) -> impl Iterator<Item = Offset> {
+        let own = self.0.iter().filter(move |(_, old)| old.member == holder.member && **old != holder);
+        own.flat_map(|(range, _)| (range.start.0..range.end.0).map(Offset))
+    }
+}
+
+impl Acquisitions {
+    /// The states that replicate a worker's new locks.
+    ///
+    /// # Errors
+    /// [`flumen_model::Code::NotAcquired`] if it has lost one already.
+    pub fn resolve_locks(
+        &self,
+        owner: Holder,
+        acquired: &[Acquired],
+    ) -> Result<Vec<(Range<Offset>, RecordState)>> {
+        let resolve = |&Acquired { first, end, .. }: &Acquired| match self.slots.get_key_value(&first) {
+            Some((held, &Slot::Acquired { holder, lock, deliveries, .. }))
+                if holder == owner && end <= held.end =>
+            {
+                let lock_ms = u32::try_from(lock.as_millis()).unwrap_or(u32::MAX);
+                Ok((first..end, RecordState::Locked { deliveries, holder, lock_ms }))
+            }
+            _ => Err(not_acquired(&(first..end))),
+        };
+        acquired.iter().map(resolve).collect()
+    }
+
+    /// Takes back jobs that were not sent to their worker. One with a lock in the ledger may be running, and stays.
+    pub fn withdraw(&mut self, owner: Holder, acquired: &[Acquired], ledger: &Ledger) {
+        for offset in acquired.iter().flat_map(|one| (one.first.0..one.end.0).map(Offset)) {
+            if let Some(&Slot::Acquired { holder, deliveries, .. }) = self.slots.get(&offset)
+                && holder == owner
+            {
+                let range = offset..offset.plus(1);
+                if let Some(RecordState::Locked { holder, .. }) = ledger.runs().get(&offset) {
+                    self.inherited.0.insert(range, *holder);
+                    continue;
+                }
+                let state = RecordState::Released { deliveries: deliveries.saturating_sub(1), due: AT_ONCE };
+                self.put(range.clone(), state);
+                self.apply_to_index(&[(range, state)]);
+            }
+        }
+    }
+}
