@@ -1,4 +1,4 @@
-//! The check of key order and due times. A delivery can precede the producer's ack, so it runs on the whole history.
+//! The check of key order, by deliveries and by their effects, and of due times. A delivery can precede the producer's ack, so it runs on the whole history.
 
 use crate::oracle::{Invariant, Violation};
 use flumen_io::Mono;
@@ -20,6 +20,8 @@ struct JobHistory {
     last_requested: Option<Mono>,
     /// When a worker first tried to accept or reject it.
     first_finished: Option<Mono>,
+    /// When a worker last completed its work on it within its lock time.
+    last_effect: Option<Mono>,
 }
 
 #[derive(Default)]
@@ -34,6 +36,10 @@ impl OrderHistory {
         let history = self.0.entry(offset).or_default();
         history.first_delivered.get_or_insert(now);
         history.last_requested = history.last_requested.max(Some(requested_at));
+    }
+
+    pub(super) fn took_effect(&mut self, offset: u64, now: Mono) {
+        self.0.entry(offset).or_default().last_effect = Some(now);
     }
 
     pub(super) fn finishing(&mut self, offset: u64, now: Mono) {
@@ -51,6 +57,12 @@ impl OrderHistory {
                 return Err(Violation { invariant: Invariant::NeverEarly, detail });
             }
             let Some((earlier, previous)) = previous else { continue };
+            if previous.last_effect > Some(delivered) {
+                let detail = format!(
+                    "offset {earlier} takes effect after offset {offset}, which has its key, has started"
+                );
+                return Err(Violation { invariant: Invariant::KeysInOrder, detail });
+            }
             let may_be_finished =
                 previous.first_finished.is_some_and(|at| at <= delivered) || dead_letters.contains(earlier);
             if !may_be_finished || previous.last_requested > Some(delivered) {

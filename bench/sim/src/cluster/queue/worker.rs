@@ -64,7 +64,7 @@ impl Worker {
                 self.acquire(records_max as i32).await;
                 continue;
             }
-            context.backend.sleep(Duration::from_millis(self.rng.skewed(1, 30))).await;
+            self.work().await;
             let some = self.rng.between(1, self.held.len() as u64) as usize;
             match self.rng.below(60) {
                 0..2 => self.disconnect(),
@@ -81,6 +81,16 @@ impl Worker {
         }
         self.disconnect();
         self.queue.busy.update(|busy| busy - 1);
+    }
+
+    /// Runs the held jobs. Some take long enough for a change of the leader, which the worker does not notice.
+    async fn work(&mut self) {
+        let is_slow = self.queue.has_keys && self.rng.one_in(if self.number == 0 { 2 } else { 20 });
+        let time = if is_slow { LOCK * 3 / 4 } else { Duration::from_millis(self.rng.skewed(1, 30)) };
+        self.queue.context.backend.sleep(time).await;
+        for job in self.held.iter().filter(|job| self.now() < job.requested_at.plus(LOCK)) {
+            self.queue.history.borrow_mut().took_effect(job.offset, self.now());
+        }
     }
 
     /// Accepts all available records.
