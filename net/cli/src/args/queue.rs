@@ -62,6 +62,9 @@ pub struct WorkerArgs {
     /// Run this shell command for each record.
     #[arg(long, value_name = "COMMAND")]
     pub exec: Option<String>,
+    /// Run the command for up to this many records at a time. With queue.order=key, their keys differ.
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub parallel: u16,
     /// How records are printed or passed to the command: value, json, or a template as for `flumen consume`.
     #[arg(short, long, default_value = "value")]
     pub format: Format,

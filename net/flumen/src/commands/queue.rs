@@ -2,6 +2,7 @@
 
 mod redrive;
 mod shell;
+mod watchdog;
 mod worker;
 
 use super::consume;

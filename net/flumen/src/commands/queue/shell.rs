@@ -4,6 +4,7 @@
 //! exit with those codes too. To tell the two apart, the programs that the command line names are looked up
 //! without running them.
 
+use super::watchdog::Watchdog;
 use flumen_model::{Code, Error, Result};
 use std::ffi::OsStr;
 use std::io::{Read, Write};
@@ -23,14 +24,16 @@ const SHEBANG_BYTES_MAX: u64 = 256;
 ///
 /// # Errors
 /// The shell did not start, or could not find or execute a program of the command.
-pub(super) fn run(command: &str, input: &[u8]) -> Result<ExitStatus> {
+pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<ExitStatus> {
     let failed = |error: std::io::Error| cannot_run(command, &error.to_string());
     let mut child = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn().map_err(failed)?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // The command is not required to read its input.
-        let _ = stdin.write_all(input);
-    }
-    let status = child.wait().map_err(failed)?;
+    let status = watchdog.watch(child.id(), || {
+        if let Some(mut stdin) = child.stdin.take() {
+            // The command is not required to read its input.
+            let _ = stdin.write_all(input);
+        }
+        child.wait().map_err(failed)
+    })?;
     if matches!(status.code(), Some(126 | 127)) {
         check(command, &parse(command).0)?;
     }
@@ -229,7 +232,7 @@ mod tests {
             "read job; DIR/typo.sh \"$job\"",
             "$HOME/no-such-program",
         ] {
-            assert!(run(&placed(command), b"job\n").is_err(), "{command}");
+            assert!(run(&placed(command), b"job\n", &Watchdog::start().unwrap()).is_err(), "{command}");
         }
     }
 
@@ -252,7 +255,10 @@ mod tests {
             let command = placed(command);
             assert_eq!(check_before_run(&command), Ok(()), "{command}");
             assert!(
-                matches!(run(&command, b"no-such-program\n").unwrap().code(), Some(126 | 127)),
+                matches!(
+                    run(&command, b"no-such-program\n", &Watchdog::start().unwrap()).unwrap().code(),
+                    Some(126 | 127)
+                ),
                 "{command}"
             );
         }

@@ -2,6 +2,7 @@
 //! once the `--exec` command has succeeded.
 
 use super::shell;
+use super::watchdog::Watchdog;
 use crate::start::stop_on_signals;
 use flumen_admin::node_client::{NodeClient, settings};
 use flumen_cli::args::queue::WorkerArgs;
@@ -12,8 +13,11 @@ use flumen_cli::print::{self, OutputFormat};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
 use std::io::{self, Write};
+use std::process::ExitStatus;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 /// The poll timeout, which bounds how long a signal goes unnoticed.
@@ -51,48 +55,89 @@ async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &Atomic
     };
     let mut worker =
         client.worker(&args.name, WorkerSettings { records_max, ..WorkerSettings::default() })?;
-    let result = process_all(args, &mut worker, format, stop).await;
+    let intake = Intake { args, stop, taken: 0, idle_since: Instant::now() };
+    let result = match &args.exec {
+        Some(command) => run_all(command, intake, &mut worker, format).await,
+        None => print_all(intake, &mut worker, format).await,
+    };
     // Releases the unprocessed records, so that other workers get them immediately.
     worker.close().await;
     result.map(|()| Exit::Ok)
 }
 
-async fn process_all(
-    args: &WorkerArgs,
-    worker: &mut Worker,
-    format: &Format,
-    stop: &AtomicBool,
-) -> Result<()> {
-    let (mut done, mut since) = (0, Instant::now());
-    while !stop.load(Ordering::Relaxed) && args.count.is_none_or(|count| done < count) {
-        let Ok(job) = timeout(POLL_TIMEOUT, worker.acquire()).await else {
-            if args.idle_ms.is_some_and(|idle| since.elapsed().as_millis() >= idle.into()) {
-                break;
-            }
-            continue;
-        };
-        let job = match job {
-            // Later records can still be delivered.
-            Err(error) if error.code == Code::BatchTooLarge => {
-                print::note(&format!("note: {error}"));
-                continue;
-            }
-            job => job?,
-        };
-        match &args.exec {
-            Some(command) => run_command(command, job, format, worker).await?,
-            None => {
-                if !print(&job, format).await? {
-                    ignore_lost_lock(worker.put_back(job).await)?;
-                    break;
+/// Acquires records until a signal, `--count` or `--idle` ends that.
+struct Intake<'a> {
+    args: &'a WorkerArgs,
+    stop: &'a AtomicBool,
+    taken: u64,
+    idle_since: Instant,
+}
+
+impl Intake<'_> {
+    /// `None` at the end. A worker that `is_busy` is not idle. Cancel-safe.
+    async fn next(&mut self, worker: &mut Worker, is_busy: bool) -> Result<Option<Job>> {
+        while !self.stop.load(Ordering::Relaxed) && self.args.count.is_none_or(|count| self.taken < count) {
+            match timeout(POLL_TIMEOUT, worker.acquire()).await {
+                Ok(Ok(job)) => {
+                    self.taken += 1;
+                    return Ok(Some(job));
                 }
-                ignore_lost_lock(worker.accept(job).await)?;
+                // Later records can still be delivered.
+                Ok(Err(error)) if error.code == Code::BatchTooLarge => print::note(&format!("note: {error}")),
+                Ok(Err(error)) => return Err(error),
+                Err(_) if !is_busy && self.is_idle() => break,
+                Err(_) => {}
             }
         }
-        done += 1;
-        since = Instant::now();
+        Ok(None)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.args.idle_ms.is_some_and(|idle| self.idle_since.elapsed().as_millis() >= idle.into())
+    }
+}
+
+async fn print_all(mut intake: Intake<'_>, worker: &mut Worker, format: &Format) -> Result<()> {
+    while let Some(job) = intake.next(worker, false).await? {
+        if !print(&job, format).await? {
+            return ignore_lost_lock(worker.put_back(job).await);
+        }
+        ignore_lost_lock(worker.accept(job).await)?;
+        intake.idle_since = Instant::now();
     }
     Ok(())
+}
+
+/// Runs up to `--parallel` commands at a time. Those that run are completed even after an error.
+async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, format: &Format) -> Result<()> {
+    let watchdog = Arc::new(Watchdog::start()?);
+    let mut running = JoinSet::new();
+    let mut result = Ok(());
+    let mut has_ended = false;
+    loop {
+        let is_busy = !running.is_empty();
+        let wants_job = !has_ended && result.is_ok() && running.len() < intake.args.parallel.into();
+        tokio::select! {
+            biased;
+            Some(ended) = running.join_next() => {
+                let (status, job) = ended.expect("running a command does not panic");
+                result = result.and(acknowledge(job, status, worker).await);
+                intake.idle_since = Instant::now();
+            }
+            next = intake.next(worker, is_busy), if wants_job => match next {
+                Ok(Some(job)) => {
+                    let input = input_of(&job, format);
+                    let command = command.to_owned();
+                    let watchdog = watchdog.clone();
+                    // On another thread, so that the runtime keeps renewing the record's lock.
+                    running.spawn_blocking(move || (shell::run(&command, &input, &watchdog), job));
+                }
+                Ok(None) => has_ended = true,
+                Err(error) => result = Err(error),
+            },
+            else => return result,
+        }
+    }
 }
 
 /// Prints a record. Returns false if the output is closed.
@@ -115,18 +160,19 @@ async fn print(job: &Job, format: &Format) -> Result<bool> {
     }
 }
 
-/// Runs the command for a record, and acknowledges the record according to the exit code.
-async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) -> Result<()> {
+fn input_of(job: &Job, format: &Format) -> Vec<u8> {
     let mut input = Vec::new();
     match format {
         Format::Value => input.extend_from_slice(job.value.as_deref().unwrap_or_default()),
-        _ => format.write(&job, &mut input).expect("writing to memory cannot fail"),
+        _ => format.write(job, &mut input).expect("writing to memory cannot fail"),
     }
+    input
+}
+
+/// Acknowledges a record according to its command's exit code.
+async fn acknowledge(job: Job, status: Result<ExitStatus>, worker: &Worker) -> Result<()> {
     let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
-    let run = command.to_owned();
-    // On another thread, so that the runtime keeps renewing the record's lock.
-    let status = tokio::task::spawn_blocking(move || shell::run(&run, &input)).await;
-    let status = match status.expect("running a command does not panic") {
+    let status = match status {
         Ok(status) => status,
         Err(error) => return ignore_lost_lock(worker.put_back(job).await).and(Err(error)),
     };

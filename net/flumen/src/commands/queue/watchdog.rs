@@ -1,0 +1,78 @@
+//! The process that kills the commands of a `queue consume --exec` worker if the worker dies. The node gives their jobs to
+//! other workers at once, so a command that ran on could finish after the next job with its key.
+//!
+//! The commands stay in the worker's process group, where Ctrl-C reaches them and they may use the terminal.
+
+use flumen_model::{Code, Error, Result};
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+
+/// Each line of input has the running commands. At its end, the script stops them and their descendants level by level,
+/// so that none forks or changes its parent, and then kills all.
+const SCRIPT: &str = r#"
+trap '' HUP INT TERM
+level= all=
+while read -r line; do level=$line; done
+while [ -n "$level" ]; do
+    kill -s STOP $level
+    all="$all $level"
+    set -- $level
+    level=
+    for file in $(IFS='|'; grep -lE "^PPid:[[:space:]]*($*)\$" /proc/[0-9]*/status); do
+        file=${file#/proc/}
+        level="$level ${file%/status}"
+    done
+done
+[ -z "$all" ] || kill -s KILL $all
+"#;
+
+pub(super) struct Watchdog(Mutex<State>);
+
+struct State {
+    process: Child,
+    commands: BTreeSet<u32>,
+}
+
+impl Watchdog {
+    pub(super) fn start() -> Result<Watchdog> {
+        let process = Command::new("sh")
+            .args(["-c", SCRIPT, "flumen-watchdog"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .spawn()
+            .map_err(|error| {
+                Error::new(Code::InvalidRequest, format!("failed to start sh, which --exec needs: {error}"))
+            })?;
+        Ok(Watchdog(Mutex::new(State { process, commands: BTreeSet::new() })))
+    }
+
+    /// Watches a command during `run`, which must wait for its end.
+    pub(super) fn watch<T>(&self, pid: u32, run: impl FnOnce() -> T) -> T {
+        self.update(|commands| commands.insert(pid));
+        let result = run();
+        self.update(|commands| commands.remove(&pid));
+        result
+    }
+
+    fn update(&self, change: impl FnOnce(&mut BTreeSet<u32>) -> bool) {
+        let State { process, commands } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        change(commands);
+        let line = Vec::from_iter(commands.iter().map(u32::to_string)).join(" ") + "\n";
+        if let Some(input) = &mut process.stdin {
+            // The jobs can go on without a watchdog that an operator has killed.
+            let _ = input.write_all(line.as_bytes());
+        }
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        // This closes its input first.
+        let _ = self.process.wait();
+    }
+}
