@@ -1,7 +1,8 @@
 //! Positions in a partition and patterns of topic names, as an operator types them. A time without a zone is local time.
 
 use flumen_model::{Code, Error, Offset, UnixMillis, units};
-use jiff::civil::DateTime;
+use jiff::civil::Date;
+use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use regex::bytes::{Regex, RegexBuilder};
@@ -82,7 +83,9 @@ impl FromStr for Time {
         let millis = match text.parse() {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
             Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
-            Err(_) => with_fraction(text).or_else(|| parse_date_time(text)).map(Timestamp::as_millisecond),
+            Err(_) => with_fraction(text)
+                .or_else(|| parse_date_time(text, &Zoned::now()))
+                .map(Timestamp::as_millisecond),
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
             "the time after @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), \
@@ -116,30 +119,53 @@ fn with_fraction(text: &str) -> Option<Timestamp> {
     Timestamp::new(seconds.parse().ok()?, nanos).ok()
 }
 
-/// Parses a date, a time of day or both. The hour may have one digit, and UTC may follow.
-fn parse_date_time(text: &str) -> Option<Timestamp> {
-    let mut text = text.to_owned();
+/// Parses a date, a time of day or both. The hour may have one digit, and a zone may follow.
+fn parse_date_time(text: &str, now: &Zoned) -> Option<Timestamp> {
+    let mut text = text.trim().to_owned();
     if let Some(hour) = text.find(':').and_then(|colon| colon.checked_sub(1))
         && let Some(before) = text.get(..hour)
         && !before.ends_with(|one: char| one.is_ascii_digit())
     {
         text.insert(hour, '0');
     }
-    match ["UTC", "GMT", "utc", " Z"].iter().find_map(|zone| text.strip_suffix(zone)) {
-        Some(bare) => in_zone(bare.trim_end(), &Timestamp::now().to_zoned(TimeZone::UTC)),
-        None => text.parse().ok().or_else(|| in_zone(&text, &Zoned::now())),
+    text.parse().ok().or_else(|| {
+        let (bare, zone) = split_zone(&text, now.time_zone())?;
+        in_zone(bare.trim_end(), &now.with_time_zone(zone))
+    })
+}
+
+/// Splits off `UTC`, an offset such as `+09:00`, or a name in brackets. The parsers of civil times would ignore those.
+fn split_zone<'a>(text: &'a str, default: &TimeZone) -> Option<(&'a str, TimeZone)> {
+    if let Some((bare, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
+        return split_zone(bare, &DateTimeParser::new().parse_time_zone(name).ok()?);
+    }
+    if let Some(bare) = ["UTC", "GMT", "utc", "Z"].iter().find_map(|zone| text.strip_suffix(zone)) {
+        return Some((bare, TimeZone::UTC));
+    }
+    match text.find(':').and_then(|colon| Some(colon + text[colon..].find(['+', '-'])?)) {
+        Some(sign) => Some((&text[..sign], DateTimeParser::new().parse_time_zone(&text[sign..]).ok()?)),
+        None => Some((text, default.clone())),
     }
 }
 
 fn in_zone(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let time: DateTime = match text {
-        "now" => return Some(now.timestamp()),
-        "today" => now.date().into(),
-        "yesterday" => now.date().yesterday().ok()?.into(),
-        _ if text.contains('-') => text.parse().ok()?,
-        _ => now.date().to_datetime(text.parse().ok().filter(|_| text.contains(':'))?),
+    let on = |date: Date, time: &str| {
+        let time = if time.is_empty() { "00:00" } else { time.trim_start() };
+        now.time_zone().to_timestamp(date.to_datetime(time.parse().ok().filter(|_| time.contains(':'))?)).ok()
     };
-    now.time_zone().to_timestamp(time).ok()
+    let today = now.date();
+    match text.split_once(' ').unwrap_or((text, "")) {
+        ("" | "next", "") => None,
+        ("now", "") => Some(now.timestamp()),
+        ("today", time) => on(today, time),
+        ("yesterday", time) => on(today.yesterday().ok()?, time),
+        ("tomorrow", time) => on(today.tomorrow().ok()?, time),
+        ("next", time) => {
+            on(today, time).filter(|at| *at > now.timestamp()).or(on(today.tomorrow().ok()?, time))
+        }
+        _ if text.contains('-') => now.time_zone().to_timestamp(text.parse().ok()?).ok(),
+        _ => on(today, text),
+    }
 }
 
 /// Compiles a pattern for whole topic names: a glob with `*` and `?`, or a regular expression. `None` for a
@@ -154,4 +180,30 @@ pub fn pattern(text: &str, is_regex: bool) -> flumen_model::Result<Option<Regex>
     regex
         .map(Some)
         .map_err(|error| Error::new(Code::InvalidPattern, format!("invalid pattern {text:?}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typed_time_keeps_its_zone_and_next_is_never_in_the_past() {
+        let now: Zoned = "2027-01-04T22:00+01:00[+01:00]".parse().unwrap();
+        for (text, expected) in [
+            ("02:00", "2027-01-04T01:00Z"),
+            ("next 2:00", "2027-01-05T01:00Z"),
+            ("next 23:00", "2027-01-04T22:00Z"),
+            ("next 21:30 UTC", "2027-01-04T21:30Z"),
+            ("tomorrow 9:15", "2027-01-05T08:15Z"),
+            ("23:30+09:00", "2027-01-05T14:30Z"),
+            ("23:30 -05:00", "2027-01-05T04:30Z"),
+            ("2027-01-06T12:00[-05:00]", "2027-01-06T17:00Z"),
+            ("2027-01-06 12:00", "2027-01-06T11:00Z"),
+        ] {
+            assert_eq!(parse_date_time(text, &now), Some(expected.parse().unwrap()), "{text}");
+        }
+        for text in ["", "next", "next week", "2027-01-06T12:00[No/Where]"] {
+            assert_eq!(parse_date_time(text, &now), None, "{text}");
+        }
+    }
 }

@@ -80,7 +80,7 @@ pub struct ProduceArgs {
     /// Schedule each job for this long after its line is read, such as 10m. The queue needs queue.schedule.enable=true.
     #[arg(long, value_name = "DURATION", value_parser = super::values::duration_ms)]
     pub delay: Option<u64>,
-    /// Schedule the jobs for this time, such as '2027-01-04 09:30' (local time unless a zone is given).
+    /// Schedule the jobs for this time, such as '2027-01-04 09:30' or 'next 02:00' (local time unless a zone is given).
     #[arg(long, value_name = "TIME", value_parser = super::values::due_time, conflicts_with = "delay")]
     pub at: Option<flumen_model::UnixMillis>,
     /// Produce empty values as null (tombstones). With --null=TEXT, values equal to TEXT are null.

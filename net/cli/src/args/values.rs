@@ -3,8 +3,10 @@
 pub use flumen_admin::selectors::{OffsetSpec, pattern};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use flumen_admin::selectors::Time;
 use flumen_client::Servers;
 use flumen_config::{NATIVE_PORT, to_plain_number, unquoted};
+use flumen_model::node::due_time;
 use flumen_model::{Offset, PartitionNumber, units};
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
@@ -53,7 +55,13 @@ pub fn unescaped(text: &str) -> String {
 
 /// Parses seconds, or a duration with a unit, into milliseconds.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
-    let seconds = text.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000));
+    let seconds = text
+        .trim()
+        .trim_end_matches('.')
+        .replace('_', "")
+        .parse()
+        .ok()
+        .map(|seconds: u64| seconds.saturating_mul(1000));
     seconds
         .or(units::millis(text))
         .ok_or_else(|| "must be seconds, or a duration such as 500ms or 5m".to_owned())
@@ -61,10 +69,13 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
 
 /// Parses the time of `--at`.
 pub fn due_time(text: &str) -> Result<flumen_model::UnixMillis, String> {
-    match text.trim_start_matches('@').parse() {
-Ok(flumen_admin::selectors::Time::At(time)) => Ok(time),
-_ => Err("must be a date and time, such as '2027-01-04 09:30' or 2027-01-04T09:30:00Z; for a duration use --delay".to_owned()),
-}
+    const HELP: &str = "must be a time such as 17:30, 'next 02:00', '2027-01-04 09:30' or \
+        2027-01-04T09:30:00Z; for a duration use --delay";
+    match text.trim().trim_start_matches('@').parse() {
+        // A number such as 1730 would be a second in 1970, which the node refuses.
+        Ok(Time::At(time)) if due_time::parse(time.0.to_string().as_bytes()).is_some() => Ok(time),
+        _ => Err(HELP.to_owned()),
+    }
 }
 
 /// Parses a rate in bytes per second.

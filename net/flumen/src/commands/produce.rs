@@ -344,7 +344,10 @@ fn check_scheduling(args: &ProduceArgs, topic: &TopicMetadata) -> Result<()> {
         )
     } else {
         if args.at.is_some_and(|at| at < now()) {
-            print::note("note: the time of --at has passed, so the jobs are due at once");
+            print::note(
+                "note: the time of --at has passed, so the jobs are due at once; for the next \
+                 occurrence of a time of day, write it as --at 'next 02:00'",
+            );
         }
         return Ok(());
     };
