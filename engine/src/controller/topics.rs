@@ -136,7 +136,7 @@ impl<B: IoBackend> Controller<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Arc<Topic>> {
         let topic = self.current_topic(name)?;
-        let command = alter_command(&topic, topic.settings.altered(pairs)?)?;
+        let command = alter_command(&topic, &self.shard().topic_defaults, topic.settings.altered(pairs)?)?;
         match self.commit_and_wait(&command).await? {
             Outcome::Topic(topic) => Ok(topic),
             _ => Ok(topic),
@@ -157,7 +157,11 @@ impl<B: IoBackend> Controller<B> {
     ) -> Result<()> {
         let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
-        let command = alter_command(&topic, old.changed(&self.shard().topic_defaults, changes)?)?;
+        let command = alter_command(
+            &topic,
+            &self.shard().topic_defaults,
+            old.changed(&self.shard().topic_defaults, changes)?,
+        )?;
         if validate_only {
             return self.metadata.with(|metadata| metadata.validate(&command)).map(drop);
         }
@@ -187,14 +191,21 @@ impl<B: IoBackend> Controller<B> {
     }
 }
 
-fn alter_command(topic: &Topic, settings: TopicSettings) -> Result<Command> {
+fn alter_command(topic: &Topic, defaults: &TopicSettings, settings: TopicSettings) -> Result<Command> {
     let new = normalize(&topic.name, settings)?;
     let may_expire = !new.names_retention_ms() || new.retention_ms().is_some();
-    if topic.settings.schedules_jobs() && !new.schedules_jobs() && may_expire {
+    // A queue refuses producers at this limit, and any other topic deletes its oldest records.
+    let bytes_max = if new.names_retention_bytes() { &new } else { defaults }.retention_bytes();
+    let remedies =
+        [(may_expire, "retention.ms=-1"), (bytes_max.is_some() && !new.is_queue(), "retention.bytes=-1")];
+    let remedies =
+        Vec::from_iter(remedies.into_iter().filter_map(|(is_needed, one)| is_needed.then_some(one)));
+    if topic.settings.schedules_jobs() && !new.schedules_jobs() && !remedies.is_empty() {
         let message = format!(
-            "without due times, retention could delete the scheduled jobs of {} at once; also set retention.ms=-1, \
-             and lower it when those jobs are done",
-            topic.name
+            "without due times, retention could delete the scheduled jobs of {} at once; also set {}, \
+             and lower the retention when those jobs are done",
+            topic.name,
+            remedies.join(" and ")
         );
         return Err(Error::new(Code::InvalidSetting, message));
     }

@@ -6,6 +6,7 @@ use crate::partition::{Partition, move_log_start_command};
 use crate::retention::{AppendTimes, Retention, RetentionPolicy};
 use crate::shard::ShardHandle;
 use crate::shard::event_summary::summarize;
+use crate::shares::JobOrder;
 use crate::tiering::Expiry;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
@@ -163,9 +164,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
                     return;
                 }
             }
-            if let Some(to) =
-                to.filter(|_| topic.settings.schedules_jobs() || partition.settings().schedules_jobs())
-            {
+            let orders = [JobOrder::of(&topic.settings), JobOrder::of(&partition.settings())];
+            if let Some(to) = to.filter(|_| orders != [JobOrder::NONE; 2]) {
                 return self.shard.expire_jobs(partition, to, cutoff);
             }
         }

@@ -4,6 +4,7 @@ use super::SharePartitions;
 use super::acquire::RECORD_BYTES_ESTIMATE;
 use super::job_reader::JobReader;
 use crate::partition::Partition;
+use crate::shard::event_summary::summarize;
 use crate::shares::{IndexedJobs, JobOrder, Scan, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
@@ -91,7 +92,7 @@ impl<B: IoBackend> SharePartitions<B> {
         Some(indexer)
     }
 
-    /// Discards the jobs below `to` that were due before `cutoff`. Moving the log start would delete scheduled jobs too.
+    /// Discards the jobs below `to` that were due before `cutoff`. Moving the log start would delete scheduled and running jobs too.
     pub(crate) fn expire_jobs(self: &Rc<Self>, partition: &Rc<Partition<B>>, to: Offset, cutoff: UnixMillis) {
         if let Some(indexer) = self.start_indexer(partition) {
             indexer.expiry.set(Some(Expiry { to, cutoff, metadata_version: self.shard.view().version() }));
@@ -111,8 +112,19 @@ impl<B: IoBackend> SharePartitions<B> {
                 let expiry = task.expiry.get().filter(|expiry| {
                     scan.is_none() && expiry.metadata_version == self.shard.view().version()
                 });
-                states
-                    .extend(expiry.iter().flat_map(|expiry| jobs.resolve_expired(expiry.to, expiry.cutoff)));
+                let expired =
+                    expiry.map_or_else(Vec::new, |expiry| jobs.resolve_expired(expiry.to, expiry.cutoff));
+                if let count @ 1.. = expired.iter().map(|(range, _)| range.end.0 - range.start.0).sum::<u64>()
+                {
+                    summarize!(
+                        self.shard.events,
+                        Info,
+                        partition.name(),
+                        "discarding jobs that are older than retention.ms",
+                        jobs = count
+                    );
+                }
+                states.extend(expired);
                 (scan, states)
             })?;
             let (scan, states) = next.unwrap_or_default();

@@ -69,6 +69,8 @@ pub(super) struct Job {
     previous: Offset,
     next: Offset,
     pub(super) due: UnixMillis,
+    /// Its time to live starts no earlier: the latest due time among it and the jobs that it has waited for.
+    pub(super) lives_from: UnixMillis,
     pub(super) retry_at: UnixMillis,
     pub(super) deliveries: u8,
     pub(super) phase: Phase,
@@ -134,6 +136,8 @@ pub(super) struct JobIndex {
     pub(super) indexed_to: Offset,
     /// Every scheduled job below this offset is counted. It is at least `indexed_to`.
     pub(super) counted_to: Offset,
+    /// An earlier index may have had the jobs below this offset.
+    inherited_to: Offset,
     jobs: BTreeMap<Offset, Job>,
     #[expect(clippy::disallowed_types, reason = "never iterated, so its order cannot affect a simulation")]
     last_of_key: std::collections::HashMap<NonZeroU64, Offset>,
@@ -142,18 +146,31 @@ pub(super) struct JobIndex {
 }
 
 impl JobIndex {
-    pub(super) fn new(order: JobOrder) -> JobIndex {
-        JobIndex { order, ..JobIndex::default() }
+    pub(super) fn new(order: JobOrder, inherited_to: Offset) -> JobIndex {
+        JobIndex { order, inherited_to, ..JobIndex::default() }
     }
 
     /// Adds a job after all others. `free` has its delivery count and retry time, unless it is in flight.
     pub(super) fn add(&mut self, JobInfo { offset, key, due }: JobInfo, free: Option<(u8, UnixMillis)>) {
         let previous = key.and_then(|key| self.last_of_key.insert(key, offset)).unwrap_or(NO_JOB);
+        // Under an earlier leader, it may have waited for a scheduled job that is gone by now.
+        let may_have_waited = self.order.by_due_time && key.is_some() && offset < self.inherited_to;
+        let mut lives_from = if may_have_waited { due.max(self.now) } else { due };
         if let Some(previous) = linked(&mut self.jobs, previous) {
             previous.next = offset;
+            lives_from = lives_from.max(previous.lives_from);
         }
         let (deliveries, retry_at) = free.unwrap_or_default();
-        let mut job = Job { key, previous, next: NO_JOB, due, retry_at, deliveries, phase: Phase::InFlight };
+        let mut job = Job {
+            key,
+            previous,
+            next: NO_JOB,
+            due,
+            lives_from,
+            retry_at,
+            deliveries,
+            phase: Phase::InFlight,
+        };
         if free.is_some() {
             job.classify(self.now);
         }

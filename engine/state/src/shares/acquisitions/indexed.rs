@@ -36,7 +36,8 @@ impl Acquisitions {
     /// Creates, replaces or drops the index as the rules say, and brings it up to date. Call it before any other method.
     pub fn refresh(&mut self, bounds: &PartitionBounds, rules: &Rules) {
         if self.index.as_ref().map_or(JobOrder::NONE, |index| index.order) != rules.order {
-            let new = (rules.order != JobOrder::NONE).then(|| Box::new(JobIndex::new(rules.order)));
+            let new =
+                (rules.order != JobOrder::NONE).then(|| Box::new(JobIndex::new(rules.order, self.next)));
             let old = std::mem::replace(&mut self.index, new);
             for (offset, job) in
                 old.iter().flat_map(|old| old.jobs()).filter(|(_, job)| job.phase != Phase::InFlight)
@@ -217,10 +218,13 @@ impl IndexedJobs<'_> {
         gaps.map(|(range, _)| (range.start..range.end.min(end), RecordState::Acknowledged)).collect()
     }
 
-    /// The states that discard the first jobs below `to` that were due before `cutoff`.
+    /// The states that discard the first jobs below `to` whose time to live has begun before `cutoff`.
     pub fn resolve_expired(&self, to: Offset, cutoff: UnixMillis) -> Vec<(Range<Offset>, RecordState)> {
-        let expired =
-            self.index.jobs().range(..to).filter(|(_, job)| job.due < cutoff && job.phase != Phase::InFlight);
+        let expired = self
+            .index
+            .jobs()
+            .range(..to)
+            .filter(|(_, job)| job.lives_from < cutoff && job.phase != Phase::InFlight);
         let mut states: Vec<(Range<Offset>, RecordState)> = Vec::new();
         for (offset, _) in expired.take(WINDOW) {
             match states.last_mut() {

@@ -107,6 +107,34 @@ fn due_times_cannot_be_turned_off_while_retention_would_delete_scheduled_jobs() 
 }
 
 #[test]
+fn a_queue_with_due_times_cannot_become_a_topic_that_deletes_by_size() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ("retention.bytes", "1000000")], async |jobs| {
+        let request = AlterTopicRequest { name: "jobs".into(), settings: pairs(&[("queue", "false")]) };
+        let error = NativeClient::connect(&jobs.backend, 0).await.call(&request).await.unwrap_err();
+        assert!(error.message.contains("also set retention.bytes=-1"), "{error}");
+        jobs.set(("retention.bytes", "-1")).await;
+        jobs.set(("queue", "false")).await;
+    });
+}
+
+#[test]
+fn the_time_to_live_of_a_blocked_job_starts_when_its_predecessor_is_due() {
+    let world = MemWorld::new();
+    with_jobs(&world, &[SCHEDULED, ORDERED, ("retention.ms", "20000")], async |jobs| {
+        jobs.send(Compression::None, &[("a", jobs.after(60_000)), ("a", None), ("b", None)]).await.unwrap();
+        jobs.sleep(61).await;
+        assert_eq!(jobs.take(0).await, [(0, 1)]);
+        jobs.settle(0, Verdict::Accept).await;
+    });
+    with_jobs(&world, &[], async |jobs| {
+        for (seconds, counts) in [(15, [1, 0, 0]), (30, [0; 3])] {
+            jobs.sleep(seconds).await;
+            assert_eq!(jobs.counts().await, counts);
+        }
+    });
+}
+
+#[test]
 fn an_invalid_due_time_is_refused_with_every_codec() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ("compression.validation.enable", "false")], async |jobs| {
         let (far, long) = (jobs.after(32 * 86_400_000).unwrap(), "1".repeat(40_000));
