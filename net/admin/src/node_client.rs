@@ -292,6 +292,33 @@ impl NodeClient {
         Ok(all)
     }
 
+    /// Repeats a request while a partition in its response may be in an election. It returns the last response.
+    pub fn through_election<T>(
+        &mut self,
+        mut call: impl FnMut(&mut NodeClient) -> Result<T>,
+        errors: impl Fn(&T) -> Vec<Code>,
+    ) -> Result<T> {
+        let mut last = None;
+        let _ = with_retries(self.retry_timeout, || match last.insert(call(self)) {
+            Ok(response) if errors(response).into_iter().any(is_transient) => {
+                Err(Error::new(Code::NotReady, "a partition has no leader"))
+            }
+            _ => Ok(()),
+        });
+        last.expect("it was called at least once")
+    }
+
+    /// Like [`NodeClient::describe`], but waits through an election.
+    pub fn describe_leaders(
+        &mut self,
+        partitions: &[PartitionMetadata],
+    ) -> Result<BTreeMap<RaftGroupId, PartitionDescription>> {
+        self.through_election(
+            |client| client.describe(partitions),
+            |states| states.values().filter_map(|state| state.error).collect(),
+        )
+    }
+
     /// The state of one partition. Unlike [`NodeClient::describe`], it waits for a leader.
     pub fn describe_leader(
         &mut self,

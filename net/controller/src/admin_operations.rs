@@ -12,6 +12,7 @@ use flumen_engine::metadata::{
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, Target};
 use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use flumen_rpc::Reassign;
 use std::collections::BTreeMap;
@@ -113,13 +114,17 @@ impl<B: IoBackend> ControllerService<B> {
                 )));
             }
             AdminOperation::Remove(node, _) => vec![set(node, NodeState::Leaving)],
-            AdminOperation::Replicate(topic, replicas) => vec![
-                TopologyChange::SetReplication(
-                    self.controller()?.topic(&topic)?.id,
-                    ReplicationFactor::new(replicas, view.size())?,
-                )
-                .into(),
-            ],
+            AdminOperation::Replicate(name, replicas) => {
+                let topic = self.controller()?.topic(&name)?;
+                let factor = ReplicationFactor::new(replicas, view.size())?;
+                // A rejected job blocks its key until its dead letter is written.
+                let dead_letters = view.topic(&format!("{DEAD_LETTER_PREFIX}{name}")).filter(|letters| {
+                    topic.settings.is_queue()
+                        && letters.replication.replicas(view.size()) < factor.replicas(view.size())
+                });
+                let topics = [&topic].into_iter().chain(dead_letters);
+                topics.map(|topic| TopologyChange::SetReplication(topic.id, factor).into()).collect()
+            }
         })
     }
 

@@ -7,18 +7,21 @@ mod worker;
 
 use super::consume;
 use crate::logging::StallNotes;
+use flumen_access::Resource;
 use flumen_admin::node_client::{NodeClient, now};
 use flumen_cli::args::queue::QueueCommand;
 use flumen_cli::args::records::ConsumeArgs;
 use flumen_cli::args::values::OffsetSpec;
 use flumen_cli::commands::credentials::is_denied;
 use flumen_cli::commands::is_queue;
+use flumen_cli::commands::rights::Rights;
 use flumen_cli::exit::Exit;
 use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, json_keys, label, note, units};
 use flumen_client::Servers;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
+use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_wire::node::{CountJobsReply, CountJobsRequest};
 use flumen_wire::{DescribeQueuesRequest, QueueDescription, TopicMetadata, TrimRequest};
@@ -53,6 +56,8 @@ struct QueueStats {
     acquired: u64,
     waiting: u64,
     dead: u64,
+    /// The records in its dead-letter topic; `None` if that is unavailable, or the user may not describe it.
+    dead_letters: Option<u64>,
     blocked: u64,
     scheduled: u64,
     /// Whether it can have blocked or scheduled jobs.
@@ -82,15 +87,50 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
         return Err(Error::new(Code::InvalidRequest, format!("{} is not a queue", topic.name)));
     }
     topics.retain(is_queue);
-    let now = now();
-    let queues: Vec<_> =
-        topics.iter().map(|topic| queue_stats(&mut node_client, topic, now)).collect::<Result<_>>()?;
+    let mut queues = node_client.through_election(
+        |client| topics.iter().map(|topic| queue_stats(client, topic, now())).collect(),
+        |queues: &Vec<QueueStats>| {
+            queues.iter().filter_map(|queue| Some(queue.error.as_ref()?.code)).collect()
+        },
+    )?;
+    // Naming a topic that the user may not describe would be audited as a denial.
+    let visible = node_client.topics()?;
+    for queue in &mut queues {
+        let name = format!("{DEAD_LETTER_PREFIX}{}", queue.name);
+        queue.dead_letters = match visible.iter().find(|topic| topic.name == name) {
+            Some(topic) => count_records(&mut node_client, topic)?,
+            None => Rights(&mut node_client).has(Operation::Describe, Resource::Topic(&name))?.then_some(0),
+        };
+    }
     let error = queues.iter().find_map(|queue| queue.error.clone());
     // The counts in JSON are numbers, which cannot express "unknown".
     if error.is_none() || output != OutputFormat::Json {
-        output.print(&QueueStatsList { queues }, table);
+        let list = QueueStatsList { queues };
+        output.print(&list, table);
+        list.queues.iter().filter(|_| output != OutputFormat::Json).for_each(note_dead_letters);
     }
     error.map_or(Ok(()), Err)
+}
+
+/// Scripts read the table's columns, so the count goes to standard error.
+fn note_dead_letters(QueueStats { name, dead_letters, .. }: &QueueStats) {
+    if let Some(count @ 1..) = *dead_letters {
+        note(&format!(
+            "note: {name} has {}; see `flumen queue dead-letters {name}`",
+            units::counted(count, "dead letter")
+        ));
+    }
+}
+
+/// `None` if a partition is unavailable.
+fn count_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<Option<u64>> {
+    let states = node_client.describe(&topic.partitions)?;
+    let mut gaps = flumen_admin::groups::offset_gaps(node_client, &states)?;
+    let counts = states.values().map(|state| {
+        let gaps = gaps.remove(&state.group).unwrap_or_default();
+        state.error.is_none().then(|| gaps.count(state.log_start..state.high_watermark))
+    });
+    Ok(counts.sum())
 }
 
 fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMillis) -> Result<QueueStats> {
@@ -128,6 +168,7 @@ fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMil
         scheduled,
         holds_jobs,
         dead: sum(|queue| queue.dead),
+        dead_letters: None,
         oldest_age_ms: oldest.map(|(since, ..)| now.0.saturating_sub(since.0).max(0)),
         oldest_partition: oldest.map(|(_, number, _)| number),
         oldest_offset: oldest.map(|(.., offset)| offset.0),
@@ -190,7 +231,7 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let states = node_client.describe(&topic.partitions)?;
+    let states = node_client.describe_leaders(&topic.partitions)?;
     if states.values().any(|state| state.error.is_some()) {
         let message = format!(
             "failed to purge {name}: a partition is unavailable, so nothing was deleted; see `flumen cluster status`"

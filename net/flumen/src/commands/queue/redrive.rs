@@ -145,7 +145,7 @@ impl Redrive {
             Err(error) if error.code == Code::UnknownGroup => Vec::new(),
             reply => reply?.positions,
         };
-        let states = self.node_client.describe(&dead_letters.partitions)?;
+        let states = self.node_client.describe_leaders(&dead_letters.partitions)?;
         let (mut gaps, mut skipped, mut keeps_offsets) =
             (offset_gaps(&mut self.node_client, &states)?, 0, false);
         for source in &dead_letters.partitions {
