@@ -8,7 +8,7 @@ use flumen_io::Mono;
 use flumen_kafka::codes;
 use flumen_kafka::share::{Acknowledgement, SharePartition, ShareRequest};
 use flumen_model::node::limits::NAME_BYTES_MAX;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -41,6 +41,8 @@ pub(crate) struct ShareSession {
     /// The group's state as last received from the coordinator, and when to refresh it.
     pub(crate) group: ShareGroup,
     pub(crate) refresh_at: Mono,
+    /// The member's partitions on all nodes; `None` before the first refresh.
+    pub(crate) assigned: Option<Vec<(TopicId, Vec<PartitionNumber>)>>,
     /// Until this time, records of transactions are sent without confirming the group's isolation level.
     pub(crate) isolation_valid_until: Mono,
     /// The shortest acquisition lock duration among the session's topics.
@@ -110,12 +112,16 @@ impl ShareSessions {
     }
 }
 
+/// If a later release hashes differently, a member's locks merely expire after a change of the leader.
+pub(crate) fn member_of(id: &str) -> Member {
+    Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(id))
+}
+
 impl ShareSession {
     fn new(member: &str, connection_id: u64) -> ShareSession {
-        // If a later release hashes differently, a member's locks merely expire after a change of the leader.
-        let member = Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(member));
         ShareSession {
-            holder: Holder { member, connection: connection_id },
+            holder: Holder { member: member_of(member), connection: connection_id },
+            assigned: None,
             next_epoch: INITIAL_EPOCH,
             partitions: BTreeSet::new(),
             started: BTreeSet::new(),
@@ -130,6 +136,7 @@ impl ShareSession {
 
     pub(crate) fn bytes(&self) -> usize {
         SESSION_BYTES
+            + self.assigned.iter().flatten().map(|(_, numbers)| size_of_val(&numbers[..])).sum::<usize>()
             + PARTITION_BYTES
                 * (self.partitions.len()
                     + self.started.len()

@@ -10,7 +10,7 @@ use flumen_engine::metadata::MetadataView;
 use flumen_engine::shares::{Holder, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl<B: IoBackend> Router<B> {
             if !found.refused.is_empty() || left.is_zero() || params.raft_groups.len() <= 1 {
                 return found;
             }
-            self.wait_for_any(params, left).await;
+            self.wait_for_any(params, &[], left).await;
             self.backend().yield_now().await;
         }
     }
@@ -132,8 +132,13 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Waits until some shard has a record or an error. All shards are called, so the share group starts in
-    /// every partition now.
-    pub async fn wait_for_any(&self, params: &ShareAcquireParams, wait: Duration) {
+    /// every partition now. A record of the leaders `elsewhere` ends the wait too, but their errors do not.
+    pub async fn wait_for_any(
+        &self,
+        params: &ShareAcquireParams,
+        elsewhere: &[((NodeId, ShardId), Vec<RaftGroupId>)],
+        wait: Duration,
+    ) {
         let (responded, mut fetch_ids) = (LocalQueue::unbounded(), Vec::new());
         for (shard, raft_groups) in &params.raft_groups {
             let request = self.request_of(params, raft_groups, 0, wait);
@@ -141,8 +146,22 @@ impl<B: IoBackend> Router<B> {
             let (call, responded) = (self.call(*shard, request), responded.clone());
             drop(self.backend().spawn(async move { responded.try_push(call.await.is_ok()) }));
         }
+        let mut remote_ids = Vec::new();
+        for &((node, shard), ref raft_groups) in elsewhere {
+            let request = self.request_of(params, raft_groups, 0, wait);
+            remote_ids.push((node, shard, request.acquire.fetch_id));
+            let (call, responded) = (self.call_node(node, shard, request), responded.clone());
+            drop(self.backend().spawn(async move {
+                if call.await.is_ok_and(|found| !found.acquired.is_empty()) {
+                    let _ = responded.try_push(true);
+                }
+            }));
+        }
         if !fetch_ids.is_empty() {
             responded.pop().await;
+        }
+        for (node, shard, fetch_id) in remote_ids {
+            drop(self.backend().spawn(self.call_node(node, shard, CompleteFetch(fetch_id))));
         }
         fetch_ids.into_iter().for_each(|(shard, fetch_id)| {
             drop(self.backend().spawn(self.call(shard, CompleteFetch(fetch_id))))

@@ -48,8 +48,13 @@ def tests_0103_and_0129_produce_and_consume_transactions(client: Confluent, clus
         passes(cluster, test)
 
 
+def test_0177_reads_transactions_in_a_share_group(client: Confluent, cluster: Cluster) -> None:
+    passes(cluster, "0177")
+
+
 SCENARIOS = [
     test_0011_gets_an_error_for_each_record_without_a_key,
     test_0077_finds_the_last_record_of_each_key,
     tests_0103_and_0129_produce_and_consume_transactions,
+    test_0177_reads_transactions_in_a_share_group,
 ]

@@ -3,13 +3,14 @@
 
 mod added;
 pub(super) mod isolation;
+mod other_leaders;
 
 use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
 use crate::KafkaResult;
 use crate::context::RequestContext;
 use crate::sessions::Sessions;
-use crate::share_session::{FINAL_EPOCH, ShareSession};
+use crate::share_session::{FINAL_EPOCH, ShareSession, member_of};
 use bytes::Bytes;
 use flumen_access::Resource;
 use flumen_engine::activity::Traffic;
@@ -263,13 +264,12 @@ async fn acquire<B: IoBackend>(
         whole_batches: request.whole_batches,
     };
     if is_new == Ok(true) {
-        context.router().wait_for_any(&acquire_request, Duration::ZERO).await;
+        context.router().wait_for_any(&acquire_request, &[], Duration::ZERO).await;
     }
     let is_whole = !names.is_empty() && names.len() == session.partitions.len();
-    let mut found = context
-        .router()
-        .acquire_shared(&acquire_request, if is_whole { wait_of(request) } else { Duration::ZERO })
-        .await;
+    let wait =
+        if is_whole { isolation::limit_wait(context, session, wait_of(request)) } else { Duration::ZERO };
+    let mut found = other_leaders::acquire(context, session, &acquire_request, wait).await;
     let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
     isolation::confirm_isolation(context, &request.group, session, &mut found.acquired, &names).await;
     let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
@@ -308,15 +308,18 @@ async fn refresh_group<B: IoBackend>(
         |topic: &Topic| context.access.allows(Operation::Read, Resource::Topic(topic.name.as_str()));
     topics.retain(|topic| view.topic_by_id(*topic).is_some_and(|topic| is_readable(topic)));
     let is_new = !topics.iter().all(|topic| session.may_read(*topic));
+    let refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
     if is_new {
         let read = AlterShareGroup { group: name.to_owned(), change: ShareChange::AddTopics(topics.clone()) };
         session.group = context.router().call_coordinator(read).await?;
     } else if backend.now() < session.refresh_at {
         return Ok(false);
     } else {
-        load_group(context, name, session, SETTINGS_REFRESH_TIMEOUT).await;
+        let is_leased = session.group.terms().reads_committed;
+        let wait = if is_leased { isolation::RENEWAL_TIMEOUT } else { SETTINGS_REFRESH_TIMEOUT };
+        load_group(context, name, session, wait).await;
     }
-    session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
+    session.refresh_at = refresh_at;
     let terms = session.group.terms();
     let locks = topics.iter().filter_map(|topic| view.topic_by_id(*topic)).map(|topic| {
         let own = (topic.name.as_str() == name).then(|| context.shard().settings_of(topic));
@@ -337,7 +340,11 @@ async fn load_group<B: IoBackend>(
     let valid_until = backend.now().plus(isolation::ISOLATION_LEASE);
     let requested = context.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
     let Ok(Ok(described)) = timeout(backend, wait, backend.spawn(requested)).await else { return false };
-    session.group = single_result(described).map(|group| group.stored).unwrap_or_default();
+    let described = single_result(described);
+    let mut members = described.iter().flat_map(|group| &group.live.members);
+    let own = members.find(|one| member_of(&one.member) == session.holder.member);
+    session.assigned = Some(own.map(|own| own.assigned.clone()).unwrap_or_default());
+    session.group = described.map(|group| group.stored).unwrap_or_default();
     session.isolation_valid_until = valid_until;
     true
 }

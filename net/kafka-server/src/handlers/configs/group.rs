@@ -3,7 +3,7 @@
 
 use super::ConfigEntry;
 use crate::context::RequestContext;
-use crate::handlers::share_fetch::isolation::ISOLATION_LEASE;
+use crate::handlers::share_fetch::isolation::lease_on;
 use crate::handlers::share_groups::{alter_share_group, stored_share_group};
 use flumen_engine::Feature;
 use flumen_engine::groups::{
@@ -92,8 +92,8 @@ pub(super) async fn alter_group<B: IoBackend>(
     let after = before.clone().altered(&change)?;
     if after != before && !validate_only {
         alter_share_group(context, name, change).await?;
-        if after.terms().reads_committed && !before.terms().reads_committed {
-            context.server.backend().sleep(ISOLATION_LEASE).await;
+        if after.terms().reads_committed != before.terms().reads_committed {
+            context.server.backend().sleep(lease_on(before.terms().reads_committed)).await;
         }
     }
     if updates.is_empty() || validate_only {

@@ -1,5 +1,5 @@
-//! The change of a running share group to `read_committed`. A session holds a short lease on `read_uncommitted`,
-//! and the request that changes the setting responds only after all leases have expired.
+//! The change of a running share group's isolation level. A session holds a short lease on its level, and the request
+//! that changes the setting responds only after all leases have expired.
 
 use super::{SETTINGS_REFRESH_INTERVAL, load_group, locate_share_partition};
 use crate::context::RequestContext;
@@ -13,9 +13,28 @@ use flumen_rpc::{Acknowledge, AcknowledgeShared, AcquiredRecords};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub(crate) const ISOLATION_LEASE: Duration = Duration::from_millis(250);
+/// The lease on `read_uncommitted`, which a session renews only for records of transactions.
+pub(super) const ISOLATION_LEASE: Duration = Duration::from_millis(250);
 /// Without a response from the coordinator in this time, the member continues with its last known level.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long sessions may keep a level. Under `read_committed`, the leader skips aborted records without the session
+/// seeing them, so that lease lasts until the next refresh of the settings.
+pub(crate) fn lease_on(reads_committed: bool) -> Duration {
+    ISOLATION_LEASE + if reads_committed { SETTINGS_REFRESH_INTERVAL } else { Duration::ZERO }
+}
+
+/// Ends the wait of a fetch with the lease on `read_committed`.
+pub(super) fn limit_wait<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &ShareSession,
+    wait: Duration,
+) -> Duration {
+    match session.group.terms().reads_committed {
+        true => wait.min(session.refresh_at.since(context.server.backend().now())),
+        false => wait,
+    }
+}
 
 /// Returns the records to their partitions if some may be uncommitted, and the group no longer reads those.
 pub(super) async fn confirm_isolation<B: IoBackend>(

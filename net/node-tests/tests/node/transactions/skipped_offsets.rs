@@ -157,3 +157,27 @@ fn a_waiting_share_fetch_follows_a_change_to_read_committed() {
         assert_eq!(fetches.await, [(2, 2, 1)]);
     });
 }
+
+#[test]
+fn a_waiting_share_fetch_follows_a_change_to_read_uncommitted() {
+    on_node(&[], async |node| {
+        let set = async |level| node.code(1, set_config(GROUP, "g", "share.isolation.level", level)).await;
+        assert_eq!(set("read_committed").await, 0);
+        let member = node.nodes.kafka_anonymous(1).await;
+        let topic = flumen_model::TopicId(node.kafka.topic("t").await.topics[0].topic_id);
+        let first_offset = node.nodes.backend.spawn(async move {
+            for epoch in 0..5 {
+                let request = share_fetch("g", topic).with_share_session_epoch(epoch).with_max_wait_ms(5_000);
+                let response = call(&member, 1, &request).await;
+                if let Some(first) = response.responses[0].partitions[0].acquired_records.first() {
+                    return Some(first.first_offset);
+                }
+            }
+            None
+        });
+        node.sleep(1).await;
+        assert_eq!(set("read_uncommitted").await, 0);
+        node.three_transactions().await;
+        assert_eq!(first_offset.await, Some(0), "the aborted record");
+    });
+}
