@@ -5,14 +5,17 @@ mod acquire_indexed;
 mod excerpt;
 mod indexer;
 mod job_reader;
+mod key_samples;
 mod locks;
 mod maintenance;
 mod queue_depth;
+mod risks;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use locks::PendingLocks;
 pub use maintenance::DeadLetterRange;
 pub use queue_depth::Backlog;
+pub use risks::QueueRisks;
 
 use crate::shard::ShardHandle;
 use flumen_io::IoBackend;
@@ -33,6 +36,7 @@ pub struct SharePartitions<B: IoBackend> {
     dead_letters_pending: Notify,
     queue_depths: QueueDepths,
     indexers: indexer::Indexers,
+    key_samples: RefCell<key_samples::KeySamples>,
 }
 
 impl<B: IoBackend> SharePartitions<B> {
@@ -44,6 +48,7 @@ impl<B: IoBackend> SharePartitions<B> {
             dead_letters_pending: Notify::default(),
             queue_depths: QueueDepths::default(),
             indexers: Default::default(),
+            key_samples: RefCell::default(),
         }
     }
 

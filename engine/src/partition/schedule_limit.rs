@@ -31,7 +31,7 @@ impl ScheduleLimit {
         }
         let message = format!(
             "{before} jobs are scheduled, and the batch's {jobs} would exceed the limit of {SCHEDULED_JOBS_MAX} for a \
-             partition; wait until some are due, or add partitions"
+             partition; wait until some are due, or add partitions unless the queue is ordered by key"
         );
         Err(Error::new(Code::LimitReached, message))
     }

@@ -5,7 +5,7 @@ use super::acquire::RECORD_BYTES_ESTIMATE;
 use super::job_reader::JobReader;
 use crate::partition::Partition;
 use crate::shard::event_summary::summarize;
-use crate::shares::{IndexedJobs, JobOrder, Scan, Share};
+use crate::shares::{IndexedJobs, JobInfo, JobOrder, Scan, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
@@ -170,6 +170,7 @@ impl<B: IoBackend> SharePartitions<B> {
             (JobReader::new(runs.iter().flat_map(|run| Batches::new(run)), scan.order), Vec::new());
         loop {
             let has_more = reader.read_slice(&mut jobs);
+            self.sample_keys(partition, &jobs);
             scan.offsets.end = reader.end.max(gap_end);
             let added = self.with_index(partition, &share.name, |index| {
                 let was_empty = index.ready(Offset(0)).next().is_none();
@@ -187,6 +188,17 @@ impl<B: IoBackend> SharePartitions<B> {
                 return Ok(!runs.is_empty() || gap_end > from);
             }
         }
+    }
+
+    fn sample_keys(&self, partition: &Partition<B>, jobs: &[JobInfo]) {
+        self.shard.with_view(|view| {
+            if let Some(queue) = view.topic_by_id(partition.topic())
+                && queue.settings.orders_by_key()
+                && queue.partitions.len() > 1
+            {
+                self.key_samples.borrow_mut().add(queue, partition.number(), jobs, self.shard.backend.now());
+            }
+        });
     }
 
     fn note_times(&self, partition: &Partition<B>, share: &str, runs: &[bytes::Bytes]) -> Result<()> {

@@ -4,6 +4,7 @@
 pub mod hardware;
 pub mod limits;
 pub mod partitions;
+mod queues;
 pub mod security;
 pub mod snapshot;
 pub mod tiering;

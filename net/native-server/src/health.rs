@@ -4,6 +4,8 @@
 
 use flumen_engine::health::PartitionStatus;
 use flumen_engine::metadata::{Address, LeaderPolicy, MetadataView, Node, Topic};
+use flumen_engine::share_partitions::QueueRisks;
+use flumen_engine::shares::JobOrder;
 use flumen_engine::tiering::{StoreHealth, claim_problem};
 use flumen_engine::{Feature, Shard};
 use flumen_io::IoBackend;
@@ -42,7 +44,14 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         status["min_insync_capped"] = topics(&view, |topic| min_insync(topic) > assigned(topic));
         status["min_insync_all"] =
             topics(&view, |topic| assigned(topic) > 1 && min_insync(topic) >= assigned(topic));
+        // A mirrored queue is a plain topic until its promotion.
+        status["job_order_without_queue"] =
+            topics(&view, |topic| topic.settings.ignores_job_order() && topic.active_link().is_none());
+        status["queues_without_replicated_locks"] = topics(&view, |topic| {
+            topic.settings.orders_by_key() && !Feature::QueueLocks.is_in(view.features())
+        });
     }
+    status["queue_risks"] = queue_risks(shard, &view);
     if let failing @ [_, ..] = &shard.jobs().mirrors.failing.borrow()[..] {
         status["failing_mirrors"] = failing.into();
     }
@@ -57,6 +66,18 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
             status["cluster"]["whole"]["without_leader"] = without_leader(router, &view);
         }
     }
+}
+
+fn queue_risks<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
+    let queues = view.topics().filter(|topic| JobOrder::of(&topic.settings) != JobOrder::NONE);
+    let all = queues.map(|queue| (queue.name.as_str(), QueueRisks::of(&shard.jobs().shares, queue)));
+    all.filter(|(_, risks)| *risks != QueueRisks::default())
+        .take(TOPICS_NAMED_MAX)
+        .map(|(name, QueueRisks { other_groups, stalled, keys })| {
+            let other_groups = Vec::from_iter(other_groups.into_iter().take(PARTITIONS_NAMED_MAX));
+            (name, json!({ "other_groups": other_groups, "stalled": stalled, "keys": keys }))
+        })
+        .collect()
 }
 
 fn tiering(health: &StoreHealth) -> Value {

@@ -274,6 +274,11 @@ impl TopicSettings {
         self.set[Key::QueueSchedule as usize] == Some(1) && self.is_queue()
     }
 
+    /// Whether an order or due times are set on a topic that is not a queue, where they have no effect.
+    pub fn ignores_job_order(&self) -> bool {
+        !self.is_queue() && (self.names_key_order() || self.set[Key::QueueSchedule as usize] == Some(1))
+    }
+
     /// Whether `queue.order` or `queue.schedule.enable` is set, which release 0.1.1 cannot read.
     pub fn names_job_order(&self) -> bool {
         self.set[Key::QueueOrder as usize..=Key::QueueSchedule as usize].iter().any(Option::is_some)

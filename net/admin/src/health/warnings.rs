@@ -70,6 +70,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(hardware::lost_writes(shards()))
         .chain(super::tiering::warnings(&Vec::from_iter(shards())))
         .chain(mirrors)
+        .chain(super::queues::warnings(&Vec::from_iter(shards())))
         .chain(clocks)
         .chain(held)
         .chain(compaction)
@@ -117,7 +118,7 @@ pub(super) fn of_restart(cluster: &Cluster, node: u64) -> Vec<String> {
 }
 
 /// A list of topics, from the first node that reports one: each node applies its own defaults.
-fn topics<'a>(shards: impl Iterator<Item = &'a Value>, key: &str) -> Option<String> {
+pub(super) fn topics<'a>(shards: impl Iterator<Item = &'a Value>, key: &str) -> Option<String> {
     let list = shards.map(|shard| &shard[key]).find(|list| number(list, "/count") > 0)?;
     Some(names(&strings(&list["topics"]), number(list, "/count")))
 }

@@ -240,6 +240,9 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
         Some(reply) => (reply.id.to_string(), Some(node_client.topic(&args.name)?.partitions.len() as u32)),
         None => (node_client.call(&request)?.id.to_string(), Some(request.partitions)),
     };
+    if let Some(warning) = warnings::of_creation(&args.name, &request.settings) {
+        print::note(&format!("warning: {warning}"));
+    }
     let created = CreateResult { name: args.name.clone(), id, partitions };
     output.print(&created, |topic| {
         let partitions =

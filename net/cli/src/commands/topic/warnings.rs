@@ -1,16 +1,30 @@
-//! The warnings of `flumen topic alter` about changes that affect the records of a compacted topic.
+//! The warnings of `flumen topic alter` about changes that affect the records of a compacted topic or an ordered queue.
 
 use super::compaction_state::{is_compacted, policy};
 use crate::args::topic::AlterTopic;
+use crate::commands::is_queue;
 use flumen_admin::node_client::NodeClient;
 use flumen_model::Result;
-use flumen_model::node::topic::{CLEANUP_POLICY, includes_compact, includes_delete};
+use flumen_model::node::topic::{
+    CLEANUP_POLICY, QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, includes_compact, includes_delete,
+};
 
 /// The warnings for each part of a change, to print once that part has succeeded.
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     pub(super) settings: Option<String>,
     pub(super) partitions: Option<String>,
+}
+
+/// The warning about a new topic whose settings lack `queue=true`.
+pub(super) fn of_creation(name: &str, settings: &[(String, String)]) -> Option<String> {
+    let has = |key: &str, value: &str| settings.iter().any(|one| one.0 == key && one.1 == value);
+    ((has(QUEUE_ORDER, "key") || has(QUEUE_SCHEDULE_ENABLE, "true")) && !has("queue", "true")).then(|| {
+        format!(
+            "{name} is not a queue, so it has no order by key and no due times; run `flumen topic alter \
+             {name} --set queue=true`"
+        )
+    })
 }
 
 /// The warnings about a change. Call it before the change.
@@ -24,7 +38,9 @@ pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Resu
     let Some(topic) = node_client.topics()?.into_iter().find(|topic| topic.name == args.name) else {
         return Ok(warnings(&args.name, "delete", new_policy.as_deref(), false));
     };
-    if new_policy.is_none() && !is_compacted(&topic) {
+    let is_ordered =
+        is_queue(&topic) && topic.settings.iter().any(|(key, value)| key == QUEUE_ORDER && value == "key");
+    if new_policy.is_none() && !is_compacted(&topic) && !is_ordered {
         return Ok(Warnings::default());
     }
     let states = node_client.describe(&topic.partitions)?;
@@ -32,6 +48,14 @@ pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Resu
         return Ok(Warnings::default());
     }
     let adds_partitions = args.partitions.is_some_and(|count| count as usize > topic.partitions.len());
+    if is_ordered && adds_partitions {
+        let warning = format!(
+            "keys of {0} now map to other partitions, so a new job can overtake an unfinished one with its \
+             key; pause the producers until `flumen queue stats {0}` shows no jobs",
+            args.name
+        );
+        return Ok(Warnings { settings: None, partitions: Some(warning) });
+    }
     Ok(warnings(&args.name, policy(&topic), new_policy.as_deref(), adds_partitions))
 }
 

@@ -1,0 +1,38 @@
+//! What a shard knows of the ways in which a queue's order or due times do not work as their user expects.
+
+use super::SharePartitions;
+use crate::metadata::Topic;
+use flumen_io::IoBackend;
+use flumen_model::node::limits::BLOCKED_JOBS_MAX;
+use std::collections::BTreeSet;
+
+/// The findings in the partitions of a queue that this shard leads.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct QueueRisks {
+    /// The share groups that read it without owning it.
+    pub other_groups: BTreeSet<Box<str>>,
+    /// The partitions that deliver no new job, because too many are blocked.
+    pub stalled: Vec<u32>,
+    /// Hashes of recent keys, each with its partition.
+    pub keys: Vec<(u32, u32)>,
+}
+
+impl QueueRisks {
+    /// Collects them without I/O.
+    pub fn of<B: IoBackend>(shares: &SharePartitions<B>, queue: &Topic) -> QueueRisks {
+        let keys = shares.key_samples.borrow().of(queue, shares.shard.backend.now());
+        let mut risks = QueueRisks { keys, ..QueueRisks::default() };
+        let owner = queue.name.as_str();
+        let here =
+            queue.partitions.iter().filter_map(|placed| shares.shard.partition(placed.raft_group).ok());
+        for partition in here.filter(|partition| partition.is_serving()) {
+            risks.other_groups.extend(partition.share_names().into_iter().filter(|name| **name != *owner));
+            if shares.with_index(&partition, owner, |jobs| jobs.held().blocked >= BLOCKED_JOBS_MAX as u64)
+                == Ok(Some(true))
+            {
+                risks.stalled.push(partition.number().0);
+            }
+        }
+        risks
+    }
+}

@@ -1,0 +1,56 @@
+//! Warnings about queues whose order or due times do not apply.
+
+use super::snapshot::{number, strings};
+use super::warnings::topics;
+use flumen_config::display::count;
+use flumen_model::node::limits::BLOCKED_JOBS_MAX;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::from_iter(of_settings(shards));
+    let mut partition_of_key = BTreeMap::new();
+    for (queue, risks) in shards.iter().filter_map(|shard| shard["queue_risks"].as_object()).flatten() {
+        let list = |key: &str| risks[key].as_array().into_iter().flatten();
+        warnings.extend(strings(&risks["other_groups"]).into_iter().map(|group| {
+            format!(
+                "share group {group:?} gets the jobs of queue {queue} without their order and due times, \
+                 and deletes none; workers need group.id={queue}"
+            )
+        }));
+        warnings.extend(list("stalled").map(|partition| {
+            format!(
+                "{queue}/{partition} has {} blocked jobs, so all later jobs wait, whatever their key; see \
+                 `flumen queue jobs {queue}`",
+                count(BLOCKED_JOBS_MAX as u64)
+            )
+        }));
+        for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
+            if partition_of_key.insert((queue, hash), partition).is_some_and(|other| other != partition) {
+                warnings.insert(format!(
+                    "queue {queue} has had jobs with one key in two partitions within an hour, and does not \
+                     order those; give all producers one partitioner, in librdkafka partitioner=murmur2_random"
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {
+    let findings = [
+        (
+            "job_order_without_queue",
+            "queue.order and queue.schedule.enable have no effect without queue=true",
+            "set that, or unset them",
+        ),
+        (
+            "queues_without_replicated_locks",
+            "a change of the leader can reorder running jobs",
+            "once all nodes have 0.1.3, set queue.order=key again, which prevents a downgrade",
+        ),
+    ];
+    findings.into_iter().filter_map(|(key, risk, remedy)| {
+        topics(shards.iter().copied(), key).map(|topics| format!("{risk} in {topics}; {remedy}"))
+    })
+}
