@@ -5,6 +5,7 @@ mod acquire_indexed;
 mod excerpt;
 mod indexer;
 mod job_reader;
+mod job_scan;
 mod key_samples;
 mod locks;
 mod maintenance;
@@ -12,6 +13,7 @@ mod queue_depth;
 mod risks;
 
 pub use acquire::{AcquireLimits, AcquireResult};
+pub use job_scan::{JobPage, JobQuery, JobRow, JobScan};
 pub use locks::PendingLocks;
 pub use maintenance::DeadLetterRange;
 pub use queue_depth::Backlog;

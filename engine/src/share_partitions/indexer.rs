@@ -169,7 +169,7 @@ impl<B: IoBackend> SharePartitions<B> {
         let (mut reader, mut jobs) =
             (JobReader::new(runs.iter().flat_map(|run| Batches::new(run)), scan.order), Vec::new());
         loop {
-            let has_more = reader.read_slice(&mut jobs);
+            let has_more = reader.read_slice(&mut jobs, |_| ());
             self.sample_keys(partition, &jobs);
             scan.offsets.end = reader.end.max(gap_end);
             let added = self.with_index(partition, &share.name, |index| {

@@ -27,8 +27,12 @@ impl<'a, I: Iterator<Item = BatchView<'a>>> JobReader<'a, I> {
         JobReader { batches, order, records: None, batch_end: Offset(0), end: Offset(0) }
     }
 
-    /// Replaces `jobs` with the next ones, and returns whether more may follow.
-    pub(super) fn read_slice(&mut self, jobs: &mut Vec<JobInfo>) -> bool {
+    /// Replaces `jobs` with the next ones, and returns whether more may follow. `inspect` sees each readable record.
+    pub(super) fn read_slice(
+        &mut self,
+        jobs: &mut Vec<JobInfo>,
+        mut inspect: impl FnMut(&StoredRecord<'_>),
+    ) -> bool {
         jobs.clear();
         let mut spent = 0;
         while spent < SLICE_NANOS {
@@ -42,6 +46,7 @@ impl<'a, I: Iterator<Item = BatchView<'a>>> JobReader<'a, I> {
             }
             match self.records.as_mut().map(RecordReader::step) {
                 Some(Ok(Step::Record(record))) => {
+                    inspect(&record);
                     jobs.push(job_of(&record, self.order));
                     (self.end, spent) = (record.offset.plus(1), spent + record.nanos());
                 }

@@ -13,7 +13,8 @@ mod terms;
 mod tests;
 
 pub use acquisitions::{
-    AcknowledgeType, Acquired, Acquisitions, Counts, Holder, IndexedJobs, Member, PartitionBounds, Scan,
+    AcknowledgeType, Acquired, Acquisitions, Counts, Holder, IndexedJobs, JobState, Member, PartitionBounds,
+    Scan,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

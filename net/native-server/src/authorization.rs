@@ -67,6 +67,9 @@ impl<B: IoBackend> RequestContext<B> {
             R::Settle(request) => self.authorize_worker(&[request.group]),
             R::ListOffsets(request) => access.authorize_partition(Describe, request.group),
             R::Trim(request) => access.authorize_partition(Delete, request.group),
+            R::ScanJobs(scan) => {
+                access.authorize_partition(if scan.cancels { Delete } else { Read }, scan.raft_group)
+            }
 
             R::CreateTopic(request) => {
                 self.authorize_on_cluster_or_topic(Create, &request.name)?;

@@ -5,6 +5,7 @@ mod backup;
 mod compaction;
 mod describe;
 mod groups;
+mod jobs;
 mod members;
 mod mirrors;
 mod operations;
@@ -197,6 +198,7 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::CountJobs(node::CountJobsRequest { groups }) => {
                 Ok(reply::<node::CountJobsRequest>(correlation, &count_jobs(context, &groups, true).await?))
             }
+            AnyRequest::ScanJobs(request) => jobs::scan(context, correlation, request).await,
             AnyRequest::DescribeQueues(request) => {
                 Ok(reply::<DescribeQueuesRequest>(correlation, &describe_queues(context, &request).await?))
             }

@@ -207,6 +207,7 @@ kinds! {
     59 CountJobs;
     60 RunTierTask;
     61 DescribeGaps;
+    62 ScanJobs;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

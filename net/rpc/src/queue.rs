@@ -4,6 +4,7 @@ use crate::fetch::FetchId;
 use crate::request::CompleteFetch;
 use crate::router::Router;
 use bytes::Bytes;
+use flumen_engine::share_partitions::JobQuery;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
@@ -77,6 +78,15 @@ pub struct CountQueues(pub Vec<RaftGroupId>);
 /// As [`CountQueues`], with the blocked and the scheduled jobs.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountJobs(pub Vec<RaftGroupId>);
+
+/// Lists or cancels jobs of a queue's partition.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct ScanJobs {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The jobs.
+    pub query: JobQuery,
+}
 
 /// The status of a queue's partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -10,7 +10,9 @@ use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
+use crate::queue::{
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
+};
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
@@ -21,6 +23,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
+use flumen_engine::share_partitions::JobPage;
 use flumen_engine::shares::HeldJobs;
 use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
@@ -396,6 +399,7 @@ requests! {
     DescribeTiers(DescribeTiers) -> Vec<Result<TierReport>>;
     RunTierTask(RunTierTask) -> Vec<Result<Option<TaskResult>>>;
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
+    ScanJobs(ScanJobs) -> JobPage;
     // Handled by shard 0 of any node.
     CheckSource(CheckSource) -> ();
     CheckStore(CheckStore) -> ();

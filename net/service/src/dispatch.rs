@@ -46,6 +46,7 @@ dispatch! {
         FetchSnapshot => fetch_snapshot,
         CountQueues => count_queues,
         CountJobs => count_jobs,
+        ScanJobs => scan_jobs,
         CountShared => count_shared,
         ResetShared => reset_shared,
         Compact => compact,

@@ -3,7 +3,7 @@
 
 use crate::ShardService;
 use crate::fetch::FetchWaiter;
-use flumen_engine::share_partitions::PendingLocks;
+use flumen_engine::share_partitions::{JobPage, JobScan, PendingLocks};
 use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
@@ -11,6 +11,7 @@ use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus,
+    ScanJobs,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -217,6 +218,11 @@ impl<B: IoBackend> ShardService<B> {
             statuses.push(status);
         }
         Ok(statuses)
+    }
+
+    pub(crate) async fn scan_jobs(self: Rc<Self>, request: ScanJobs) -> Result<JobPage> {
+        let partition = self.partition(request.raft_group, None)?;
+        JobScan::run(&self.shard.jobs().shares, &partition, request.query).await
     }
 
     async fn count(&self, partition: &Rc<Partition<B>>) -> Result<(QueueStatus, HeldJobs)> {

@@ -1,8 +1,9 @@
-//! The messages for queues with an order or with due times. Every node that has such a queue knows them.
+//! The messages that count, list and cancel the jobs of queues.
 
 use crate::QueueDescription;
 use crate::message::message;
-use flumen_model::RaftGroupId;
+use bytes::Bytes;
+use flumen_model::{Offset, RaftGroupId, UnixMillis};
 
 message! {
     /// Requests the status of queues, with their blocked and scheduled jobs.
@@ -19,5 +20,65 @@ message! {
         blocked: u64,
         /// The jobs in all these partitions that are not due yet.
         scheduled: u64,
+    }
+
+    /// Lists or cancels unfinished jobs of one partition. It needs [`crate::node::FEATURE_JOB_SCANS`].
+    struct ScanJobsRequest {
+        /// The partition.
+        raft_group: RaftGroupId,
+        /// The first offset.
+        from: Offset,
+        /// The offset after the last.
+        end: Offset,
+        /// Whether only the jobs with `key` are selected.
+        has_key: bool,
+        /// Their key.
+        key: Bytes,
+        /// Whether ready jobs are selected too.
+        includes_ready: bool,
+        /// Whether to cancel those that are neither running nor dead. The reply then has no keys.
+        cancels: bool,
+        /// Whether a cancellation only finds its jobs.
+        is_dry_run: bool,
+    }
+
+    /// The first of the selected jobs.
+    struct ScanJobsReply {
+        /// In offset order.
+        jobs: Vec<ListedJob>,
+        /// Where to continue; `None` at the end.
+        next: Option<Offset>,
+    }
+
+    /// A job as it was before any cancellation.
+    struct ListedJob {
+        /// Its offset.
+        offset: Offset,
+        /// The number of its state.
+        state: u8,
+        /// Its deliveries so far.
+        deliveries: u8,
+        /// Its due time.
+        due: Option<UnixMillis>,
+        /// Whether `key` is present.
+        has_key: bool,
+        /// The start of its key.
+        key: Bytes,
+    }
+}
+
+impl ScanJobsRequest {
+    /// Lists a partition's jobs that are not ready.
+    pub fn of(raft_group: RaftGroupId, key: Option<&[u8]>) -> ScanJobsRequest {
+        ScanJobsRequest {
+            raft_group,
+            from: Offset(0),
+            end: Offset(u64::MAX),
+            has_key: key.is_some(),
+            key: Bytes::copy_from_slice(key.unwrap_or_default()),
+            includes_ready: false,
+            cancels: false,
+            is_dry_run: false,
+        }
     }
 }

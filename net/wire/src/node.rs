@@ -48,6 +48,8 @@ pub const FEATURE_TIERING: u64 = 1024;
 pub const FEATURE_MEMBERS: u64 = 2048;
 /// The feature bit of a node that knows DescribeGaps.
 pub const FEATURE_GAPS: u64 = 4096;
+/// The feature bit of a node that knows ScanJobs.
+pub const FEATURE_JOB_SCANS: u64 = 8192;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -62,7 +64,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_MIRRORS
     | FEATURE_TIERING
     | FEATURE_MEMBERS
-    | FEATURE_GAPS;
+    | FEATURE_GAPS
+    | FEATURE_JOB_SCANS;
 
 kinds! {
     requests {
@@ -136,6 +139,8 @@ kinds! {
         DescribeMembers = 69, DescribeMembersRequest => DescribeMembersReply, Answered, First, since 1;
         /// Returns the gaps in the offsets of partitions.
         DescribeGaps = 70, DescribeGapsRequest => DescribeGapsReply, Answered, Any, since 1;
+        /// Lists or cancels the jobs of a queue's partition.
+        ScanJobs = 71, ScanJobsRequest => ScanJobsReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -3,9 +3,11 @@
 //! again. Nothing here is final: new states are computed, committed as a command, and then applied.
 
 mod indexed;
+mod job_states;
 mod locks;
 
 pub use indexed::{IndexedJobs, Scan};
+pub use job_states::JobState;
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;

@@ -188,6 +188,17 @@ impl JobIndex {
         }
     }
 
+    /// Undoes [`JobIndex::count_ahead`] for a cancelled job.
+    pub(super) fn uncount_ahead(&mut self, job: JobInfo) {
+        if job.offset >= self.indexed_to {
+            self.phases.scheduled.remove(&(job.due, job.offset));
+        }
+    }
+
+    pub(super) fn has_key(&self, key: Option<NonZeroU64>) -> bool {
+        key.is_some_and(|key| self.last_of_key.contains_key(&key))
+    }
+
     /// Removes finished jobs, and unblocks their successors.
     pub(super) fn remove(&mut self, range: &Range<Offset>) {
         while let Some((offset, job)) = { self.jobs.extract_if(range.clone(), |_, _| true).next() } {

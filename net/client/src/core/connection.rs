@@ -132,6 +132,7 @@ impl Connection {
                 | node::FEATURE_BACKUP
                 | node::FEATURE_RIGHTS
                 | node::FEATURE_GAPS
+                | node::FEATURE_JOB_SCANS
                 | node::FEATURE_MIRRORS
                 | node::FEATURE_TIERING,
             ..hello.clone()

@@ -10,7 +10,9 @@ use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
+use crate::queue::{
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
+};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes, EpochEnds,
@@ -40,8 +42,9 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
-use flumen_engine::shares::HeldJobs;
+use flumen_engine::share_partitions::{JobPage, JobQuery, JobRow};
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
+use flumen_engine::shares::{HeldJobs, JobState};
 use flumen_engine::tiering::api::{Task, TaskResult, TierReport, TierTotals};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
@@ -168,6 +171,10 @@ structs! {
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }
     HeldJobs { blocked scheduled }
+    ScanJobs { raft_group query }
+    JobQuery { from end key includes_ready cancels }
+    JobPage { jobs next }
+    JobRow { offset state deliveries due key }
     Acquired { first end deliveries }
     Appended { base_offset append_time log_start }
     Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused isolation }
@@ -238,6 +245,7 @@ structs! {
     Error { code message }
 }
 one_of! {
+    JobState: rng => JobState::Ready, JobState::Scheduled, JobState::Dead,;
     Task: rng => Task::Flush, Task::Verify(Sample::draw(rng)), Task::Compare(Sample::draw(rng)),;
     bool: rng => false, true,;
     Decision: rng => Decision::Abort, Decision::Commit,;

@@ -106,6 +106,11 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "01000000 1100000000000000",
         "0000 01000000 1100000000000000 01000000 0200000000000000 0300000000000000",
     ),
+    (
+        FrameKind::ScanJobs,
+        "1100000000000000 0200000000000000 0300000000000000 01 01000000 6b 00 01 00",
+        "0000 01000000 0200000000000000 03 04 ffffffffffffffff 01 01000000 6b ffffffffffffffff",
+    ),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -347,5 +352,25 @@ fn the_messages_for_backups_have_these_bytes() {
             count: 4,
             members: vec![],
         },
+    );
+}
+
+#[test]
+fn a_scan_of_jobs_has_its_documented_bytes() {
+    use flumen_model::{Offset, RaftGroupId};
+    let job =
+        ListedJob { offset: Offset(2), state: 3, deliveries: 4, due: None, has_key: true, key: "k".into() };
+    check(
+        ScanJobsRequest {
+            raft_group: RaftGroupId(17),
+            from: Offset(2),
+            end: Offset(3),
+            has_key: true,
+            key: "k".into(),
+            includes_ready: false,
+            cancels: true,
+            is_dry_run: false,
+        },
+        ScanJobsReply { jobs: vec![job], next: None },
     );
 }

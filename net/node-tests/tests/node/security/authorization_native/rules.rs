@@ -113,6 +113,12 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::DescribeGaps => {
             on_topic(R::DescribeGaps(node::DescribeGapsRequest { raft_groups: vec![group] }), Describe)
         }
+        K::ScanJobs => {
+            let scan = |cancels| {
+                R::ScanJobs(node::ScanJobsRequest { cancels, ..node::ScanJobsRequest::of(queue, None) })
+            };
+            [needs(scan(false), &[(Read, Topic, "q")]), needs(scan(true), &[(Delete, Topic, "q")])].concat()
+        }
         K::CountJobs => {
             needs(R::CountJobs(node::CountJobsRequest { groups: vec![queue] }), &[(Describe, Topic, "q")])
         }
