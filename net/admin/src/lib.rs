@@ -7,6 +7,7 @@ pub mod credentials;
 pub mod escape;
 pub mod groups;
 pub mod health;
+pub mod jobs;
 pub mod json_keys;
 pub mod mirrors;
 pub mod monitor;

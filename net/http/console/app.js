@@ -27,6 +27,7 @@ const ROUTES = [
   { id: "topic", parent: "topics", load: from("topic"), render: pages.topic },
   { id: "records", parent: "topics", load: loadRecords, render: records, hasForm: true },
   { id: "group", parent: "groups", load: from("group"), render: pages.group },
+  { id: "jobs", parent: "queues", load: from("jobs"), render: pages.jobs },
 ];
 const MENU = ROUTES.filter((route) => route.title);
 const find = (selector) => document.querySelector(selector);

@@ -1,7 +1,7 @@
 // The pages that show the state of the cluster. Each turns an API response into elements.
 
 import { chart, sparkline } from "./chart.js";
-import { argument, bytes, count, counted, micros, percent, rate, seconds } from "./format.js";
+import { argument, bytes, count, counted, micros, percent, rate, seconds, timestamp } from "./format.js";
 import { badge, banner, card, columns, commands, h, link, list, muted, number, table, text, tiles, topicLinks } from "./widgets.js";
 
 const STAGES = { queueing: "Queueing", disk: "Leader's disk", followers: "Followers" };
@@ -221,11 +221,25 @@ export function queues(view, data) {
     number("Dead letters", (row) => whole((letters) => letters.records)(deadLetters(row)),
       (records, row) => (records > 0 ? link("records", `dlq.${row.name}`, counted(records, "record")) : count(records))),
     HEALTH,
+    text("Jobs", (row) => row.name, (name) => link("jobs", name, "List")),
   ];
   return [
     incomplete(data),
     card(null, list(view, fields, data.topics.filter((row) => row.queue), "There are no queues that you may see.")),
     commands({ "Create a queue": "flumen topic create NAME --queue", "Retry its dead letters": "flumen queue redrive NAME" }),
+  ];
+}
+
+export function jobs(view, data) {
+  const fields = [
+    number("Partition", (job) => job.partition, String), number("Offset", (job) => job.offset, String),
+    text("State", (job) => job.state), number("Deliveries", (job) => job.deliveries),
+    text("Due", (job) => (job.due ? timestamp(job.due) : "–")), text("Key", (job) => job.key ?? "–"),
+  ];
+  return [
+    data.is_truncated && banner("warn", "This list is incomplete.", ["`flumen queue jobs` lists more."]),
+    card(null, list(view, fields, data.jobs, "No job is scheduled, blocked, running or waiting.")),
+    commands({ "Cancel a job": `flumen queue cancel --partition NUMBER --offset OFFSET ${argument(view.name)}` }),
   ];
 }
 

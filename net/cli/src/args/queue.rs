@@ -1,8 +1,9 @@
 //! Arguments of `flumen queue`.
 
-use super::values::duration_ms;
+use super::values::{duration_ms, offset, partition};
 use crate::format::Format;
 use clap::{Args, Subcommand};
+use flumen_model::{Offset, PartitionNumber};
 
 /// `flumen queue …`
 #[derive(Subcommand, Clone, Debug)]
@@ -15,6 +16,10 @@ pub enum QueueCommand {
         /// Show only this queue.
         name: Option<String>,
     },
+    /// List a queue's scheduled, blocked, running and waiting jobs.
+    Jobs(JobsArgs),
+    /// Remove unfinished jobs by offset or key, so that no worker gets them.
+    Cancel(CancelArgs),
     /// Print a queue's dead-letter records, which are stored in the topic dlq.NAME.
     #[command(alias = "dead")]
     DeadLetters {
@@ -37,6 +42,53 @@ interrupted, run it again: no job is lost, and none is added twice."
         /// The queue.
         name: String,
     },
+}
+
+/// The jobs that a subcommand selects.
+#[derive(Args, Clone, Debug)]
+pub struct JobSelection {
+    /// The queue.
+    pub name: String,
+    /// Only the jobs in this partition.
+    #[arg(short, long, value_name = "N", value_parser = partition)]
+    pub partition: Option<PartitionNumber>,
+    /// Only the jobs with this key.
+    #[arg(short, long)]
+    pub key: Option<String>,
+}
+
+/// `flumen queue jobs`
+#[derive(Args, Clone, Debug)]
+pub struct JobsArgs {
+    /// The jobs.
+    #[command(flatten)]
+    pub jobs: JobSelection,
+    /// Only the jobs in these states. Without it, ready jobs are listed only with --key.
+    #[arg(long, value_delimiter = ',', value_parser = ["ready", "scheduled", "blocked", "running", "waiting", "dead"])]
+    pub state: Vec<String>,
+    /// List at most this many jobs.
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
+    pub count: usize,
+}
+
+/// `flumen queue cancel`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+A running job is not cancelled, and gives the exit code 75. If no unfinished job matches, the exit code is 64.
+
+Examples:
+  flumen queue cancel orders --key 17
+  flumen queue cancel orders --partition 2 --offset 1500")]
+pub struct CancelArgs {
+    /// The jobs.
+    #[command(flatten)]
+    pub jobs: JobSelection,
+    /// Only the job at this offset. In a queue with several partitions, it needs --partition.
+    #[arg(short, long, value_parser = offset, required_unless_present = "key")]
+    pub offset: Option<Offset>,
+    /// Count the jobs, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// `flumen queue consume`

@@ -1,5 +1,6 @@
 //! `flumen queue …`: the subcommands that apply only to queues.
 
+mod jobs;
 mod redrive;
 mod shell;
 mod watchdog;
@@ -40,6 +41,8 @@ pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputForma
     match command {
         QueueCommand::Consume(args) => return worker::run(args, servers, output),
         QueueCommand::Stats { name } => stats(servers, name.as_deref(), output)?,
+        QueueCommand::Jobs(args) => jobs::list(args, &mut NodeClient::connect(servers)?, output)?,
+        QueueCommand::Cancel(args) => jobs::cancel(args, &mut NodeClient::connect(servers)?, output)?,
         QueueCommand::DeadLetters { name } => return dead_letters(name, servers, output),
         QueueCommand::Redrive { name } => redrive::run(name, servers, output)?,
         QueueCommand::Purge { name } => purge(&mut NodeClient::connect(servers)?, name, output)?,

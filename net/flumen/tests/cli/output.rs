@@ -120,6 +120,8 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
         ("topic create", &["prices", "--compact"]),
         ("topic compact", &["prices"]),
         ("topic create", &["jobs", "--queue"]),
+        ("queue jobs", &["mail", "--state", "ready"]),
+        ("queue cancel", &["mail", "--offset", "0"]),
         ("queue stats", &[]),
         ("queue purge", &["jobs"]),
         ("queue redrive", &["jobs"]),

@@ -98,6 +98,8 @@ def test_blocked_and_scheduled_jobs_are_shown_and_are_not_ready(page, node):
     node.run("produce jobs -K :", b"a:blocked\nb:blocked\nd:ready\n")
     page.goto("#queues")
     shows(page, r"Ready\s+Acquired\s+Waiting\s+Blocked\s+Scheduled[\s\S]*jobs\s+1\s+0\s+0\s+2\s+3\s")
+    page.get_by_role("link", name="List").click()
+    shows(page, r"0\s+2\s+scheduled\s+0\s+\S+Z\s+c\s+0\s+3\s+blocked\s+0\s+\S\s+a\s")
 
 
 def test_a_value_is_indented_dumped_and_downloaded_exactly(page, node, screenshot):

@@ -5,6 +5,7 @@ use super::{Console, inventory, records};
 use crate::probe::Probe;
 use flumen_access::Resource::{Cluster, Group, Topic};
 use flumen_admin::health::partitions::PartitionViews;
+use flumen_admin::jobs::{self, ListLimits};
 use flumen_admin::mirrors;
 use flumen_admin::node_client::NodeClient;
 use flumen_engine::health::PartitionStatus;
@@ -12,15 +13,19 @@ use flumen_mirror::api::Operation;
 use flumen_model::node::topic::check_name;
 use flumen_model::security::Operation::{Describe, DescribeConfigs, Read};
 use flumen_model::{Code, Error, Result};
-use flumen_wire::node::DescribeMembersRequest;
+use flumen_wire::node::{DescribeMembersRequest, ScanJobsRequest};
 use flumen_wire::{MetadataRequest, ReplicasRequest, TopicMetadata};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 
 /// The topics and clients on the overview.
 const BUSIEST: usize = 5;
 /// The points of a lag plot in the list of groups.
 const SPARKLINE_POINTS: usize = 30;
+/// The list of a queue's jobs reads its log at each refresh, so it ends early.
+const JOBS_MAX: usize = 1_000;
+const JOBS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Named {
@@ -69,6 +74,7 @@ impl Api<'_> {
                 viewer.require(Read, Topic(&name))?;
                 self.with_topic(&name, |client, topic| records::read(client, &topic, &query))
             }
+            "api/jobs" => self.jobs(&name()?),
             "api/nodes" => {
                 viewer.require(Describe, Cluster)?;
                 Ok(inventory::nodes(console, &console.cluster.latest()?.sample, probe))
@@ -115,6 +121,16 @@ impl Api<'_> {
             "topics": Vec::from_iter(overview.topics.iter().take(BUSIEST)),
             "clients": Vec::from_iter(overview.clients.iter().take(BUSIEST)),
         }))
+    }
+
+    fn jobs(&self, queue: &str) -> Result<Value> {
+        self.viewer.require(Read, Topic(queue))?;
+        self.with_topic(queue, |client, topic| {
+            let scans = topic.partitions.iter().map(|one| ScanJobsRequest::of(one.group, None));
+            let limits =
+                ListLimits { states: &[], jobs_max: JOBS_MAX, deadline: Some(Instant::now() + JOBS_TIMEOUT) };
+            Ok(json!(jobs::list(client, scans.enumerate().collect(), &limits)?))
+        })
     }
 
     fn mirrors(&self, operation: &Operation) -> Result<Value> {

@@ -1,0 +1,90 @@
+//! `flumen queue jobs` and `flumen queue cancel`.
+
+use flumen_admin::jobs::{self, Cancellation, JobList, ListLimits};
+use flumen_admin::node_client::NodeClient;
+use flumen_cli::args::queue::{CancelArgs, JobSelection, JobsArgs};
+use flumen_cli::print::table::{Align, Table};
+use flumen_cli::print::{OutputFormat, note, units};
+use flumen_model::{Code, Error, Offset, Result, UnixMillis};
+use flumen_wire::node::ScanJobsRequest;
+
+/// A key is searched in every partition, because producers may differ in their partitioner.
+fn scans(jobs: &JobSelection, client: &mut NodeClient) -> Result<Vec<(usize, ScanJobsRequest)>> {
+    let topic = client.topic(&jobs.name)?;
+    let only = jobs.partition.map(|number| NodeClient::partition(&topic, number)).transpose()?;
+    let selected = topic
+        .partitions
+        .iter()
+        .enumerate()
+        .filter(|(_, one)| only.is_none_or(|only| only.group == one.group));
+    let key = jobs.key.as_deref().map(str::as_bytes);
+    Ok(selected.map(|(number, one)| (number, ScanJobsRequest::of(one.group, key))).collect())
+}
+
+pub(super) fn list(args: &JobsArgs, client: &mut NodeClient, output: OutputFormat) -> Result<()> {
+    let mut scans = scans(&args.jobs, client)?;
+    for (_, scan) in &mut scans {
+        scan.includes_ready = scan.has_key || args.state.iter().any(|state| state == "ready");
+    }
+    let list =
+        jobs::list(client, scans, &ListLimits { states: &args.state, jobs_max: args.count, deadline: None })?;
+    output.print(&list, table);
+    if list.is_truncated {
+        note("note: there are more jobs; raise --count, or select some with --state, --partition or --key");
+    }
+    Ok(())
+}
+
+fn table(list: &JobList) -> String {
+    let mut table = Table::new(&[
+        ("partition", Align::Right),
+        ("offset", Align::Right),
+        ("state", Align::Left),
+        ("deliveries", Align::Right),
+        ("due", Align::Left),
+        ("key", Align::Left),
+    ]);
+    for job in &list.jobs {
+        table.row([
+            job.partition.to_string(),
+            job.offset.to_string(),
+            job.state.to_owned(),
+            job.deliveries.to_string(),
+            job.due.map_or("-".to_owned(), |due| units::time(UnixMillis(due))),
+            job.key.clone().unwrap_or_default(),
+        ]);
+    }
+    table.to_string()
+}
+
+pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputFormat) -> Result<()> {
+    let name = &args.jobs.name;
+    let scans = scans(&args.jobs, client)?;
+    if args.offset.is_some() && scans.len() > 1 {
+        let message = format!("{name} has {} partitions, so --offset needs --partition", scans.len());
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    let mut done = Cancellation::default();
+    let result = scans.into_iter().try_for_each(|(_, scan)| {
+        let (from, end) =
+            args.offset.map_or((scan.from, scan.end), |offset| (offset, Offset(offset.0.saturating_add(1))));
+        done.add(client, ScanJobsRequest { from, end, is_dry_run: args.dry_run, ..scan })
+    });
+    let action = if args.dry_run { "would cancel" } else { "cancelled" };
+    output.print(&done, |done| format!("{action} {} of {name}\n", units::counted(done.cancelled, "job")));
+    result?;
+    match done {
+        Cancellation { running: running @ 1.., .. } => {
+            let jobs = units::counted(running, "running job");
+            Err(Error::new(
+                Code::Busy,
+                format!("failed to cancel {jobs}; stop the worker, or retry after this attempt"),
+            ))
+        }
+        Cancellation { cancelled: 0, .. } => {
+            let message = format!("no unfinished job matches; see `flumen queue jobs {name}`");
+            Err(Error::new(Code::InvalidRequest, message))
+        }
+        _ => Ok(()),
+    }
+}
