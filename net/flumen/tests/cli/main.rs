@@ -30,6 +30,7 @@ mod librdkafka;
 mod live_settings;
 mod manual;
 mod members;
+mod ordered_queues;
 mod output;
 mod plain;
 mod queue;

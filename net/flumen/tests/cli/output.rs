@@ -106,6 +106,8 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     let mut printed = security_commands();
+    node.ok(&["topic", "create", "mail", "--queue"]);
+    node.produce(&["mail"], "job\n");
     let mut see = |command: &str, value: &Value| drop(printed.insert(command.to_owned(), keys(value)));
     for (command, more) in [
         ("topic create", &["orders", "--partitions", "2"][..]),

@@ -1,0 +1,132 @@
+//! Tests of queues with an order and due times on the command line.
+
+use crate::common::{ChildGuard, Node, assert_output, node, output_text, send_signal, start_command, until};
+use std::path::Path;
+use std::time::Duration;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn queue_with(jobs: &str) -> (tempfile::TempDir, Node) {
+    let (directory, node) = node();
+    node.ok(&words("topic create q --queue --set queue.order=key --set queue.schedule.enable=true"));
+    node.produce(&words("q -K :"), jobs);
+    (directory, node)
+}
+
+/// Its first job runs in a grandchild until the file `go` exists. Each job that ends adds a line to `ended`.
+fn slow_worker(node: &Node, files: &Path) -> ChildGuard {
+    let command = "job=$(cat); (if mkdir started; then until [ -e go ]; do sleep 0.05; done; fi; echo $job >> ended) 2>&-; :";
+    let worker = node.command(&["queue", "consume", "q", "--exec", command]).current_dir(files).spawn();
+    let worker = ChildGuard(worker.unwrap());
+    until("a job has started", || files.join("started").exists());
+    worker
+}
+
+fn ended(files: &Path) -> String {
+    std::fs::read_to_string(files.join("ended")).unwrap_or_default()
+}
+
+fn states(node: &Node, flags: &str) -> String {
+    let list = node.json(&words(format!("queue jobs q {flags}").trim_end()));
+    let job = |job: &serde_json::Value| format!("{}:{}", job["offset"], job["state"].as_str().unwrap());
+    Vec::from_iter(list["jobs"].as_array().unwrap().iter().map(job)).join(" ")
+}
+
+#[test]
+fn a_running_job_keeps_its_key_through_a_restart_of_the_node() {
+    let (directory, node) = queue_with("17:new\n17:amend\n");
+    let files = tempfile::tempdir().unwrap();
+    let _worker = slow_worker(&node, files.path());
+    let address = node.addr.to_string();
+    node.terminate();
+    let data = directory.path().join("data");
+    let node = Node::restart(|| start_command(&data, &address), &data);
+    node.produce(&words("q -K :"), "18:other\n");
+    assert_eq!(node.ok(&words("queue consume q --count 1")), "other\n");
+    std::fs::write(files.path().join("go"), "").unwrap();
+    until("both jobs have ended", || ended(files.path()) == "new\namend\n");
+}
+
+#[test]
+fn a_killed_worker_takes_its_command_with_it() {
+    let (_directory, node) = queue_with("17:new\n17:amend\n");
+    let files = tempfile::tempdir().unwrap();
+    let killed = slow_worker(&node, files.path());
+    send_signal(killed.0.id(), "KILL");
+    let _next = slow_worker(&node, files.path());
+    until("both jobs have ended", || ended(files.path()) == "new\namend\n");
+    std::thread::sleep(Duration::from_secs(1));
+    std::fs::write(files.path().join("go"), "").unwrap();
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(ended(files.path()), "new\namend\n");
+}
+
+#[test]
+fn parallel_commands_run_together_and_stop_at_the_count() {
+    let (_directory, node) = queue_with("a:1\na:4\nb:2\nc:3\n");
+    let files = tempfile::tempdir().unwrap();
+    let command = "touch $(cat); timeout 20 sh -c 'until [ -e 1 -a -e 2 -a -e 3 ]; do sleep 0.05; done'";
+    let mut worker = node.command(&words("queue consume q --parallel 8 --count 3 --exec"));
+    assert!(worker.arg(command).current_dir(files.path()).status().unwrap().success());
+    assert_eq!(states(&node, "--state ready,waiting,blocked"), "1:ready");
+}
+
+#[test]
+fn jobs_are_listed_and_cancelled_unless_they_run() {
+    let (_directory, node) = queue_with("a:running\na:blocked\n");
+    let files = tempfile::tempdir().unwrap();
+    let _worker = slow_worker(&node, files.path());
+    node.produce(&words("q -K : --delay 3_600"), "b:reminder\n");
+    node.produce(&words("q -K :"), "b:next\nc:ready\n");
+    assert_output(&node.run(&words("queue cancel q --key b --dry-run")), 0, "would cancel 2 jobs");
+    assert_eq!(states(&node, ""), "0:running 1:blocked 2:scheduled 3:blocked");
+    assert_output(&node.run(&words("queue cancel q --key a")), 75, "1 running job");
+    assert_output(&node.run(&words("queue cancel q --offset 2")), 0, "cancelled 1 job of q");
+    assert_output(&node.run(&words("queue cancel q --offset 2")), 64, "no unfinished job");
+    assert_eq!(node.ok(&words("queue consume q --count 2")), "next\nready\n");
+    assert_eq!(states(&node, ""), "0:running");
+}
+
+#[test]
+fn a_key_is_cancelled_far_behind_a_backlog_and_stays_so_after_a_kill() {
+    let padding = "x".repeat(200);
+    let jobs = String::from_iter((0..3000).map(|key| format!("{key}:{padding}\ngone:{padding}\n")));
+    let (directory, node) = queue_with(&jobs);
+    node.produce(&words("q -K : --delay 1h"), "gone:reminder\n");
+    assert_eq!(node.json(&words("queue cancel q --key gone"))["cancelled"], 3001);
+    let counts = |node: &Node| {
+        let stats = node.json(&words("queue stats q"));
+        ["ready", "blocked", "scheduled"].map(|state| stats["queues"][0][state].as_u64().unwrap())
+    };
+    assert_eq!(counts(&node), [3000, 0, 0]);
+    node.kill();
+    let data = directory.path().join("data");
+    let node = Node::restart(|| start_command(&data, "127.0.0.1:0"), &data);
+    assert_eq!((counts(&node), states(&node, "--key gone")), ([3000, 0, 0], String::new()));
+}
+
+#[test]
+fn the_operator_is_warned_where_the_order_does_not_hold() {
+    let (_directory, node) = queue_with("17:new\n");
+    let warnings = || node.json(&["status"])["warnings"].to_string();
+    assert_output(&node.run(&words("topic alter q --partitions 2")), 0, "can overtake");
+    node.produce(&words("q -K : --partition 0"), "17:amend\n");
+    node.ok(&words("queue stats"));
+    assert_eq!(warnings(), "[]");
+    node.produce(&words("q -K : --partition 1"), "17:cancel\n");
+    until("the status names the partitioner", || warnings().contains("murmur2_random"));
+    assert_output(&node.run(&words("topic create plain --set queue.order=key")), 0, "--set queue=true");
+    assert!(warnings().contains("without queue=true in plain"));
+}
+
+#[test]
+fn the_stats_count_written_dead_letters() {
+    let (_directory, node) = queue_with("a:1\nb:2\n");
+    let dead_letters = || node.json(&words("queue stats q"))["queues"][0]["dead_letters"].clone();
+    assert_eq!(dead_letters(), 0);
+    node.ok(&["queue", "consume", "q", "--count", "2", "--exec", "exit 100"]);
+    until("both are counted", || dead_letters() == 2);
+    assert!(output_text(&node.run(&words("queue stats"))).contains("q has 2 dead letters"));
+}
