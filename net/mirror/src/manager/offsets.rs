@@ -4,6 +4,7 @@
 mod activity;
 mod consumers;
 mod deleted;
+mod missing;
 mod outcome;
 mod queues;
 mod selection;
@@ -33,6 +34,7 @@ use queues::QueueSync;
 use settings::SettingsSync;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -79,6 +81,7 @@ struct Round<'a, B: IoBackend> {
     reports: status::Reports,
     number: usize,
     gaps: BTreeMap<RaftGroupId, OffsetGaps>,
+    missing: BTreeMap<RaftGroupId, Range<Offset>>,
     is_complete: bool,
     require_stable: bool,
     drops_all_deleted: bool,
@@ -102,18 +105,21 @@ impl OffsetSync {
         let reports = status::reports(&manager.context, topics, false).await?;
         // The offsets in a deleted or recreated topic say nothing about the copy.
         let topics = topics.iter().filter(|topic| source.source_of(topic).is_some());
-        let round = Round {
+        let mut round = Round {
             context: &manager.context,
             client: &client,
             source,
             topics: topics.map(|topic| (topic.name.as_str(), &**topic)).collect(),
             gaps: status::gaps(&manager.context, &reports).await?,
             reports,
+            missing: BTreeMap::new(),
             number: self.rounds.replace(self.rounds.get() + 1),
             is_complete: depth != Depth::Background,
             require_stable: matches!(depth, Depth::Final | Depth::Forced),
             drops_all_deleted: matches!(depth, Depth::Complete | Depth::Final),
         };
+        round.missing = Box::pin(missing::find(&round)).await;
+        outcome.of_topics = missing::notices(&round);
         outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
         outcome.note(source.coordinators.clone().map(drop));
         let mut listed = Vec::new();

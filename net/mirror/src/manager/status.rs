@@ -219,7 +219,7 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
         blockers.extend(failure.clone());
         blockers.extend(sync.problems.borrow().iter().map(|(topic, cause)| format!("{topic}: {cause}")));
         blockers.extend(group_blockers(GroupState::Failed).filter(|_| failure.is_none()));
-        warnings.extend(offsets.warnings.iter().cloned().chain(manager.security.warnings()));
+        warnings.extend(offsets.losses().chain(offsets.warnings.clone()).chain(manager.security.warnings()));
     }
     let errors = blockers.len() as u64;
     blockers.extend((state == State::Paused).then(|| paused(&mirror.name)));

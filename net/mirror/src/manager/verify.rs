@@ -116,7 +116,7 @@ async fn compare_surroundings<B: IoBackend>(
     );
     differences.extend(compare_settings(&manager.context, &manager.client(), &source, &topics).await?);
     let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
-    differences.extend(offsets.failure.clone());
+    differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
     for group in &offsets.groups {
         differences.extend(match group.status.state {
             // The partitions show a lag.

@@ -23,7 +23,7 @@ impl<B: IoBackend> Round<'_, B> {
     }
 
     /// An earlier commit is from the time when this cluster was the source.
-    fn is_local_commit(&self, view: &MetadataView, one: &CommittedOffset) -> bool {
+    pub(super) fn is_local_commit(&self, view: &MetadataView, one: &CommittedOffset) -> bool {
         let began = match self.client.mirror.options.created.0 {
             0 => view
                 .topic_by_id(one.topic)

@@ -10,12 +10,14 @@ pub(in crate::manager) struct GroupOutcome {
     pub(super) topics: BTreeSet<String>,
     /// Those in which the offsets here are not known to be final.
     pub(super) unsettled: BTreeSet<String>,
+    /// How its consumers would miss records after a promotion.
+    pub(super) loss: Option<String>,
 }
 
 impl GroupOutcome {
     pub(super) fn new(name: &str, kind: GroupKind) -> Self {
         let status = GroupStatus { name: format!("{name:.255}"), kind, ..GroupStatus::default() };
-        GroupOutcome { status, topics: BTreeSet::new(), unsettled: BTreeSet::new() }
+        GroupOutcome { status, topics: BTreeSet::new(), unsettled: BTreeSet::new(), loss: None }
     }
 
     /// The most serious state stays.
@@ -68,6 +70,8 @@ pub(in crate::manager) struct Outcome {
     /// Those that need attention first.
     pub(in crate::manager) groups: Vec<GroupOutcome>,
     pub(in crate::manager) warnings: Vec<String>,
+    /// Notices that only a promotion shows.
+    pub(super) of_topics: Vec<String>,
 }
 
 impl Outcome {
@@ -94,11 +98,16 @@ impl Outcome {
         })
     }
 
+    /// The groups that would miss records after a promotion.
+    pub(in crate::manager) fn losses(&self) -> impl Iterator<Item = String> {
+        self.groups.iter().filter_map(|group| Some(format!("{}: {}", group.title(), group.loss.as_ref()?)))
+    }
+
     /// What applications will notice after a promotion.
     pub(in crate::manager) fn notices(&self) -> Vec<String> {
         let groups = self.groups.iter().filter(|group| group.status.state != GroupState::Failed);
         let notes = groups
             .flat_map(|group| group.status.notes.iter().map(|note| format!("{}: {note}", group.title())));
-        self.warnings.iter().cloned().chain(notes).collect()
+        self.losses().chain(self.warnings.clone()).chain(notes).chain(self.of_topics.clone()).collect()
     }
 }

@@ -3,9 +3,11 @@
 
 use super::activity::{self, Activity};
 use super::selection::Selection;
-use super::{GroupOutcome, Outcome, Round, consumers};
+use super::{GroupOutcome, Outcome, Round, consumers, missing};
+use crate::advice;
 use crate::api::{GroupKind, GroupState};
 use crate::manager::client::Bounds;
+use flumen_engine::groups::{CommittedOffset, FetchOffsets};
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{Bound, GroupOffsets, SourceGroup};
@@ -46,7 +48,10 @@ impl QueueSync {
             let mut own = GroupOutcome::new(topic.name.as_str(), GroupKind::Queue);
             own.topics.insert(topic.name.to_string());
             let result = match is_queue(topic) {
-                true => self.check_queue(round, topic, &starts, &mut own),
+                true => {
+                    let consumed = Box::pin(check_local_commits(round, topic, &mut own)).await;
+                    consumed.and_then(|()| self.check_queue(round, topic, &starts, &mut own))
+                }
                 false => Box::pin(mark_redriven(round, topic, &starts, listed, &mut own)).await,
             };
             result.unwrap_or_else(|error| own.fail(error));
@@ -66,6 +71,7 @@ impl QueueSync {
         let (name, mut all, mut jobs) = (topic.name.as_str(), Vec::new(), 0);
         for partition in topic.partitions.iter() {
             let start = starts.of(name, partition.number)?;
+            outcome.loss = outcome.loss.take().or_else(|| missing::loss_at(round, topic, partition, start));
             all.push((partition.number.0 as i32, start.0 as i64));
             match &round.reports[&partition.raft_group] {
                 Ok(report) if report.log_start >= start => {
@@ -89,11 +95,38 @@ impl QueueSync {
             round.context.now(),
             outcome,
         );
-        if jobs > 0 {
+        if jobs > 0 && outcome.status.state != GroupState::Local {
             outcome.note(format!("its workers get the {jobs} jobs from the first unfinished one on, even those among them that are finished"));
         }
         Ok(())
     }
+}
+
+/// The promotion makes the topic a queue, which deletes what its own consumer group has committed, even in a rehearsal.
+async fn check_local_commits<B: IoBackend>(
+    round: &Round<'_, B>,
+    queue: &Topic,
+    outcome: &mut GroupOutcome,
+) -> Result<()> {
+    let view = round.context.view()?;
+    let request = FetchOffsets { group: queue.name.to_string(), partitions: None };
+    let local = round.context.router()?.call_coordinator(request).await?;
+    let consumed = |one: &CommittedOffset| {
+        let report =
+            round.reports[&queue.partitions.get(one.partition.0 as usize)?.raft_group].as_ref().ok()?;
+        one.committed.offset.0.checked_sub(report.log_start.0)
+    };
+    let own = local.iter().filter(|one| one.topic == queue.id && round.is_local_commit(&view, one));
+    if own.filter_map(consumed).any(|offsets| offsets > 0) {
+        outcome.set(GroupState::Local);
+        outcome.note("its consumer group has committed offsets in this cluster".to_owned());
+        outcome.loss = Some(format!(
+            "the promotion deletes the jobs that its consumer group has committed in this cluster; before \
+             it, {} discards that group's offsets here, and keeps the jobs",
+            advice::command("group delete", &[queue.name.as_str()], "")
+        ));
+    }
+    Ok(())
 }
 
 async fn mark_redriven<B: IoBackend>(

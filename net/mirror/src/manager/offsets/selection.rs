@@ -1,6 +1,6 @@
 //! The part of a source group's offsets that a mirror copies: those in its partitions, up to their high watermarks.
 
-use super::{GroupOutcome, Round, activity};
+use super::{GroupOutcome, Round, activity, missing};
 use crate::api::GroupState;
 use crate::manager::refusal;
 use crate::source::check_code;
@@ -68,6 +68,8 @@ pub(super) fn select<B: IoBackend>(
             if let (Some(partition), Ok(offset)) =
                 (topic.partitions.get(one.partition as usize), u64::try_from(one.offset))
             {
+                outcome.loss =
+                    outcome.loss.take().or_else(|| missing::loss_at(round, topic, partition, Offset(offset)));
                 selected.add(round, (topic, partition), Offset(offset), &one.metadata, outcome)?;
             }
         }

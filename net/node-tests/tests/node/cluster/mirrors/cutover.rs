@@ -246,3 +246,41 @@ fn a_late_record_in_a_partition_that_the_source_has_gained_gets_a_warning() {
         assert!(sites.status().await.warnings.concat().contains("2 records beyond the promotion"));
     });
 }
+
+#[test]
+fn a_group_whose_unread_records_have_expired_only_here_is_reported_everywhere() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a"]).write(&["b"]).write(&["c"]);
+        sites.kafka.borrow_mut().committed = 1;
+        sites.create().await;
+        sites.alter("retention.ms", "1000").await.unwrap();
+        sites.wait(30).await;
+        sites.alter("retention.ms", "-1").await.unwrap();
+        for findings in [
+            sites.status().await.warnings,
+            sites.verify().await.1,
+            sites.promote(false).await.unwrap().warnings,
+        ] {
+            assert!(
+                findings.concat().contains("group billing: it skips the offsets 1 to 2 of t/0"),
+                "{findings:?}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_rehearsal_commit_that_would_delete_jobs_is_reported() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.insert("queue", "true");
+        sites.log(0).write(&["a", "b"]);
+        sites.create().await;
+        let commit = crate::cluster::client::commit("t", "t", 2, ("", -1));
+        let is_stored = |response: flumen_kafka::messages::OffsetCommitResponse| {
+            (response.topics[0].partitions[0].error_code == 0).then_some(())
+        };
+        sites.nodes.call((Api::OffsetCommit, 7), &commit, is_stored).await;
+        sites.wait(5).await;
+        assert!(sites.status().await.warnings.concat().contains("`flumen group delete t`"));
+    });
+}
