@@ -5,7 +5,10 @@ use super::selection::COPIED;
 use super::{GroupOutcome, Outcome, Round};
 use crate::advice;
 use crate::api::{GroupKind, GroupState};
-use flumen_engine::groups::{DeleteGroups, FetchOffsets, GroupStatus, ListGroups};
+use crate::source::within;
+use flumen_engine::groups::{
+    DeleteGroups, DescribeShareGroups, FetchOffsets, GroupStatus, ListGroups, SHARE,
+};
 use flumen_io::IoBackend;
 use flumen_kafka::source::SourceGroup;
 use flumen_model::Result;
@@ -21,6 +24,8 @@ const WARNING_PERCENT: usize = 80;
 pub(super) struct DeletedGroups {
     is_scan_due: Cell<bool>,
     names: RefCell<BTreeSet<String>>,
+    /// The matching share groups of this cluster that read the mirror's topics.
+    share_groups: RefCell<Vec<String>>,
     /// All groups of this cluster at the last scan.
     local_groups: Cell<usize>,
 }
@@ -44,12 +49,7 @@ impl DeletedGroups {
                 error.message
             ));
         }
-        outcome.groups.extend(self.names.borrow().iter().map(|name| {
-            let mut group = GroupOutcome::new(name, GroupKind::Consumer);
-            group.set(GroupState::Deleted);
-            group.note("the source no longer has it, but it continues at the copied offsets here".to_owned());
-            group
-        }));
+        self.report(round, outcome).await;
         let groups = self.local_groups.get();
         if groups * 100 >= groups_max * WARNING_PERCENT {
             let remedy = match self.names.borrow().len() {
@@ -60,6 +60,46 @@ impl DeletedGroups {
                 _ => "raise limits.consumer_groups_max".to_owned(),
             };
             outcome.warnings.push(format!("this cluster has {groups} of at most {groups_max} groups, and copies no further ones at the limit; {remedy}"));
+        }
+    }
+
+    /// Adds the groups that have offsets only here.
+    async fn report<B: IoBackend>(&self, round: &Round<'_, B>, outcome: &mut Outcome) {
+        let reported = BTreeSet::from_iter(outcome.groups.iter().map(|group| group.status.name.clone()));
+        let mut deleted = &*self.names.borrow() - &reported;
+        if round.drops_all_deleted {
+            // A source also leaves a group out of its listing if the mirror's user has lost the right to it.
+            let groups = Vec::from_iter(deleted.iter().cloned().map(listing));
+            let check = async |group: &SourceGroup, found| {
+                if let Err(error) = found {
+                    let mut failed = GroupOutcome::new(&group.name, GroupKind::Consumer);
+                    failed.fail(within("no broker lists it", error));
+                    outcome.groups.push(failed);
+                    deleted.remove(&group.name);
+                }
+            };
+            let result = Box::pin(round.client.confirm_groups(&groups, false, check)).await;
+            outcome.note(result);
+        }
+        let mut add = |name: &str, kind, note: &str| {
+            let mut group = GroupOutcome::new(name, kind);
+            group.set(GroupState::Deleted);
+            group.note(note.to_owned());
+            outcome.groups.push(group);
+        };
+        for name in &deleted {
+            add(
+                name,
+                GroupKind::Consumer,
+                "the source no longer has it, but it continues at the copied offsets here",
+            );
+        }
+        for name in self.share_groups.borrow().iter().filter(|name| !reported.contains(*name)) {
+            add(
+                name,
+                GroupKind::Share,
+                "the source has no start offsets for it, but it continues at those here",
+            );
         }
     }
 
@@ -89,6 +129,12 @@ impl DeletedGroups {
                     names.insert(name.to_owned());
                 }
             }
+            let shared = local
+                .iter()
+                .filter(|one| *one.protocol_type == *SHARE && round.client.matches_group(&one.group));
+            let shared =
+                with_mirrored_topics(round, shared.map(|one| one.group.to_string()).collect()).await?;
+            self.share_groups.replace(shared);
             self.names.replace(names);
             self.is_scan_due.set(false);
         }
@@ -103,7 +149,6 @@ impl DeletedGroups {
 
     /// Takes the first names off the list, and deletes the groups whose coordinator confirms that they are gone.
     async fn drop_some<B: IoBackend>(&self, round: &Round<'_, B>) -> Result<()> {
-        let listing = |name| SourceGroup { name, protocol: String::new(), has_members: false };
         let groups = Vec::from_iter(self.names.borrow().iter().take(DROPPED_PER_ROUND).cloned().map(listing));
         let mut responses = Vec::new();
         let collect = async |group: &SourceGroup, found: Result<Option<_>>| {
@@ -131,6 +176,26 @@ impl DeletedGroups {
         }
         Ok(())
     }
+}
+
+fn listing(name: String) -> SourceGroup {
+    SourceGroup { name, protocol: String::new(), has_members: false }
+}
+
+/// Those of this cluster's share groups that read a topic of the round.
+async fn with_mirrored_topics<B: IoBackend>(
+    round: &Round<'_, B>,
+    groups: Vec<String>,
+) -> Result<Vec<String>> {
+    let view = round.context.view()?;
+    let mut found = Vec::new();
+    for name in groups {
+        let request = DescribeShareGroups { groups: vec![name.clone()] };
+        let described = round.context.router()?.call_coordinator(request).await?;
+        let mut topics = described.iter().flatten().flat_map(|group| &group.stored.topics);
+        found.extend(topics.any(|topic| round.topic_by_id(&view, *topic).is_some()).then_some(name));
+    }
+    Ok(found)
 }
 
 /// Whether a group has offsets, and this mirror has copied them all.
