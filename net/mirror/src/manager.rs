@@ -299,13 +299,18 @@ impl<B: IoBackend> Managers<B> {
         if accept_loss {
             response = Box::pin(promotion::promote(&manager, &[], true)).await?;
         } else if manager.mirror()?.phase != MirrorPhase::Paused {
-            let _ = timeout(
+            let looked = timeout(
                 self.context.backend(),
                 LAST_LOOK_TIMEOUT,
                 Box::pin(manager.late_writes.run(&manager)),
             )
             .await;
             response.warnings = status::shortened(manager.late_writes.warnings());
+            if !matches!(looked, Ok(Ok(()))) {
+                let warning =
+                    "failed to check the source for records after the promotion; it does not respond";
+                response.warnings.push(warning.to_owned());
+            }
         }
         self.context.change(MirrorChange::Delete(manager.id)).await.map(|()| response)
     }

@@ -17,7 +17,7 @@ const WATCH_MS: i64 = 86_400_000;
 pub(super) struct LateWrites {
     /// By topic, the offsets that the source has beyond the copy.
     records: RefCell<BTreeMap<String, u64>>,
-    /// The matching topics that this cluster lacks after the promotion of the whole mirror.
+    /// The matching topics that this cluster lacks after the promotion of the whole mirror, and recreated ones.
     new_topics: RefCell<Vec<String>>,
 }
 
@@ -29,7 +29,9 @@ impl LateWrites {
             )
         };
         let missing = |topic| {
-            format!("{topic}: the source has this topic, but the mirror is promoted and no longer copies it")
+            format!(
+                "{topic}: the source has this topic, but the mirror no longer copies it after the promotion"
+            )
         };
         self.records
             .borrow()
@@ -52,7 +54,9 @@ impl LateWrites {
         let metadata = client.metadata().await?;
         let is_over = manager.mirror()?.phase == MirrorPhase::Promoted;
         let new = metadata.topics.iter().filter(|source| is_over && view.topic(&source.name).is_none());
-        self.new_topics.replace(new.map(|source| source.name.clone()).collect());
+        let recreated = watched.iter().filter(|(topic, _)| metadata.source_of(topic).is_none());
+        let recreated = recreated.filter_map(|(topic, _)| metadata.topic(topic.name.as_str()));
+        self.new_topics.replace(new.chain(recreated).map(|source| source.name.clone()).collect());
         let ends = client
             .bounds(
                 Bound::End,

@@ -10,6 +10,7 @@ use crate::api::Response;
 use flumen_engine::metadata::{LinkPhase, MirrorChange, MirrorLink, MirrorPhase, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::{Mono, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -58,9 +59,11 @@ async fn readiness<B: IoBackend>(
                 true => FORCED_CHECK_TIMEOUT + 2 * extra_wait(manager),
                 false => CHECK_TIMEOUT,
             };
-            timeout(manager.context.backend(), limit, Box::pin(check(manager, names, accept_loss)))
-                .await
-                .unwrap_or_else(|_| Err(refusal("the source does not respond")))
+            let checked =
+                timeout(manager.context.backend(), limit, Box::pin(check(manager, names, accept_loss))).await;
+            // A change of the controller needs a retry, and says nothing about the source.
+            manager.context.view()?;
+            checked.unwrap_or_else(|_| Err(refusal("the source does not respond")))
         }
     })
 }
@@ -139,11 +142,28 @@ pub(super) async fn promote<B: IoBackend>(
         }
         context.backend().sleep(POLL_INTERVAL).await;
     }
-    Ok(Response {
-        promoted_with_loss: with_loss,
-        warnings: checked.unwrap_or_default().warnings,
-        ..Response::default()
-    })
+    let mut warnings = left_behind(manager, names)?;
+    warnings.extend(checked.unwrap_or_default().warnings);
+    Ok(Response { promoted_with_loss: with_loss, warnings, ..Response::default() })
+}
+
+/// The warnings about topics that applications need, and that a promotion has not made writable copies.
+fn left_behind<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<Vec<String>> {
+    let view = manager.context.view()?;
+    let mirror = manager.mirror()?.name;
+    let problems = manager.topics.problems.borrow();
+    let is_copied =
+        |name: &str| view.topic(name).and_then(|topic| Some(topic.link.as_ref()?.mirror)) == Some(manager.id);
+    let uncopied = problems.keys().filter(|name| names.is_empty() && !is_copied(name));
+    let uncopied = uncopied.map(|name| format!("{name}: this mirror has copied none of its records"));
+    let dead_letters = names.iter().map(|queue| format!("{DEAD_LETTER_PREFIX}{queue}"));
+    let read_only = dead_letters
+        .filter(|name| is_copied(name) && view.topic(name).is_some_and(|topic| is_mirroring(topic)))
+        .map(|name| {
+            let command = advice::command("mirror promote", &[&mirror, &name], "");
+            format!("{name}: it is still read-only, so rejected jobs stay in their queue; run {command}")
+        });
+    Ok(status::shortened(uncopied.chain(read_only).collect()))
 }
 
 fn is_mirroring(topic: &Topic) -> bool {

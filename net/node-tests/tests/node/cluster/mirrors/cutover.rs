@@ -284,3 +284,14 @@ fn a_rehearsal_commit_that_would_delete_jobs_is_reported() {
         assert!(sites.status().await.warnings.concat().contains("`flumen group delete t`"));
     });
 }
+
+#[test]
+fn a_deletion_that_cannot_check_for_late_records_says_so() {
+    with_kafka(|sites| async move {
+        sites.create().await;
+        sites.promote(false).await.unwrap();
+        sites.nodes.cut_off(SOURCE);
+        let deleted = sites.run(Operation::Delete { name: name(), accept_loss: false }).await.unwrap();
+        assert!(deleted.warnings.concat().starts_with("failed to check the source"));
+    });
+}
