@@ -5,13 +5,13 @@ use super::client::SourceClient;
 use super::{Manager, acls, refusal};
 use crate::Context;
 use crate::source::{check_code, only, within};
-use flumen_engine::metadata::{Command, MirrorChange, MirrorId};
+use flumen_engine::metadata::{Command, MetadataView, MirrorChange, MirrorId};
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_io::local::ScanPacer;
 use flumen_kafka::source::{DescribeConfigs, MIRROR_USERS, ResourceKind};
 use flumen_model::Result;
-use flumen_model::security::{Acl, AclFilter, PatternFilter, Permission};
+use flumen_model::security::{Acl, AclFilter, PatternFilter, Permission, ResourceType};
 use siphasher::sip::SipHasher24;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -239,15 +239,25 @@ async fn apply<B: IoBackend>(manager: &Manager<B>, changes: Vec<SecurityChange>)
 
 async fn follow_acls<B: IoBackend>(manager: &Manager<B>, client: &SourceClient<B>) -> Result<()> {
     let (context, listed) = (&manager.context, acls::list(client).await?);
-    let missing = acls::missing(context, client, listed.clone()).await?;
-    claim_acls(context, manager.id, &missing).await?;
-    acls::add(context, &missing).await?;
+    let added = async {
+        let mut missing = acls::missing(context, client, listed.clone()).await?;
+        let view = context.view()?;
+        missing.retain(|acl| !is_of_promoted_topics(&view, manager.id, acl));
+        claim_acls(context, manager.id, &missing).await?;
+        acls::add(context, &missing).await
+    };
+    // An ACL that cannot be copied must not keep revoked rights alive.
+    let added = added.await.map_err(|error| within("no further ACL is added", error));
     let (view, created, mut listed) =
         (context.view()?, manager.mirror()?.created_entries, BTreeSet::from_iter(listed));
     let is_removed =
         |listed: &BTreeSet<Acl>, acl: &Acl| !listed.contains(acl) && created.contains(&digest(&of_acl(acl)));
     let mut removed =
         Vec::from_iter(view.security().acls(&AclFilter::default()).filter(|acl| is_removed(&listed, acl)));
+    removed.retain(|acl| {
+        (added.is_ok() || acl.permission == Permission::Allow)
+            && !is_of_promoted_topics(&view, manager.id, acl)
+    });
     if !removed.is_empty() {
         // One broker's list can be outdated, so the next one must agree.
         client.disconnect();
@@ -256,7 +266,16 @@ async fn follow_acls<B: IoBackend>(manager: &Manager<B>, client: &SourceClient<B
     }
     // The denials are removed last.
     removed.sort_by_key(|acl| acl.permission == Permission::Deny);
-    apply(manager, removed.into_iter().map(|acl| removal(&of_acl(acl))).collect()).await
+    apply(manager, removed.into_iter().map(|acl| removal(&of_acl(acl))).collect()).await.and(added)
+}
+
+/// Whether all of the mirror's topics that an ACL covers are promoted. Their rights no longer depend on the source.
+fn is_of_promoted_topics(view: &MetadataView, mirror: MirrorId, acl: &Acl) -> bool {
+    let topics = view.topics_of_mirror(mirror).map(|(topic, _)| topic);
+    let mut covered = topics.filter(|topic| acl.matches_name(topic.name.as_str())).peekable();
+    acl.resource_type == ResourceType::Topic
+        && covered.peek().is_some()
+        && covered.all(|topic| topic.active_link().is_none())
 }
 
 /// Drops the digests that no entry has, so that an operator's later entry of the same content is not the mirror's.
