@@ -178,6 +178,7 @@ impl<B: IoBackend> Connection<B> {
             other if (FrameKind::InitTransactions..=FrameKind::ReleaseMarkers).contains(&other.kind()) => {
                 Box::pin(transactions::handle_transaction(&self.context, correlation, other)).await
             }
+            AnyRequest::ScanJobs(scan) => Box::pin(jobs::scan(&self.context, correlation, scan)).await,
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }
     }
@@ -198,7 +199,6 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::CountJobs(node::CountJobsRequest { groups }) => {
                 Ok(reply::<node::CountJobsRequest>(correlation, &count_jobs(context, &groups, true).await?))
             }
-            AnyRequest::ScanJobs(request) => jobs::scan(context, correlation, request).await,
             AnyRequest::DescribeQueues(request) => {
                 Ok(reply::<DescribeQueuesRequest>(correlation, &describe_queues(context, &request).await?))
             }
