@@ -222,18 +222,19 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
         Vec::from_iter(topics.iter().filter(|topic| !blockers.contains_key(topic.name.as_str())).cloned());
     // Consumers that still commit lose no record, so they cause no gap in a forced promotion.
     let (awaited, depth) = if accept_loss { (&[][..], Depth::Forced) } else { (&ready[..], Depth::Final) };
-    let offsets = Box::pin(copy_offsets(manager, &topics, awaited, depth)).await?;
-    ready.retain(|topic| {
-        let cause = offsets.blocker(topic.name.as_str(), !accept_loss);
-        cause
-            .map(|cause| blockers.insert(topic.name.to_string(), format!("{}: {cause}", topic.name)))
-            .is_none()
-    });
+    let mut offsets = Box::pin(copy_offsets(manager, &topics, awaited, depth)).await?;
+    blockers.extend(of_offsets(&offsets, &ready, depth));
+    ready.retain(|topic| !blockers.contains_key(topic.name.as_str()));
     // A partition that has moved since the offsets were copied is not quiet for long enough.
     blockers.extend(
         settle(manager, &ready, context.now().plus(QUIET / 3 * 2 + extra_wait), Some(copied_at)).await?,
     );
-    for (topic, cause) in former_leaders(manager, &ready).await? {
+    if !accept_loss && blockers.is_empty() {
+        // That wait can take seconds, in which a group may have committed.
+        offsets = Box::pin(copy_offsets(manager, &topics, &[], depth)).await?;
+        blockers = of_offsets(&offsets, &ready, depth);
+    }
+    for (topic, cause) in last_changes(manager, &ready).await? {
         blockers.entry(topic).or_insert(cause);
     }
     let problems = manager.topics.problems.borrow();
@@ -247,28 +248,38 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
     Ok(Readiness { blockers, warnings: status::shortened(warnings) })
 }
 
-/// Finds the topics that are fetched from a replaced leader, whose log only seems to be quiet.
-async fn former_leaders<B: IoBackend>(manager: &Manager<B>, topics: &[Arc<Topic>]) -> Result<Blockers> {
+fn of_offsets(offsets: &Outcome, topics: &[Arc<Topic>], depth: Depth) -> Blockers {
+    let blocker = |topic: &Arc<Topic>| {
+        let cause = offsets.blocker(topic.name.as_str(), depth == Depth::Final)?;
+        Some((topic.name.to_string(), format!("{}: {cause}", topic.name)))
+    };
+    topics.iter().filter_map(blocker).collect()
+}
+
+/// Finds the topics that have changed at the source during the checks. The log of a replaced leader only seems to be quiet.
+async fn last_changes<B: IoBackend>(manager: &Manager<B>, topics: &[Arc<Topic>]) -> Result<Blockers> {
     let (all, reports) =
         (manager.client().metadata().await?, status::reports(&manager.context, topics, false).await?);
     let find = |topic: &Arc<Topic>| {
         // Its offsets were not copied either.
         let Some(source) = all.source_of(topic) else {
-            let cause = format!("{}: a broker of the source does not have it; retry", topic.name);
-            return Some((topic.name.to_string(), cause));
+            return Some(format!("{}: a broker of the source does not have it; retry", topic.name));
         };
-        let (stale, _) = topic.partitions.iter().zip(&source.partitions).find(|(own, theirs)| {
+        if source.partitions.len() > topic.partitions.len() {
+            return Some(format!("{}: it has gained a partition at the source; retry", topic.name));
+        }
+        let stale = topic.partitions.iter().zip(&source.partitions).find(|(own, theirs)| {
             reports[&own.raft_group].as_ref().is_ok_and(|report| report.source_epoch < theirs.leader_epoch)
-        })?;
-        Some((
-            topic.name.to_string(),
-            format!(
+        });
+        match stale {
+            Some((own, _)) => Some(format!(
                 "{}/{}: its leader at the source has changed; retry in a minute",
-                topic.name, stale.number
-            ),
-        ))
+                topic.name, own.number
+            )),
+            None => status::blocker(topic, &reports, Duration::MAX, QUIET),
+        }
     };
-    Ok(topics.iter().filter_map(find).collect())
+    Ok(topics.iter().filter_map(|topic| Some((topic.name.to_string(), find(topic)?))).collect())
 }
 
 /// Waits until fetches that were sent after this call show that all partitions are complete and quiet.

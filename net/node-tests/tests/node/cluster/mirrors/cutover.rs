@@ -13,6 +13,13 @@ impl Sites {
         self.run(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await.unwrap()
     }
 
+    async fn next_offset_fetch(&self) {
+        let before = self.kafka.borrow().offset_fetches;
+        while self.kafka.borrow().offset_fetches == before {
+            self.nodes.backend.sleep(ms(1)).await;
+        }
+    }
+
     /// The records that it has compared, and the differences.
     async fn verify(&self) -> (u64, Vec<String>) {
         let (mut from, mut records, mut differences) = (None, 0, Vec::new());
@@ -294,4 +301,32 @@ fn a_deletion_that_cannot_check_for_late_records_says_so() {
         let deleted = sites.run(Operation::Delete { name: name(), accept_loss: false }).await.unwrap();
         assert!(deleted.warnings.concat().starts_with("failed to check the source"));
     });
+}
+
+#[test]
+fn a_change_at_the_source_during_the_last_wait_of_a_promotion_blocks_it() {
+    let changes: [(fn(&Sites), &str); 3] = [
+        (|sites| sites.kafka.borrow_mut().committed = 1, "group billing still move"),
+        (|sites| _ = sites.kafka.borrow_mut().groups.insert("new".into(), 1), "group new still move"),
+        (|sites| _ = sites.log(1).write(&["late"]), "has gained a partition"),
+    ];
+    for (change, cause) in changes {
+        with_kafka(move |sites| async move {
+            sites.log(0).write(&["a", "b"]);
+            sites.kafka.borrow_mut().committed = 2;
+            sites.create().await;
+            sites.wait(10).await;
+            sites.next_offset_fetch().await;
+            let changing = async {
+                sites.next_offset_fetch().await;
+                change(&sites);
+                std::future::pending::<()>().await
+            };
+            select2(changing, async {
+                let refusal = sites.promote(false).await.unwrap_err().message;
+                assert!(refusal.contains(cause), "{refusal}");
+            })
+            .await;
+        });
+    }
 }

@@ -135,6 +135,7 @@ pub struct Kafka {
     pub origin: Vec<String>,
     /// The requests that it has received, without fetches.
     pub requests: usize,
+    pub offset_fetches: usize,
 }
 
 /// Adds a default element to a list.
@@ -278,6 +279,7 @@ async fn serve(backend: MemBackend, stream: MemStream, kafka: Rc<RefCell<Kafka>>
             kafka.borrow_mut().requests += usize::from(header.api != Api::Fetch);
             backend.sleep(ms(if header.api == Api::Fetch { 50 } else { 1 })).await;
             let response = kafka.borrow().respond(header, &mut request);
+            kafka.borrow_mut().offset_fetches += usize::from(header.api == Api::OffsetFetch);
             let _ = stream.write(vec![response]).await;
         }
         received.reserve(4096);
