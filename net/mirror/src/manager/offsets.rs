@@ -38,7 +38,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A round in the background looks up this many groups that no broker lists any more.
+/// A round in the background, or of a forced promotion, looks up this many groups that no broker lists any more.
 const CONFIRMED_PER_ROUND: usize = 100;
 
 /// A group that has had offsets in the mirror's topics.
@@ -68,7 +68,7 @@ pub(super) enum Depth {
     Complete,
     /// Everything, and an offset that an open transaction may change is an error.
     Final,
-    /// The same within the short timeout of a forced promotion, so it drops only a part of the deleted groups.
+    /// The same within the short timeout of a forced promotion, so it reads only a part of the deleted groups.
     Forced,
 }
 
@@ -84,7 +84,7 @@ struct Round<'a, B: IoBackend> {
     missing: BTreeMap<RaftGroupId, Range<Offset>>,
     is_complete: bool,
     require_stable: bool,
-    drops_all_deleted: bool,
+    reads_all_deleted: bool,
 }
 
 impl OffsetSync {
@@ -116,7 +116,7 @@ impl OffsetSync {
             number: self.rounds.replace(self.rounds.get() + 1),
             is_complete: depth != Depth::Background,
             require_stable: matches!(depth, Depth::Final | Depth::Forced),
-            drops_all_deleted: matches!(depth, Depth::Complete | Depth::Final),
+            reads_all_deleted: matches!(depth, Depth::Complete | Depth::Final),
         };
         round.missing = Box::pin(missing::find(&round)).await;
         outcome.of_topics = missing::notices(&round);
@@ -145,7 +145,7 @@ impl OffsetSync {
         if outcome.failure.is_none() {
             let names = BTreeSet::from_iter(all.iter().map(|group| group.name.as_str()));
             Box::pin(self.look_up_unlisted(&round, &names, &mut outcome)).await;
-            Box::pin(self.deleted.run(&round, &names, &mut outcome)).await;
+            Box::pin(self.deleted.run(&round, &mut outcome)).await;
         }
         outcome.groups.sort_by(|one, other| {
             (one.status.state, &one.status.name).cmp(&(other.status.state, &other.status.name))
@@ -161,6 +161,15 @@ impl OffsetSync {
         listed: &BTreeSet<&str>,
         outcome: &mut Outcome,
     ) {
+        // An earlier controller may have copied them.
+        match self.deleted.unconfirmed(round, listed).await {
+            Ok(groups) => groups.into_iter().for_each(|listing| {
+                let known =
+                    KnownGroup { listing, activity: Activity::default(), share_starts: BTreeMap::new() };
+                self.known.borrow_mut().entry(known.listing.name.clone()).or_insert(known);
+            }),
+            Err(error) => outcome.note(Err(error)),
+        }
         self.known.borrow_mut().retain(|name, _| round.client.matches_group(name));
         let unlisted = Vec::from_iter(
             self.known
@@ -168,13 +177,13 @@ impl OffsetSync {
                 .iter()
                 .filter(|(name, _)| !listed.contains(name.as_str()))
                 .map(|(_, known)| known.listing.clone())
-                .take(if round.is_complete { usize::MAX } else { CONFIRMED_PER_ROUND }),
+                .take(if round.reads_all_deleted { usize::MAX } else { CONFIRMED_PER_ROUND }),
         );
         let handle = async |group: &SourceGroup, confirmed| match confirmed {
             Ok(Some(found)) => outcome.groups.extend(Box::pin(self.copy(round, group, found)).await),
             Ok(None) => {
                 self.known.borrow_mut().remove(&group.name);
-                self.deleted.scan_soon();
+                self.deleted.confirm(&group.name);
             }
             Err(error) => {
                 let mut failed = GroupOutcome::new(&group.name, kind_of(group));

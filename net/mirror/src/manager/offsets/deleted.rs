@@ -5,7 +5,6 @@ use super::selection::COPIED;
 use super::{GroupOutcome, Outcome, Round};
 use crate::advice;
 use crate::api::{GroupKind, GroupState};
-use crate::source::within;
 use flumen_engine::groups::{
     DeleteGroups, DescribeShareGroups, FetchOffsets, GroupStatus, ListGroups, SHARE,
 };
@@ -24,6 +23,9 @@ const WARNING_PERCENT: usize = 80;
 pub(super) struct DeletedGroups {
     is_scan_due: Cell<bool>,
     names: RefCell<BTreeSet<String>>,
+    /// Those that their coordinator has confirmed as deleted. A source also leaves a group out of its listing if the
+    /// mirror's user has lost the right to it.
+    confirmed: RefCell<BTreeSet<String>>,
     /// The matching share groups of this cluster that read the mirror's topics.
     share_groups: RefCell<Vec<String>>,
     /// All groups of this cluster at the last scan.
@@ -31,25 +33,32 @@ pub(super) struct DeletedGroups {
 }
 
 impl DeletedGroups {
-    pub(super) fn scan_soon(&self) {
-        self.is_scan_due.set(true);
+    pub(super) fn confirm(&self, group: &str) {
+        self.confirmed.borrow_mut().insert(group.to_owned());
+        self.is_scan_due.update(|is_due| is_due || !self.names.borrow().contains(group));
     }
 
-    /// `listed` has the source's matching groups. A failure here loses nothing, so it is only a warning.
-    pub(super) async fn run<B: IoBackend>(
+    /// The copied groups that are not among the source's `listed` ones, and need a request to their coordinator.
+    pub(super) async fn unconfirmed<B: IoBackend>(
         &self,
         round: &Round<'_, B>,
         listed: &BTreeSet<&str>,
-        outcome: &mut Outcome,
-    ) {
+    ) -> Result<Vec<SourceGroup>> {
+        self.scan(round, listed).await?;
+        let (names, mut confirmed) = (self.names.borrow(), self.confirmed.borrow_mut());
+        confirmed.retain(|name| names.contains(name) && !round.reads_all_deleted);
+        Ok(names.difference(&confirmed).cloned().map(listing).collect())
+    }
+
+    /// A failure here loses nothing, so it is only a warning.
+    pub(super) async fn run<B: IoBackend>(&self, round: &Round<'_, B>, outcome: &mut Outcome) {
         let (mirror, groups_max) = (&round.client.mirror, round.context.shard.limits().consumer_groups_max);
-        if let Err(error) = self.update(round, listed).await {
-            outcome.warnings.push(format!(
-                "failed to look for the groups that the source has deleted: {}",
-                error.message
-            ));
+        if let Err(error) = self.drop_confirmed(round).await {
+            outcome
+                .warnings
+                .push(format!("failed to drop the groups that the source has deleted: {}", error.message));
         }
-        self.report(round, outcome).await;
+        self.report(outcome);
         let groups = self.local_groups.get();
         if groups * 100 >= groups_max * WARNING_PERCENT {
             let remedy = match self.names.borrow().len() {
@@ -64,23 +73,9 @@ impl DeletedGroups {
     }
 
     /// Adds the groups that have offsets only here.
-    async fn report<B: IoBackend>(&self, round: &Round<'_, B>, outcome: &mut Outcome) {
+    fn report(&self, outcome: &mut Outcome) {
         let reported = BTreeSet::from_iter(outcome.groups.iter().map(|group| group.status.name.clone()));
-        let mut deleted = &*self.names.borrow() - &reported;
-        if round.drops_all_deleted {
-            // A source also leaves a group out of its listing if the mirror's user has lost the right to it.
-            let groups = Vec::from_iter(deleted.iter().cloned().map(listing));
-            let check = async |group: &SourceGroup, found| {
-                if let Err(error) = found {
-                    let mut failed = GroupOutcome::new(&group.name, GroupKind::Consumer);
-                    failed.fail(within("no broker lists it", error));
-                    outcome.groups.push(failed);
-                    deleted.remove(&group.name);
-                }
-            };
-            let result = Box::pin(round.client.confirm_groups(&groups, false, check)).await;
-            outcome.note(result);
-        }
+        let deleted = &*self.names.borrow() - &reported;
         let mut add = |name: &str, kind, note: &str| {
             let mut group = GroupOutcome::new(name, kind);
             group.set(GroupState::Deleted);
@@ -103,7 +98,7 @@ impl DeletedGroups {
         }
     }
 
-    async fn update<B: IoBackend>(&self, round: &Round<'_, B>, listed: &BTreeSet<&str>) -> Result<()> {
+    async fn scan<B: IoBackend>(&self, round: &Round<'_, B>, listed: &BTreeSet<&str>) -> Result<()> {
         let router = round.context.router()?;
         self.names
             .borrow_mut()
@@ -138,27 +133,35 @@ impl DeletedGroups {
             self.names.replace(names);
             self.is_scan_due.set(false);
         }
-        while round.client.mirror.options.drops_deleted_groups && !self.names.borrow().is_empty() {
-            self.drop_some(round).await?;
-            if !round.drops_all_deleted {
-                break;
-            }
+        Ok(())
+    }
+
+    async fn drop_confirmed<B: IoBackend>(&self, round: &Round<'_, B>) -> Result<()> {
+        if !round.client.mirror.options.drops_deleted_groups {
+            return Ok(());
+        }
+        let groups =
+            Vec::from_iter(self.names.borrow().intersection(&self.confirmed.borrow()).cloned().map(listing));
+        for some in
+            groups.chunks(DROPPED_PER_ROUND).take(if round.reads_all_deleted { usize::MAX } else { 1 })
+        {
+            self.drop_some(round, some).await?;
         }
         Ok(())
     }
 
-    /// Takes the first names off the list, and deletes the groups whose coordinator confirms that they are gone.
-    async fn drop_some<B: IoBackend>(&self, round: &Round<'_, B>) -> Result<()> {
-        let groups = Vec::from_iter(self.names.borrow().iter().take(DROPPED_PER_ROUND).cloned().map(listing));
+    /// Takes groups off the list, and deletes those whose coordinator confirms that they are still gone.
+    async fn drop_some<B: IoBackend>(&self, round: &Round<'_, B>, groups: &[SourceGroup]) -> Result<()> {
         let mut responses = Vec::new();
         let collect = async |group: &SourceGroup, found: Result<Option<_>>| {
             responses.push((group.name.clone(), found.map(|found| found.is_none())))
         };
-        round.client.confirm_groups(&groups, false, collect).await?;
+        round.client.confirm_groups(groups, false, collect).await?;
         let has_same_topics = round.has_same_topics().await?;
         // One group's error must not keep the others.
         responses.sort_by_key(|(_, is_gone)| is_gone.is_err());
         for (name, is_gone) in responses {
+            self.confirmed.borrow_mut().remove(&name);
             if is_gone? && has_same_topics && is_unused(round, &name).await? {
                 let request = DeleteGroups { groups: vec![name.clone()] };
                 round

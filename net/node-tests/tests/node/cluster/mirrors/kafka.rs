@@ -128,6 +128,7 @@ pub struct Kafka {
     pub groups: std::collections::BTreeMap<String, i64>,
     /// No broker lists the groups, as during a change of their coordinator.
     pub hides_groups: bool,
+    pub denies_groups: bool,
     pub has_offline_coordinator: bool,
     /// It has Kafka 3.0's OffsetFetch.
     pub is_current: bool,
@@ -159,9 +160,9 @@ impl Kafka {
 
     fn respond_with_offsets(&self, header: Header, body: &mut Bytes) -> Bytes {
         match header.api {
-            Api::FindCoordinator => {
-                reply!(header, response: FindCoordinatorResponse => response.node_id = 0.into())
-            }
+            Api::FindCoordinator => reply!(header, response: FindCoordinatorResponse => {
+                (response.node_id, response.error_code) = (0.into(), if self.denies_groups { 30 } else { 0 });
+            }),
             Api::ListGroups => reply!(header, response: ListGroupsResponse => {
                 for name in self.groups.keys().map(String::as_str).chain(["billing"]).filter(|_| !self.hides_groups) {
                     let group = add(&mut response.groups);

@@ -210,3 +210,24 @@ fn the_status_names_a_queue_whose_finished_jobs_are_still_here() {
         sites.promote(false).await.unwrap();
     });
 }
+
+#[test]
+fn a_restart_does_not_turn_an_unlisted_or_denied_group_into_a_deleted_one() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a", "b"]);
+        sites.kafka.borrow_mut().committed = 2;
+        sites.create().await;
+        sites.kafka.replace_with(|old| Kafka {
+            hides_groups: true,
+            denies_groups: true,
+            committed: 1,
+            ..std::mem::take(old)
+        });
+        sites.restart(|| ()).await;
+        sites.wait(10).await;
+        assert!(sites.status().await.blockers.concat().contains("grant its user Describe on the group"));
+        sites.kafka.borrow_mut().denies_groups = false;
+        sites.promote(false).await.unwrap();
+        assert_eq!(sites.committed().await.0, 1);
+    });
+}
