@@ -4,6 +4,7 @@
 mod activity;
 mod consumers;
 mod deleted;
+mod local_only;
 mod missing;
 mod outcome;
 mod queues;
@@ -29,6 +30,7 @@ use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{GroupOffsets, SourceGroup};
 use flumen_model::{Offset, RaftGroupId, Result};
+use local_only::LocalOnlyGroups;
 use outcome::GroupOutcome;
 use queues::QueueSync;
 use settings::SettingsSync;
@@ -40,6 +42,7 @@ use std::sync::Arc;
 
 /// A round in the background, or of a forced promotion, looks up this many groups that no broker lists any more.
 const CONFIRMED_PER_ROUND: usize = 100;
+const ROUNDS_PER_SCAN: usize = 15;
 
 /// A group that has had offsets in the mirror's topics.
 #[derive(Clone)]
@@ -57,6 +60,7 @@ pub(super) struct OffsetSync {
     settings: SettingsSync,
     queues: QueueSync,
     deleted: DeletedGroups,
+    local_only: LocalOnlyGroups,
     latest: RefCell<Rc<Outcome>>,
 }
 
@@ -146,6 +150,8 @@ impl OffsetSync {
             let names = BTreeSet::from_iter(all.iter().map(|group| group.name.as_str()));
             Box::pin(self.look_up_unlisted(&round, &names, &mut outcome)).await;
             Box::pin(self.deleted.run(&round, &mut outcome)).await;
+            let result = Box::pin(self.local_only.run(&round, &mut outcome)).await;
+            outcome.note(result);
         }
         outcome.groups.sort_by(|one, other| {
             (one.status.state, &one.status.name).cmp(&(other.status.state, &other.status.name))
@@ -245,6 +251,10 @@ impl OffsetSync {
 }
 
 impl<B: IoBackend> Round<'_, B> {
+    fn scans_local_groups(&self) -> bool {
+        self.is_complete || self.number.is_multiple_of(ROUNDS_PER_SCAN)
+    }
+
     /// The check before offsets are deleted. A source also drops those of a topic that it has just deleted.
     async fn has_same_topics(&self) -> Result<bool> {
         let source = self.client.metadata().await?;

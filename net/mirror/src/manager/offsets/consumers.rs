@@ -2,7 +2,7 @@
 //! a consumer has committed here since the mirror began.
 
 use super::selection::{COPIED, Selection};
-use super::{GroupOutcome, Round, has_members};
+use super::{GroupOutcome, Round, has_members, local_only};
 use crate::api::GroupState;
 use flumen_engine::groups::{CommitOffsets, CommittedOffset, DeleteOffsets, FetchOffsets, TopicOffsets};
 use flumen_engine::metadata::{MetadataView, Topic};
@@ -44,7 +44,12 @@ pub(super) async fn copy<B: IoBackend>(
     let (router, view) = (round.context.router()?, round.context.view()?);
     let local = router.call_coordinator(FetchOffsets { group: group.name.clone(), partitions: None }).await?;
     let by_partition = BTreeMap::from_iter(local.iter().map(|one| ((one.topic, one.partition), one)));
+    let only_here =
+        Vec::from_iter(local.iter().filter(|one| !selected.at_source.contains(&(one.topic, one.partition))));
+    let (deleted, committed_here): (Vec<_>, Vec<_>) =
+        only_here.into_iter().partition(|one| one.committed.leader_epoch == COPIED);
     let (mut is_needed, mut is_ahead) = (false, false);
+    local_only::report_offsets(round, &group.name, committed_here, outcome)?;
     let is_new = |new: &Entry| match by_partition.get(&(new.topic, new.partition)) {
         Some(own) if round.is_local_commit(&view, own) => {
             is_ahead |= own.committed.offset > new.offset;
@@ -95,10 +100,7 @@ pub(super) async fn copy<B: IoBackend>(
             result => result?,
         }
     }
-    let deleted = local.iter().filter(|one| {
-        one.committed.leader_epoch == COPIED && !selected.at_source.contains(&(one.topic, one.partition))
-    });
-    drop_deleted(round, &group.name, deleted, outcome).await
+    drop_deleted(round, &group.name, deleted.into_iter(), outcome).await
 }
 
 /// Handles the copied offsets that a group no longer has at the source.

@@ -5,16 +5,13 @@ use super::selection::COPIED;
 use super::{GroupOutcome, Outcome, Round};
 use crate::advice;
 use crate::api::{GroupKind, GroupState};
-use flumen_engine::groups::{
-    DeleteGroups, DescribeShareGroups, FetchOffsets, GroupStatus, ListGroups, SHARE,
-};
+use flumen_engine::groups::{DeleteGroups, FetchOffsets, GroupStatus, ListGroups};
 use flumen_io::IoBackend;
 use flumen_kafka::source::SourceGroup;
 use flumen_model::Result;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-const ROUNDS_PER_SCAN: usize = 15;
 /// These share their requests to the source, except for FindCoordinator.
 const DROPPED_PER_ROUND: usize = 100;
 const WARNING_PERCENT: usize = 80;
@@ -26,8 +23,6 @@ pub(super) struct DeletedGroups {
     /// Those that their coordinator has confirmed as deleted. A source also leaves a group out of its listing if the
     /// mirror's user has lost the right to it.
     confirmed: RefCell<BTreeSet<String>>,
-    /// The matching share groups of this cluster that read the mirror's topics.
-    share_groups: RefCell<Vec<String>>,
     /// All groups of this cluster at the last scan.
     local_groups: Cell<usize>,
 }
@@ -75,26 +70,11 @@ impl DeletedGroups {
     /// Adds the groups that have offsets only here.
     fn report(&self, outcome: &mut Outcome) {
         let reported = BTreeSet::from_iter(outcome.groups.iter().map(|group| group.status.name.clone()));
-        let deleted = &*self.names.borrow() - &reported;
-        let mut add = |name: &str, kind, note: &str| {
-            let mut group = GroupOutcome::new(name, kind);
+        for name in self.names.borrow().difference(&reported) {
+            let mut group = GroupOutcome::new(name, GroupKind::Consumer);
             group.set(GroupState::Deleted);
-            group.note(note.to_owned());
+            group.note("the source no longer has it, but it continues at the copied offsets here".to_owned());
             outcome.groups.push(group);
-        };
-        for name in &deleted {
-            add(
-                name,
-                GroupKind::Consumer,
-                "the source no longer has it, but it continues at the copied offsets here",
-            );
-        }
-        for name in self.share_groups.borrow().iter().filter(|name| !reported.contains(*name)) {
-            add(
-                name,
-                GroupKind::Share,
-                "the source has no start offsets for it, but it continues at those here",
-            );
         }
     }
 
@@ -104,11 +84,7 @@ impl DeletedGroups {
             .borrow_mut()
             .retain(|name| !listed.contains(name.as_str()) && round.client.matches_group(name));
         let is_growing = listed.len() + self.names.borrow().len() > self.local_groups.get();
-        if self.is_scan_due.get()
-            || is_growing
-            || round.is_complete
-            || round.number.is_multiple_of(ROUNDS_PER_SCAN)
-        {
+        if self.is_scan_due.get() || is_growing || round.scans_local_groups() {
             let (local, mut names) = (router.call_coordinator(ListGroups).await?, BTreeSet::new());
             self.local_groups.set(local.len());
             // A group that has had members here has a protocol type.
@@ -124,12 +100,6 @@ impl DeletedGroups {
                     names.insert(name.to_owned());
                 }
             }
-            let shared = local
-                .iter()
-                .filter(|one| *one.protocol_type == *SHARE && round.client.matches_group(&one.group));
-            let shared =
-                with_mirrored_topics(round, shared.map(|one| one.group.to_string()).collect()).await?;
-            self.share_groups.replace(shared);
             self.names.replace(names);
             self.is_scan_due.set(false);
         }
@@ -183,22 +153,6 @@ impl DeletedGroups {
 
 fn listing(name: String) -> SourceGroup {
     SourceGroup { name, protocol: String::new(), has_members: false }
-}
-
-/// Those of this cluster's share groups that read a topic of the round.
-async fn with_mirrored_topics<B: IoBackend>(
-    round: &Round<'_, B>,
-    groups: Vec<String>,
-) -> Result<Vec<String>> {
-    let view = round.context.view()?;
-    let mut found = Vec::new();
-    for name in groups {
-        let request = DescribeShareGroups { groups: vec![name.clone()] };
-        let described = round.context.router()?.call_coordinator(request).await?;
-        let mut topics = described.iter().flatten().flat_map(|group| &group.stored.topics);
-        found.extend(topics.any(|topic| round.topic_by_id(&view, *topic).is_some()).then_some(name));
-    }
-    Ok(found)
 }
 
 /// Whether a group has offsets, and this mirror has copied them all.

@@ -4,6 +4,7 @@ use crate::api::{GroupKind, GroupState, GroupStatus};
 use flumen_model::{Error, Result};
 use std::collections::BTreeSet;
 
+#[derive(Clone)]
 pub(in crate::manager) struct GroupOutcome {
     pub(in crate::manager) status: GroupStatus,
     /// The mirrored topics in which it has offsets. A failed group without any may have them in all.

@@ -37,6 +37,10 @@ pub(in crate::manager) fn check_limits(group: &str, offsets: &[GroupOffset]) -> 
 }
 
 /// The offsets of a queue's own group are its log start offsets, which the fetchers copy.
+pub(super) fn is_own_queue(topic: &Topic, group: &str) -> bool {
+    topic.name.as_str() == group && topic.active_link().is_some_and(|link| link.source_settings.is_queue())
+}
+
 pub(super) fn select<B: IoBackend>(
     round: &Round<'_, B>,
     group: &str,
@@ -47,12 +51,8 @@ pub(super) fn select<B: IoBackend>(
     if found.error != Code::UnknownGroup.kafka() {
         check_code(found.error, "Describe on the group")?;
     }
-    let is_own_queue = |topic: &Topic| {
-        topic.name.as_str() == group
-            && topic.active_link().is_some_and(|link| link.source_settings.is_queue())
-    };
     let mirrored = Vec::from_iter(found.topics.into_iter().filter_map(|(name, offsets)| {
-        let topic = *round.topics.get(name.as_str()).filter(|topic| !is_own_queue(topic))?;
+        let topic = *round.topics.get(name.as_str()).filter(|topic| !is_own_queue(topic, group))?;
         offsets.iter().any(|one| one.offset >= 0 || one.error != 0).then_some((topic, offsets))
     }));
     outcome.topics.extend(mirrored.iter().map(|(topic, _)| topic.name.to_string()));

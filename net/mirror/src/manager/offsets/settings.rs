@@ -2,6 +2,7 @@
 //! a share group gets, and no client sends it.
 
 use super::{GroupOutcome, Round};
+use crate::api::GroupState;
 use crate::manager::client::SourceClient;
 use crate::source::{Connection, check_code, within};
 use flumen_engine::Feature;
@@ -31,6 +32,8 @@ pub(in crate::manager) struct GroupSettings {
     pub(in crate::manager) values: Vec<(String, String)>,
     /// A description of each that is not copied.
     pub(in crate::manager) differences: Vec<String>,
+    /// The settings that its share group has only in this cluster.
+    only_here: Vec<(String, String)>,
 }
 
 fn translate(group: &SourceGroup, (error, source): SourceSettings) -> Result<GroupSettings> {
@@ -158,6 +161,10 @@ impl SettingsSync {
             return Ok(());
         };
         settings.differences.iter().for_each(|difference| outcome.note(difference.clone()));
+        for (key, value) in &settings.only_here {
+            outcome.set(GroupState::Local);
+            outcome.note(format!("it has {key}={value} only in this cluster"));
+        }
         error.clone().map_or(Ok(()), |error| Err(within("failed to copy its settings", error)))
     }
 }
@@ -167,12 +174,12 @@ async fn apply<B: IoBackend>(
     round: &Round<'_, B>,
     group: &SourceGroup,
     old: &GroupSettings,
-    new: GroupSettings,
+    mut new: GroupSettings,
 ) -> Result<GroupSettings> {
     let removed = old.values.iter().filter(|(key, _)| new.values.iter().all(|(kept, _)| kept != key));
     let set = new.values.iter().map(|(key, value)| (key.clone(), Change::Set(value.clone())));
     let changes = Vec::from_iter(removed.map(|(key, _)| (key.clone(), Change::Unset)).chain(set));
-    if changes.is_empty() {
+    if changes.is_empty() && !new.is_share {
         return Ok(new);
     }
     let (router, name) = (round.context.router()?, group.name.clone());
@@ -182,8 +189,14 @@ async fn apply<B: IoBackend>(
             described.into_iter().flatten().next().map(|local| local.stored).unwrap_or_default(),
             ShareChange::Settings(changes),
         );
-        if stored.clone().altered(&change)? != stored {
+        let altered = stored.clone().altered(&change)?;
+        if altered != stored {
             router.call_coordinator(AlterShareGroup { group: name, change }).await?;
+        }
+        // Otherwise the source may have them too.
+        if new.differences.is_empty() {
+            new.only_here = altered.settings;
+            new.only_here.retain(|(key, _)| new.values.iter().all(|(copied, _)| copied != key));
         }
         return Ok(new);
     }

@@ -13,6 +13,15 @@ impl Sites {
         self.run(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await.unwrap()
     }
 
+    async fn commit(&self, group: &str, partition: i32, offset: i64) {
+        let mut commit = crate::cluster::client::commit(group, "t", offset, ("", -1));
+        commit.topics[0].partitions[0].partition_index = partition;
+        let is_stored = |response: flumen_kafka::messages::OffsetCommitResponse| {
+            (response.topics[0].partitions[0].error_code == 0).then_some(())
+        };
+        self.nodes.call((Api::OffsetCommit, 7), &commit, is_stored).await;
+    }
+
     async fn next_offset_fetch(&self) {
         let before = self.kafka.borrow().offset_fetches;
         while self.kafka.borrow().offset_fetches == before {
@@ -282,11 +291,7 @@ fn a_rehearsal_commit_that_would_delete_jobs_is_reported() {
         sites.kafka.borrow_mut().settings.insert("queue", "true");
         sites.log(0).write(&["a", "b"]);
         sites.create().await;
-        let commit = crate::cluster::client::commit("t", "t", 2, ("", -1));
-        let is_stored = |response: flumen_kafka::messages::OffsetCommitResponse| {
-            (response.topics[0].partitions[0].error_code == 0).then_some(())
-        };
-        sites.nodes.call((Api::OffsetCommit, 7), &commit, is_stored).await;
+        sites.commit("t", 0, 2).await;
         sites.wait(5).await;
         assert!(sites.status().await.warnings.concat().contains("`flumen group delete t`"));
     });
@@ -329,4 +334,39 @@ fn a_change_at_the_source_during_the_last_wait_of_a_promotion_blocks_it() {
             .await;
         });
     }
+}
+
+#[test]
+fn an_offset_from_before_the_mirror_that_the_source_lacks_is_reported() {
+    for is_listed in [false, true] {
+        with_kafka(move |sites| async move {
+            sites.nodes.create_filled("t", -1, 5).await;
+            sites.nodes.commit("t", 3, ("", -1)).await;
+            sites.become_standby(5).await;
+            sites.kafka.borrow_mut().hides_groups = !is_listed;
+            sites.wait(5).await;
+            sites.create().await;
+            assert_eq!(sites.status().await.group_statuses[0].state, GroupState::Deleted);
+            for findings in [sites.verify().await.1, sites.promote(false).await.unwrap().warnings] {
+                assert!(
+                    findings.concat().contains("group billing: the source has no offset"),
+                    "{findings:?}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn a_rehearsal_commit_in_a_partition_that_the_group_has_not_read_at_the_source_is_reported() {
+    with_kafka(|sites| async move {
+        (0..2).for_each(|partition| _ = sites.log(partition).write(&["a"]));
+        sites.kafka.borrow_mut().committed = 1;
+        sites.create().await;
+        sites.commit("billing", 1, 1).await;
+        assert!(
+            sites.verify().await.1.concat().contains("group billing: the source has no offset for it in t/1")
+        );
+        assert_eq!(sites.status().await.group_statuses[0].state, GroupState::Local);
+    });
 }
