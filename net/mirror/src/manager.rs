@@ -100,11 +100,15 @@ impl<B: IoBackend> Manager<B> {
         client.clone()
     }
 
+    /// Whether the mirror copies a topic, or has promoted it.
+    fn has_topic(&self, name: &str) -> bool {
+        let view = self.context.view().unwrap_or_default();
+        view.topic(name).and_then(|topic| Some(topic.link.as_ref()?.mirror)) == Some(self.id)
+    }
+
     fn check_has_topics(&self, names: &[String]) -> Result<()> {
-        let (view, mirror) = (self.context.view()?, self.mirror()?.name);
-        match names.iter().find(|name| {
-            view.topic(name).and_then(|topic| Some(topic.link.as_ref()?.mirror)) != Some(self.id)
-        }) {
+        let mirror = self.mirror()?.name;
+        match names.iter().find(|name| !self.has_topic(name)) {
             Some(name) => Err(refusal(format!(
                 "mirror {mirror} has no topic {name:.249}; {} shows its topics",
                 advice::command("mirror status", &[&mirror], "")

@@ -10,7 +10,7 @@ use flumen_model::{PartitionNumber, Result};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The source is watched for this long after a topic's promotion.
+/// The source is watched for this long after a topic's promotion, and while the mirror copies others.
 const WATCH_MS: i64 = 86_400_000;
 
 #[derive(Default)]
@@ -44,15 +44,15 @@ impl LateWrites {
     /// An error is expected once the source is shut down. The findings then stay.
     pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>) -> Result<()> {
         let (view, client, now) = (manager.context.view()?, manager.client(), manager.context.wall());
+        let is_over = manager.mirror()?.phase == MirrorPhase::Promoted;
         let is_watched = |link: &MirrorLink| {
-            link.phase == LinkPhase::Promoted && now.0.saturating_sub(link.since.0) < WATCH_MS
+            link.phase == LinkPhase::Promoted && (!is_over || now.0.saturating_sub(link.since.0) < WATCH_MS)
         };
         let watched = Vec::from_iter(view.topics_of_mirror(manager.id).filter(|(_, link)| is_watched(link)));
         if watched.is_empty() {
             return Ok(());
         }
         let metadata = client.metadata().await?;
-        let is_over = manager.mirror()?.phase == MirrorPhase::Promoted;
         let new = metadata.topics.iter().filter(|source| is_over && view.topic(&source.name).is_none());
         let recreated = watched.iter().filter(|(topic, _)| metadata.source_of(topic).is_none());
         let recreated = recreated.filter_map(|(topic, _)| metadata.topic(topic.name.as_str()));

@@ -92,7 +92,7 @@ struct Round<'a, B: IoBackend> {
 }
 
 impl OffsetSync {
-    /// The outcome of the last round.
+    /// The outcome of the last round over all topics.
     pub(super) fn latest(&self) -> Rc<Outcome> {
         self.latest.borrow().clone()
     }
@@ -105,7 +105,8 @@ impl OffsetSync {
         topics: &[Arc<Topic>],
         depth: Depth,
     ) -> Result<Rc<Outcome>> {
-        let (client, mut outcome) = (manager.client(), Outcome::default());
+        let (client, mut outcome) = (manager.client(), Outcome { is_read: true, ..Outcome::default() });
+        let has_all_topics = topics.len() == manager.unpromoted()?.len();
         let reports = status::reports(&manager.context, topics, false).await?;
         // The offsets in a deleted or recreated topic say nothing about the copy.
         let topics = topics.iter().filter(|topic| source.source_of(topic).is_some());
@@ -156,8 +157,11 @@ impl OffsetSync {
         outcome.groups.sort_by(|one, other| {
             (one.status.state, &one.status.name).cmp(&(other.status.state, &other.status.name))
         });
-        self.latest.replace(Rc::new(outcome));
-        Ok(self.latest())
+        let outcome = Rc::new(outcome);
+        if has_all_topics {
+            self.latest.replace(outcome.clone());
+        }
+        Ok(outcome)
     }
 
     /// Copies the known groups that no broker has listed, unless their coordinator confirms that they are deleted.

@@ -151,14 +151,11 @@ pub(super) async fn promote<B: IoBackend>(
 fn left_behind<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<Vec<String>> {
     let view = manager.context.view()?;
     let mirror = manager.mirror()?.name;
-    let problems = manager.topics.problems.borrow();
-    let is_copied =
-        |name: &str| view.topic(name).and_then(|topic| Some(topic.link.as_ref()?.mirror)) == Some(manager.id);
-    let uncopied = problems.keys().filter(|name| names.is_empty() && !is_copied(name));
+    let uncopied = manager.topics.uncopied(manager).into_iter().filter(|_| names.is_empty());
     let uncopied = uncopied.map(|name| format!("{name}: this mirror has copied none of its records"));
     let dead_letters = names.iter().map(|queue| format!("{DEAD_LETTER_PREFIX}{queue}"));
     let read_only = dead_letters
-        .filter(|name| is_copied(name) && view.topic(name).is_some_and(|topic| is_mirroring(topic)))
+        .filter(|name| manager.has_topic(name) && view.topic(name).is_some_and(|topic| is_mirroring(topic)))
         .map(|name| {
             let command = advice::command("mirror promote", &[&mirror, &name], "");
             format!("{name}: it is still read-only, so rejected jobs stay in their queue; run {command}")

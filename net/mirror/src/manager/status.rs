@@ -207,6 +207,11 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
     let (mut progress, mut blockers, mut warnings) =
         (Progress::new(state), Vec::new(), manager.late_writes.warnings());
     topics.iter().for_each(|topic| progress.add(&topic.progress));
+    if state != State::Promoted
+        && let Some(lag_ms) = sync.lag_ms(manager, mirror.options.created)
+    {
+        progress.add(&Progress { lag_ms, lag_records: None, ..Progress::new(state) });
+    }
     let group_blockers = |of| {
         offsets
             .groups
@@ -228,6 +233,7 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
     // While a topic lags, so do its groups.
     if blockers.is_empty() && state == State::Mirroring {
         blockers.extend(group_blockers(GroupState::Behind));
+        blockers.extend((!offsets.is_read).then(|| "the source's groups are not read yet; retry".to_owned()));
     }
     let lag = progress.lag_records.filter(|_| progress.state == State::Mirroring);
     let groups = || offsets.groups.iter().map(|group| &group.status);

@@ -26,6 +26,8 @@ pub(super) struct TopicSync {
     pub(super) failure: RefCell<Option<String>>,
     /// The matching topics that are not copied, or lack partitions or settings, with the cause.
     pub(super) problems: RefCell<BTreeMap<String, String>>,
+    /// When the mirror last copied every matching topic.
+    complete_at: Cell<Option<UnixMillis>>,
 }
 
 impl TopicSync {
@@ -34,6 +36,22 @@ impl TopicSync {
         let result = Box::pin(self.follow_all(manager, is_final)).await;
         self.failure.replace(result.as_ref().err().map(|error| error.message.clone()));
         result
+    }
+
+    /// The matching topics of which the mirror copies nothing.
+    pub(super) fn uncopied<B: IoBackend>(&self, manager: &Manager<B>) -> Vec<String> {
+        self.problems.borrow().keys().filter(|name| !manager.has_topic(name)).cloned().collect()
+    }
+
+    /// For how long there have been such topics. A new controller counts from the creation of the mirror.
+    pub(super) fn lag_ms<B: IoBackend>(&self, manager: &Manager<B>, created: UnixMillis) -> Option<u64> {
+        if self.uncopied(manager).is_empty() {
+            return None;
+        }
+        let now = manager.context.wall();
+        let since = self.complete_at.get().unwrap_or(if created.0 == 0 { now } else { created });
+        self.complete_at.set(Some(since));
+        Some(now.0.saturating_sub(since.0).max(0) as u64)
     }
 
     async fn follow_all<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<SourceView> {
@@ -68,6 +86,9 @@ impl TopicSync {
         };
         client.settings(ResourceKind::Topic, &names, handle).await?;
         self.problems.replace(problems);
+        if self.uncopied(manager).is_empty() {
+            self.complete_at.set(Some(manager.context.wall()));
+        }
         Ok(metadata)
     }
 }

@@ -66,6 +66,8 @@ impl GroupOutcome {
 
 #[derive(Default)]
 pub(in crate::manager) struct Outcome {
+    /// False until a controller has finished its first round.
+    pub(in crate::manager) is_read: bool,
     /// Why some groups may be missing.
     pub(in crate::manager) failure: Option<String>,
     /// Those that need attention first.

@@ -231,3 +231,17 @@ fn a_restart_does_not_turn_an_unlisted_or_denied_group_into_a_deleted_one() {
         assert_eq!(sites.committed().await.0, 1);
     });
 }
+
+#[test]
+fn a_matching_topic_that_is_not_copied_counts_as_lag() {
+    with_kafka(|sites| async move {
+        sites.nodes.create_filled("t", -1, 1).await;
+        sites.log(0).write(&["a"]);
+        sites.create().await;
+        sites.wait(100).await;
+        let progress = sites.status().await.progress;
+        assert!(progress.lag_records.is_none() && progress.lag_ms >= 100_000, "{progress:?}");
+        let warnings = sites.promote(true).await.unwrap().warnings.concat();
+        assert!(warnings.contains("t: this mirror has copied none of its records"), "{warnings}");
+    });
+}
