@@ -77,6 +77,10 @@ pub(crate) fn check_code(code: i16, right: &str) -> Result<()> {
             Code::InvalidRequest,
             format!("the source denies the request; grant its user {right} there"),
         )),
+        codes::UNSTABLE_OFFSET_COMMIT => Err(Error::new(
+            Code::NotReady,
+            "an open transaction at the source has offsets of it; stop its producer, and wait until it has ended",
+        )),
         _ => Err(Error::new(Code::NotReady, format!("the source responds with {}", error_name(code)))),
     }
 }

@@ -40,6 +40,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub(super) const NO_GROUP_MATCHES: &str = "no group matches; a pattern must match the whole name, and the source hides groups that its user may not describe";
+
 /// A round in the background, or of a forced promotion, looks up this many groups that no broker lists any more.
 const CONFIRMED_PER_ROUND: usize = 100;
 const ROUNDS_PER_SCAN: usize = 15;
@@ -124,7 +126,7 @@ impl OffsetSync {
             reads_all_deleted: matches!(depth, Depth::Complete | Depth::Final),
         };
         round.missing = Box::pin(missing::find(&round)).await;
-        outcome.of_topics = missing::notices(&round);
+        outcome.remarks = missing::notices(&round);
         outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
         outcome.note(source.coordinators.clone().map(drop));
         let mut listed = Vec::new();
@@ -153,6 +155,9 @@ impl OffsetSync {
             Box::pin(self.deleted.run(&round, &mut outcome)).await;
             let result = Box::pin(self.local_only.run(&round, &mut outcome)).await;
             outcome.note(result);
+            if !listed.is_empty() && all.is_empty() && outcome.groups.is_empty() {
+                outcome.remarks.push(NO_GROUP_MATCHES.to_owned());
+            }
         }
         outcome.groups.sort_by(|one, other| {
             (one.status.state, &one.status.name).cmp(&(other.status.state, &other.status.name))

@@ -55,7 +55,11 @@ pub(super) async fn step<B: IoBackend>(
             from.offsets.filter(|_| (topic.name.as_str(), number) == (&from.topic, from.partition));
         let compared = async {
             let Some(pair) = PartitionPair::of(context, &client, &source, topic, number) else {
-                return Ok((number == 0).then(|| "the source no longer has this topic".to_owned()));
+                let cause = match source.topic(topic.name.as_str()) {
+                    Some(_) => "the source has recreated this topic, and its new records are not copied",
+                    None => "the source no longer has this topic",
+                };
+                return Ok((number == 0).then(|| cause.to_owned()));
             };
             while offsets.is_none_or(|[_, next, end]| next < end) {
                 if context.now() >= deadline && (at > first || offsets != from.offsets) {

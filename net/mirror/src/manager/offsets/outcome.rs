@@ -74,7 +74,7 @@ pub(in crate::manager) struct Outcome {
     pub(in crate::manager) groups: Vec<GroupOutcome>,
     pub(in crate::manager) warnings: Vec<String>,
     /// Notices that only a promotion shows.
-    pub(super) of_topics: Vec<String>,
+    pub(super) remarks: Vec<String>,
 }
 
 impl Outcome {
@@ -111,6 +111,6 @@ impl Outcome {
         let groups = self.groups.iter().filter(|group| group.status.state != GroupState::Failed);
         let notes = groups
             .flat_map(|group| group.status.notes.iter().map(|note| format!("{}: {note}", group.title())));
-        self.losses().chain(self.warnings.clone()).chain(notes).chain(self.of_topics.clone()).collect()
+        self.losses().chain(self.warnings.clone()).chain(notes).chain(self.remarks.clone()).collect()
     }
 }

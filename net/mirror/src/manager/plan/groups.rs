@@ -3,7 +3,7 @@
 use super::Planner;
 use crate::api::ROWS_MAX;
 use crate::manager::client::SourceView;
-use crate::manager::offsets::{GroupSettings, check_limits, read_group_settings};
+use crate::manager::offsets::{GroupSettings, NO_GROUP_MATCHES, check_limits, read_group_settings};
 use crate::manager::refusal;
 use crate::source::{check_code, within};
 use flumen_engine::groups::{GroupListing, GroupStatus, ListGroups, SHARE};
@@ -53,6 +53,9 @@ impl<B: IoBackend> Planner<'_, B> {
             let added = Box::pin(self.check_coordinator(source, broker, &local)).await;
             groups += added.as_ref().unwrap_or(&0);
             self.note(added.map(drop));
+        }
+        if self.plan.groups.is_empty() {
+            self.differs(None, NO_GROUP_MATCHES);
         }
         if groups > groups_max {
             self.note(Err(refusal(format!(

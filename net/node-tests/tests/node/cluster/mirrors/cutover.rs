@@ -370,3 +370,13 @@ fn a_rehearsal_commit_in_a_partition_that_the_group_has_not_read_at_the_source_i
         assert_eq!(sites.status().await.group_statuses[0].state, GroupState::Local);
     });
 }
+
+#[test]
+fn group_patterns_that_match_nothing_are_reported() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().hides_groups = true;
+        assert!(sites.plan().await.differences.iter().any(|one| one.text.starts_with("no group matches")));
+        sites.create().await;
+        assert!(sites.check_promotion().await.warnings.concat().contains("no group matches"));
+    });
+}
