@@ -168,6 +168,8 @@ pub struct Response {
     pub warnings: Vec<String>,
     /// Why the promotion that it has checked would be refused.
     pub blockers: Vec<String>,
+    /// Those of its `warnings` that name records which a group would miss.
+    pub losses: Vec<String>,
     /// The result of `verify`.
     pub verification: Option<Verification>,
 }

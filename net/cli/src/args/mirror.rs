@@ -134,7 +134,7 @@ A promotion cannot be undone, and is safe to repeat.")]
         /// The source is lost: discard what is not copied, and abort open transactions.
         #[arg(long)]
         accept_loss: bool,
-        /// Only run the checks, and show what applications would notice. It exits with 75 if the promotion would be refused.
+        /// Only run the checks, and show what applications would notice. It exits with 75 if the promotion would be refused, or a group would miss records.
         #[arg(long, conflicts_with = "accept_loss")]
         dry_run: bool,
         /// Has no effect: this dry run always fails on a problem.

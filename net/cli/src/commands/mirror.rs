@@ -6,7 +6,8 @@ mod verify;
 use crate::args::mirror::{MirrorCommand, MirrorFlag};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat};
-use flumen_admin::node_client::{self, NodeClient};
+use flumen_admin::health::{self, Check};
+use flumen_admin::node_client::{self, NodeClient, connect};
 use flumen_admin::{credentials, escape, mirrors};
 use flumen_client::{Servers, Settings};
 use flumen_mirror::api::{MirrorEdit, NewMirror, Operation, Response};
@@ -135,11 +136,17 @@ pub(super) fn run(command: &MirrorCommand, servers: &Servers, output: OutputForm
     waiting.finish_and_clear();
     let mut response = response?;
     if let Operation::CheckPromotion { .. } = operation {
-        let Response { blockers, warnings, .. } = &response;
-        output.print(&json!({ "blockers": blockers, "warnings": warnings }), |_| {
-            text::promotion(blockers, warnings)
+        // The promotion would also succeed with a cluster that cannot serve its records.
+        let verdict = health::check(client.server(), Check::Healthy, &connect, false)?;
+        let of_store = verdict.warnings.iter().filter(|warning| warning.contains("`flumen tiering status`"));
+        response
+            .warnings
+            .extend(verdict.problems.iter().chain(of_store).map(|text| format!("this cluster: {text}")));
+        let Response { blockers, warnings, losses, .. } = &response;
+        output.print(&json!({ "blockers": blockers, "warnings": warnings, "losses": losses }), |_| {
+            text::promotion(&response)
         });
-        return Ok(failed_if(!blockers.is_empty()));
+        return Ok(failed_if(!blockers.is_empty() || !losses.is_empty()));
     }
     warn(&response);
     let plan = response.plan.unwrap_or_default();

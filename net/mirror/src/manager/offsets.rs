@@ -149,13 +149,13 @@ impl OffsetSync {
             let result = Box::pin(client.offsets(*broker, groups, round.require_stable, copy)).await;
             outcome.note(result);
         }
-        if outcome.failure.is_none() {
+        if outcome.failure.is_none() && !listed.is_empty() {
             let names = BTreeSet::from_iter(all.iter().map(|group| group.name.as_str()));
             Box::pin(self.look_up_unlisted(&round, &names, &mut outcome)).await;
             Box::pin(self.deleted.run(&round, &mut outcome)).await;
             let result = Box::pin(self.local_only.run(&round, &mut outcome)).await;
             outcome.note(result);
-            if !listed.is_empty() && all.is_empty() && outcome.groups.is_empty() {
+            if all.is_empty() && outcome.groups.is_empty() {
                 outcome.remarks.push(NO_GROUP_MATCHES.to_owned());
             }
         }

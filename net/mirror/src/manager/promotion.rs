@@ -35,6 +35,7 @@ struct Readiness {
     blockers: Blockers,
     /// What applications will notice.
     warnings: Vec<String>,
+    losses: Vec<String>,
 }
 
 /// The outer error is a mistake in the request. The inner one blocks all topics.
@@ -79,11 +80,9 @@ fn causes(checked: &Result<Readiness>) -> Vec<String> {
 pub(super) async fn dry_run<B: IoBackend>(manager: &Manager<B>, names: &[String]) -> Result<Response> {
     let _turn = manager.take_turn().await?;
     let checked = readiness(manager, names, false).await?;
-    Ok(Response {
-        blockers: causes(&checked),
-        warnings: checked.unwrap_or_default().warnings,
-        ..Response::default()
-    })
+    let blockers = causes(&checked);
+    let Readiness { warnings, losses, .. } = checked.unwrap_or_default();
+    Ok(Response { blockers, warnings, losses, ..Response::default() })
 }
 
 /// Only a source that does not respond gets the advice to accept a loss.
@@ -242,7 +241,11 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
             .map(|(topic, cause)| (topic.clone(), format!("{topic}: {cause}"))),
     );
     let warnings = offsets.notices().into_iter().chain(manager.security.warnings()).collect();
-    Ok(Readiness { blockers, warnings: status::shortened(warnings) })
+    Ok(Readiness {
+        blockers,
+        warnings: status::shortened(warnings),
+        losses: status::shortened(offsets.losses().collect()),
+    })
 }
 
 fn of_offsets(offsets: &Outcome, topics: &[Arc<Topic>], depth: Depth) -> Blockers {

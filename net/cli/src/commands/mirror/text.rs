@@ -3,7 +3,7 @@
 use crate::print::table::{Align, Table};
 use crate::print::units;
 use flumen_admin::escape;
-use flumen_mirror::api::{GroupStatus, MirrorStatus, NewMirror, Plan, Progress, State};
+use flumen_mirror::api::{GroupStatus, MirrorStatus, NewMirror, Plan, Progress, Response, State};
 use std::time::Duration;
 
 /// The JSON has more.
@@ -149,9 +149,12 @@ pub(super) fn definition(status: &MirrorStatus) -> String {
     section(&format!("altered mirror {}", status.name), &Vec::from_iter(lines)).trim_start().to_owned()
 }
 
-pub(super) fn promotion(blockers: &[String], warnings: &[String]) -> String {
-    let verdict =
-        if blockers.is_empty() { "the promotion would succeed" } else { "the promotion would be refused" };
+pub(super) fn promotion(Response { blockers, warnings, losses, .. }: &Response) -> String {
+    let verdict = match (blockers.is_empty(), losses.is_empty()) {
+        (false, _) => "the promotion would be refused",
+        (true, false) => "the promotion would succeed, but a group would miss records",
+        (true, true) => "the promotion would succeed",
+    };
     let text = format!(
         "{}{}\n{verdict}; nothing was promoted\n",
         section("warnings", warnings),

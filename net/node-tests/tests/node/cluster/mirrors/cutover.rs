@@ -275,6 +275,7 @@ fn a_group_whose_unread_records_have_expired_only_here_is_reported_everywhere() 
         for findings in [
             sites.status().await.warnings,
             sites.verify().await.1,
+            sites.check_promotion().await.losses,
             sites.promote(false).await.unwrap().warnings,
         ] {
             assert!(
