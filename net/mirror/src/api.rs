@@ -40,6 +40,10 @@ pub enum Operation {
         name: String,
         dry_run: bool,
     },
+    Adopt {
+        name: String,
+        all: bool,
+    },
     Pause {
         name: String,
     },
@@ -134,6 +138,18 @@ pub struct Verification {
     pub next: Option<VerifyPosition>,
 }
 
+/// The result of an adoption of ACLs, users and quotas.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Adoption {
+    /// The entries that have become the mirror's.
+    pub adopted: u64,
+    /// The first of the entries that the source lacks, or has with another value.
+    pub different: Vec<String>,
+    /// Their number.
+    pub different_count: u64,
+}
+
 impl Operation {
     /// Decodes a request.
     ///
@@ -172,6 +188,8 @@ pub struct Response {
     pub losses: Vec<String>,
     /// The result of `verify`.
     pub verification: Option<Verification>,
+    /// The result of `adopt`.
+    pub adoption: Option<Adoption>,
 }
 
 impl Response {

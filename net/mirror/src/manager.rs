@@ -6,6 +6,7 @@ mod client;
 mod definition;
 mod late_writes;
 mod offsets;
+mod patterns;
 mod plan;
 mod promotion;
 mod security;
@@ -245,6 +246,10 @@ impl<B: IoBackend> Managers<B> {
             Operation::Create(new) => return Box::pin(self.create(new)).await,
             Operation::Acls { name, dry_run } => {
                 response.plan = Some(Box::pin(acls::copy(&*self.named(name)?, *dry_run)).await?)
+            }
+            Operation::Adopt { name, all } => {
+                let manager = self.named(name)?;
+                response.adoption = Some(Box::pin(manager.security.adopt(&manager, *all)).await?);
             }
             Operation::Pause { name } => {
                 self.set_phase(name, MirrorPhase::Paused).await?;

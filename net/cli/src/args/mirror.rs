@@ -105,6 +105,16 @@ It reads every record on both sides. Records that retention or compaction has re
         #[arg(long)]
         dry_run: bool,
     },
+    /// Let --follow-acls and --follow-users manage the entries that this cluster already has, as after a failback.
+    #[command(after_help = "\
+It adopts the ACLs, users and quotas that are equal on both sides, and lists the others. Super users are never changed.")]
+    Adopt {
+        /// The mirror.
+        name: String,
+        /// Also adopt the listed ones. That deletes those that the source lacks, and replaces the rest.
+        #[arg(long)]
+        all: bool,
+    },
     /// Stop copying until the mirror is resumed.
     Pause {
         /// The mirror.

@@ -91,6 +91,7 @@ fn operation(command: MirrorCommand) -> Result<Operation> {
         MirrorCommand::List => Operation::List,
         MirrorCommand::Status { name } => Operation::Status { name },
         MirrorCommand::Acls { name, dry_run } => Operation::Acls { name, dry_run },
+        MirrorCommand::Adopt { name, all } => Operation::Adopt { name, all },
         MirrorCommand::Pause { name } => Operation::Pause { name },
         MirrorCommand::Resume { name, topics, accept_loss } => {
             Operation::Resume { name, topics, accept_loss }
@@ -161,6 +162,8 @@ pub(super) fn run(command: &MirrorCommand, servers: &Servers, output: OutputForm
                 false => text::acls(&plan, dry_run).trim_start().to_owned(),
             })
         }
+        Operation::Adopt { name, all } => output
+            .print(&response.adoption.unwrap_or_default(), |adoption| text::adoption(adoption, &name, all)),
         Operation::Delete { name, .. } => {
             output.print(&json!({ "deleted": name }), |_| format!("deleted mirror {name}; its topics stay\n"))
         }

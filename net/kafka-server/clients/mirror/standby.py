@@ -131,3 +131,26 @@ def users_and_acls_follow(*_):
                 east.flumen("user", "delete", name)
             becomes(False, lambda: "ann" in names("user") + names("acl") + names("quota"))
             assert may_read("west-bob") and not may_read("ann")
+
+            # A new mirror finds the entries of the last one, as after a failback.
+            for name in "kept", "gone":
+                add(east, name, name, "--consume", "orders", "--group", "g")
+            warnings = " ".join(mirror(west, "promote", "east", "--dry-run")["warnings"])
+            assert "orders: only super users may write" in warnings and "are not the source's" in warnings, warnings
+            mirror(west, "delete", "east", "--accept-loss")
+            west.flumen("topic", "delete", "orders", "--yes")
+            east.flumen("user", "delete", "gone")
+            mirror(west, *create, "east", "--follow-acls")
+            becomes(True, lambda: "`flumen mirror adopt east`" in str(mirror(west, "status", "east")["warnings"]))
+            assert {"user bob", "user gone"} < set(mirror(west, "adopt", "east")["different"])
+            assert may_read("gone") and not mirror(west, "status", "east")["warnings"]
+            mirror(west, "adopt", "east", "--all")
+            assert may_read("kept") and not may_read("gone")
+
+            # An application that has moved keeps its rights when the source is cleaned up.
+            mirror(west, "promote", "east", "orders")
+            rights = names("acl")
+            east.flumen("user", "delete", "kept")
+            becomes(False, lambda: "kept" in names("user"))
+            mirror(west, "verify", "east")
+            assert names("acl") == rights and '"g"' in rights

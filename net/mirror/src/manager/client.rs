@@ -1,5 +1,6 @@
 //! The controller's client of a source. It keeps one connection to each broker, and selects topics and groups.
 
+use super::patterns::Patterns;
 use super::refusal;
 use crate::Context;
 use crate::fetcher::offset_of;
@@ -12,7 +13,6 @@ use flumen_io::IoBackend;
 use flumen_kafka::source::*;
 use flumen_model::node::topic::{REDRIVE_GROUP_PREFIX, check_name, check_not_reserved};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result};
-use regex::bytes::{Regex, RegexBuilder};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,43 +22,8 @@ const DOWNLOAD_WAITS: usize = 3;
 const DOWNLOAD_WAIT_MS: i32 = 5000;
 const GROUPS_PER_REQUEST: usize = 100;
 const RESOURCES_PER_REQUEST: usize = 50;
-const PATTERN_MEMORY_MAX: usize = 256 << 10;
 /// The requests in flight on one connection.
 const PIPELINE: usize = 32;
-
-/// Compiles a pattern that must match a whole name.
-pub(super) fn compile(pattern: &str) -> Result<Regex> {
-    let build = |text: &str| {
-        RegexBuilder::new(text)
-            .unicode(false)
-            .size_limit(PATTERN_MEMORY_MAX)
-            .dfa_size_limit(PATTERN_MEMORY_MAX)
-            .build()
-    };
-    build(pattern).and_then(|_| build(&format!("^(?s:{pattern})$"))).map_err(|error| {
-        let cause = error.to_string().lines().last().unwrap_or_default().replace("error: ", "");
-        refusal(format!("invalid pattern {pattern:.80}: {cause}; write a regular expression, such as 'orders.*', or '.*' for all"))
-    })
-}
-
-/// The names that a mirror selects.
-struct Patterns {
-    included: Vec<Regex>,
-    excluded: Vec<Regex>,
-}
-
-impl Patterns {
-    fn new(included: &[String], excluded: &[String]) -> Self {
-        let [included, excluded] =
-            [included, excluded].map(|all| all.iter().flat_map(|pattern| compile(pattern)).collect());
-        Patterns { included, excluded }
-    }
-
-    fn matches(&self, name: &str) -> bool {
-        let any = |all: &[Regex]| all.iter().any(|pattern| pattern.is_match(name.as_bytes()));
-        any(&self.included) && !any(&self.excluded)
-    }
-}
 
 /// A source's metadata.
 pub(super) struct SourceView {
@@ -89,8 +54,8 @@ pub(super) struct SourceClient<B: IoBackend> {
     /// The mirror as it was when this client was created.
     pub(super) mirror: Mirror,
     pub(super) source: Source<B>,
-    topics: Patterns,
-    groups: Patterns,
+    pub(super) topics: Patterns,
+    pub(super) groups: Patterns,
     groups_per_request: Cell<usize>,
     /// The idle connections. A call takes its connection, so that an error or a cancellation closes it.
     idle: RefCell<BTreeMap<Broker, Connection<B>>>,

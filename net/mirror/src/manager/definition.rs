@@ -1,6 +1,7 @@
 //! A mirror's definition: its checks, an operator's changes, and the source's brokers that it remembers.
 
-use super::client::{SourceClient, compile};
+use super::client::SourceClient;
+use super::patterns::compile;
 use super::{Manager, acls, refusal};
 use crate::api::{MirrorEdit, NewMirror};
 use crate::source::{Source, parse_address, within};

@@ -18,7 +18,7 @@ use flumen_kafka::source::{DescribeLogDirs, LogStart, ResourceKind, SourceSettin
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::DECOMPRESSED_BYTES_MAX;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
-use flumen_model::security::Acl;
+use flumen_model::security::{Acl, ResourceType};
 use flumen_model::{Offset, Result, ShardId};
 use flumen_rpc::DescribeDrive;
 use std::collections::BTreeMap;
@@ -76,7 +76,7 @@ pub(super) async fn prepare<B: IoBackend>(
         planner.note(checked);
     }
     if new.acls || new.follow_acls {
-        acls = Box::pin(acls::missing(context, &client, acls::list(&client).await?)).await?;
+        acls = Box::pin(planner.check_acls(&names)).await?;
     }
     Ok((mirror, Plan { acls: acls::preview(&acls), ..planner.finish(new)? }, acls))
 }
@@ -166,6 +166,28 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             let result = read.await;
             self.note(result);
         }
+    }
+
+    /// Returns the ACLs to add.
+    async fn check_acls(&mut self, topics: &[&str]) -> Result<Vec<Acl>> {
+        let (listed, scope) =
+            (acls::list(self.client).await?, acls::Scope::read(self.context, self.client).await?);
+        for topic in topics {
+            if !listed.iter().any(|acl| acl.resource_type == ResourceType::Topic && acl.matches_name(topic)) {
+                self.differs(Some(topic), "no ACL: only super users have access, because Flumen has no allow.everyone.if.no.acl.found");
+            }
+            self.context.backend().yield_now().await;
+        }
+        for acl in listed.iter().filter(|acl| acl.resource_type == ResourceType::Cluster && !scope.needs(acl))
+        {
+            self.differs(None, &format!("the ACL `{}` is not copied", acls::describe(acl)));
+        }
+        let missing = scope.missing(&self.context.view()?, &listed);
+        if !self.client.mirror.options.follows_acls {
+            return missing.all_or_none();
+        }
+        self.plan.problems.extend(missing.problems);
+        Ok(missing.valid)
     }
 
     async fn add_topic(&mut self, topic: &SourceTopic, described: SourceSettings) -> Result<()> {

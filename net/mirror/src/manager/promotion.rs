@@ -211,6 +211,7 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
         Box::pin(manager.security.run(manager)).await;
     }
     let topics = selected(manager, names)?;
+    let of_security = Box::pin(manager.security.notices(manager, &topics)).await?;
     let mut blockers =
         settle(manager, &topics, context.now().plus(QUIET + SETTLE_TIMEOUT + extra_wait), None).await?;
     let copied_at = context.now();
@@ -240,12 +241,8 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
             .filter(|(topic, _)| is_named(names, topic))
             .map(|(topic, cause)| (topic.clone(), format!("{topic}: {cause}"))),
     );
-    let warnings = offsets.notices().into_iter().chain(manager.security.warnings()).collect();
-    Ok(Readiness {
-        blockers,
-        warnings: status::shortened(warnings),
-        losses: status::shortened(offsets.losses().collect()),
-    })
+    let warnings = [offsets.notices(), of_security].map(status::shortened).concat();
+    Ok(Readiness { blockers, warnings, losses: status::shortened(offsets.losses().collect()) })
 }
 
 fn of_offsets(offsets: &Outcome, topics: &[Arc<Topic>], depth: Depth) -> Blockers {

@@ -131,6 +131,8 @@ async fn compare_surroundings<B: IoBackend>(
             }
         });
     }
+    Box::pin(manager.security.run(manager)).await;
+    differences.extend(manager.security.warnings());
     Ok(status::shortened(differences))
 }
 

@@ -3,7 +3,7 @@
 use crate::print::table::{Align, Table};
 use crate::print::units;
 use flumen_admin::escape;
-use flumen_mirror::api::{GroupStatus, MirrorStatus, NewMirror, Plan, Progress, Response, State};
+use flumen_mirror::api::{Adoption, GroupStatus, MirrorStatus, NewMirror, Plan, Progress, Response, State};
 use std::time::Duration;
 
 /// The JSON has more.
@@ -83,6 +83,18 @@ pub(super) fn status(status: &MirrorStatus) -> String {
 
 pub(super) fn acls(plan: &Plan, dry_run: bool) -> String {
     section(if dry_run { "ACLs to add" } else { "added ACLs" }, &plan.acls)
+}
+
+pub(super) fn adoption(adoption: &Adoption, mirror: &str, all: bool) -> String {
+    let (adopted, count) = (adoption.adopted, adoption.different_count);
+    let title = match all {
+        true => format!("{count} of them are deleted, or replaced with the source's"),
+        false => format!(
+            "{count} others are not the source's, and stay; `flumen mirror adopt {mirror} --all` deletes or replaces them here"
+        ),
+    };
+    let head = format!("adopted {adopted} ACLs, users and quotas for --follow-acls and --follow-users\n");
+    head + &section(&title, &adoption.different)
 }
 
 pub(super) fn plan(plan: &Plan, new: &NewMirror) -> String {

@@ -311,7 +311,8 @@ fn a_deletion_that_cannot_check_for_late_records_says_so() {
 
 #[test]
 fn a_change_at_the_source_during_the_last_wait_of_a_promotion_blocks_it() {
-    let changes: [(fn(&Sites), &str); 3] = [
+    type Change = fn(&Sites);
+    let changes: [(Change, &str); 3] = [
         (|sites| sites.kafka.borrow_mut().committed = 1, "group billing still move"),
         (|sites| _ = sites.kafka.borrow_mut().groups.insert("new".into(), 1), "group new still move"),
         (|sites| _ = sites.log(1).write(&["late"]), "has gained a partition"),
