@@ -7,6 +7,7 @@ mod command;
 mod gaps;
 mod job_index;
 mod ledger;
+mod offset_ranges;
 mod snapshot;
 mod terms;
 #[cfg(test)]
@@ -20,6 +21,7 @@ pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;
 pub use job_index::{HeldJobs, JobInfo, JobOrder};
 pub use ledger::{DeadLetterReason, Ledger, RecordState};
+pub use offset_ranges::OffsetRanges;
 pub use snapshot::{join, split};
 pub(crate) use snapshot::{put_ledgers, read_ledgers};
 pub use terms::{Rules, Share, Start, Terms};

@@ -161,7 +161,7 @@ impl Acquisitions {
             // A worker may have held and processed these records, so they count as delivered once.
             // With an order, they may just as well have been waiting.
             let unknown = Slot::Free { deliveries: u8::from(rules.order == JobOrder::NONE), due: AT_ONCE };
-            ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
+            ledger.acknowledged().gaps(acquired).for_each(|gap| slots.insert(gap, unknown));
         }
         let inherited = InheritedLocks::restore(ledger, &mut slots, now);
         let mut acquisitions =

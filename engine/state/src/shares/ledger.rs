@@ -1,9 +1,10 @@
 //! The replicated record states of one share group in one partition. Records that were never acknowledged or
 //! released take no space; the others are stored as runs of adjacent records with the same state.
 
-use super::{Acknowledge, Holder};
+use super::{Acknowledge, Holder, OffsetRanges};
 use flumen_model::{Offset, UnixMillis};
 use rangemap::RangeMap;
+use std::ops::Range;
 
 /// Why a record is sent to the dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +51,9 @@ pub struct Ledger {
     pub(super) start: Offset,
     pub(super) acquired_to: Offset,
     pub(super) deletes_acknowledged: bool,
-    /// The states of records at or after `start`.
+    /// The acknowledged records after `start`.
+    pub(super) acknowledged: OffsetRanges,
+    /// The other states of records at or after `start`.
     pub(super) runs: RangeMap<Offset, RecordState>,
 }
 
@@ -58,7 +61,13 @@ impl Ledger {
     /// Creates a ledger that delivers all records from `start` on. With `deletes_acknowledged`, the log start
     /// offset advances past acknowledged records.
     pub fn new(start: Offset, deletes_acknowledged: bool) -> Ledger {
-        Ledger { start, acquired_to: start, deletes_acknowledged, runs: RangeMap::new() }
+        Ledger {
+            start,
+            acquired_to: start,
+            deletes_acknowledged,
+            acknowledged: OffsetRanges::default(),
+            runs: RangeMap::new(),
+        }
     }
 
     /// All records below this offset are acknowledged.
@@ -76,30 +85,43 @@ impl Ledger {
         self.deletes_acknowledged
     }
 
-    /// The states of records at or after the start.
+    /// The acknowledged records after the start.
+    pub fn acknowledged(&self) -> &OffsetRanges {
+        &self.acknowledged
+    }
+
+    /// The other states of records at or after the start.
     pub(super) fn runs(&self) -> &RangeMap<Offset, RecordState> {
         &self.runs
     }
 
+    pub(super) fn set(&mut self, range: Range<Offset>, state: RecordState) {
+        let range = range.start.max(self.start)..range.end;
+        if range.is_empty() {
+            return;
+        }
+        self.acquired_to = self.acquired_to.max(range.end);
+        if state == RecordState::Acknowledged {
+            self.runs.remove(range.clone());
+            self.acknowledged.insert(range);
+        } else {
+            self.acknowledged.remove(range.clone());
+            self.runs.insert(range, state);
+        }
+    }
+
+    /// Acknowledges the records below an offset, and moves the start as far as possible.
+    fn advance(&mut self, log_start: Offset) {
+        self.set(self.start..log_start, RecordState::Acknowledged);
+        if let Some(first) = self.acknowledged.first().filter(|first| first.start == self.start) {
+            self.start = first.end;
+            self.acknowledged.remove(first);
+        }
+    }
+
     pub(super) fn acknowledge(&mut self, acknowledge: &Acknowledge) {
-        for (range, state) in &acknowledge.states {
-            let range = range.start.max(self.start)..range.end;
-            if range.start < range.end {
-                self.acquired_to = self.acquired_to.max(range.end);
-                self.runs.insert(range, *state);
-            }
-        }
-        if acknowledge.log_start > self.start {
-            self.runs.insert(self.start..acknowledge.log_start, RecordState::Acknowledged);
-        }
-        // Adjacent records with the same state form one run, so only the first run needs checking.
-        if let Some((first, RecordState::Acknowledged)) = self.runs.first_range_value()
-            && first.start == self.start
-        {
-            let settled = first.clone();
-            self.start = settled.end;
-            self.runs.remove(settled);
-        }
+        acknowledge.states.iter().for_each(|(range, state)| self.set(range.clone(), *state));
+        self.advance(acknowledge.log_start);
         self.acquired_to = self.acquired_to.max(acknowledge.acquired_to).max(self.start);
     }
 }

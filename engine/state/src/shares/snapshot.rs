@@ -6,7 +6,6 @@ use super::{Ledger, RecordState, Shares};
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result};
-use rangemap::RangeMap;
 
 /// A snapshot with only producer state has version 1 in the same place.
 const VERSION: u16 = 2;
@@ -36,8 +35,11 @@ pub(crate) fn put_ledgers(out: &mut BytesMut, shares: &Shares) {
         out.put_u64_le(ledger.start.0);
         out.put_u64_le(ledger.acquired_to.0);
         out.put_u8(u8::from(ledger.deletes_acknowledged));
-        let runs: Vec<_> = ledger.runs.iter().collect();
-        put_runs(out, runs.into_iter());
+        let mut runs =
+            Vec::from_iter(ledger.acknowledged.iter().map(|range| (range, &RecordState::Acknowledged)));
+        runs.extend(ledger.runs.iter().map(|(range, state)| (range.clone(), state)));
+        runs.sort_by_key(|(range, _)| range.start);
+        put_runs(out, runs.iter().map(|(range, state)| (range, *state)));
     }
 }
 
@@ -78,7 +80,8 @@ fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     let name = reader.string()?.into();
     let (start, acquired_to) = (Offset(reader.u64()?), Offset(reader.u64()?));
     let deletes_acknowledged = reader.flag()?;
-    let (mut runs, mut last) = (RangeMap::new(), (start, RecordState::Acknowledged));
+    let (mut ledger, mut last) =
+        (Ledger::new(start, deletes_acknowledged), (start, RecordState::Acknowledged));
     for (range, state) in read_runs(reader)? {
         let (from, before) = last;
         // Adjacent runs with the same state are merged, and an acknowledged run at the start advances the
@@ -87,11 +90,11 @@ fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
             return Err(reader.malformed("a share group's records are out of order"));
         }
         last = (range.end, state);
-        runs.insert(range, state);
+        ledger.set(range, state);
     }
     let (from, _) = last;
     if from > acquired_to {
         return Err(reader.malformed("a share group has states for records that were never acquired"));
     }
-    Ok((name, Ledger { start, acquired_to, deletes_acknowledged, runs }))
+    Ok((name, Ledger { acquired_to, ..ledger }))
 }

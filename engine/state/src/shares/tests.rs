@@ -140,8 +140,8 @@ impl Model {
             self.commit(true);
         }
         for offset in records.map(Offset).filter(|offset| offset.0 < RECORDS) {
-            let is_acknowledged = offset < self.ledger().start()
-                || self.ledger().runs().get(&offset) == Some(&RecordState::Acknowledged);
+            let is_acknowledged =
+                offset < self.ledger().start() || self.ledger().acknowledged().contains(offset);
             assert!(is_acknowledged, "{offset} was accepted, but can be redelivered");
         }
     }
