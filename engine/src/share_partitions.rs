@@ -19,6 +19,7 @@ pub use maintenance::DeadLetterRange;
 pub use queue_depth::Backlog;
 pub use risks::QueueRisks;
 
+use crate::partition::IndexBudget;
 use crate::shard::ShardHandle;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
@@ -38,6 +39,7 @@ pub struct SharePartitions<B: IoBackend> {
     dead_letters_pending: Notify,
     queue_depths: QueueDepths,
     indexers: indexer::Indexers,
+    index_budget: Rc<IndexBudget>,
     key_samples: RefCell<key_samples::KeySamples>,
 }
 
@@ -50,6 +52,7 @@ impl<B: IoBackend> SharePartitions<B> {
             dead_letters_pending: Notify::default(),
             queue_depths: QueueDepths::default(),
             indexers: Default::default(),
+            index_budget: IndexBudget::new(shard.limits.job_index_bytes),
             key_samples: RefCell::default(),
         }
     }

@@ -2,6 +2,7 @@
 //! The leader also tracks which worker has acquired which records.
 
 use super::Partition;
+use super::index_budget::{IndexAccount, IndexBudget};
 use super::schedule_limit::ScheduleLimit;
 use super::waiters::Requirement;
 use crate::ack::{Ack, AckSink, Appended};
@@ -36,6 +37,8 @@ pub(super) struct ShareState {
     /// Where the log start was in the segments at the last measurement. Only for queues with `retention.bytes`.
     deleted: Cell<DeletedPrefix>,
     pub(super) scheduled: ScheduleLimit,
+    /// Set once this leader has begun to index jobs.
+    account: RefCell<Option<IndexAccount>>,
 }
 
 impl ShareState {
@@ -58,6 +61,7 @@ impl ShareState {
     pub(super) fn drop_acquisitions(&self) {
         drop((self.acquisitions.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
         self.scheduled.reset();
+        self.account.take();
     }
 }
 
@@ -207,6 +211,11 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
+    /// Makes the job index count towards a budget, for as long as this replica leads.
+    pub(crate) fn charge_index_to(&self, budget: &Rc<IndexBudget>) {
+        self.shares.account.borrow_mut().get_or_insert_with(|| IndexAccount::new(budget));
+    }
+
     /// Accesses a share group's acquired records; `None` if the group was never opened.
     ///
     /// # Errors
@@ -236,8 +245,16 @@ impl<B: IoBackend> Partition<B> {
             by_group.insert(share.into(), Acquisitions::new(ledger, &rules, now.mono));
         }
         let acquisitions = by_group.get_mut(share).expect("it was just inserted");
+        let mut account = self.shares.account.borrow_mut();
+        let account = account.as_mut().filter(|_| ledger.deletes_acknowledged());
+        if let Some(account) = &account {
+            acquisitions.allow(account.allowance());
+        }
         acquisitions.refresh(&bounds, &rules);
         let result = access(acquisitions, &bounds, &rules);
+        if let Some(account) = account {
+            account.set(acquisitions.index_bytes());
+        }
         if rules.order.by_due_time
             && let Some(jobs) = acquisitions.indexed(&bounds, &rules)
         {

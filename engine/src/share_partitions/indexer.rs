@@ -76,6 +76,7 @@ impl<B: IoBackend> SharePartitions<B> {
         {
             return None;
         }
+        partition.charge_index_to(&self.index_budget);
         let mut indexers = self.indexers.borrow_mut();
         if let Some(running) = indexers.get(&partition.raft_group()) {
             return Some(running.clone());

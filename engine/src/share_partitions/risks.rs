@@ -3,7 +3,6 @@
 use super::SharePartitions;
 use crate::metadata::Topic;
 use flumen_io::IoBackend;
-use flumen_model::node::limits::BLOCKED_JOBS_MAX;
 use std::collections::BTreeSet;
 
 /// The findings in the partitions of a queue that this shard leads.
@@ -11,7 +10,7 @@ use std::collections::BTreeSet;
 pub struct QueueRisks {
     /// The share groups that read it without owning it.
     pub other_groups: BTreeSet<Box<str>>,
-    /// The partitions that deliver no new job, because too many are blocked.
+    /// The partitions that deliver no new job, because too many are blocked or scheduled.
     pub stalled: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
     pub keys: Vec<(u32, u32)>,
@@ -27,9 +26,7 @@ impl QueueRisks {
             queue.partitions.iter().filter_map(|placed| shares.shard.partition(placed.raft_group).ok());
         for partition in here.filter(|partition| partition.is_serving()) {
             risks.other_groups.extend(partition.share_names().into_iter().filter(|name| **name != *owner));
-            if shares.with_index(&partition, owner, |jobs| jobs.held().blocked >= BLOCKED_JOBS_MAX as u64)
-                == Ok(Some(true))
-            {
+            if shares.with_index(&partition, owner, |jobs| jobs.is_stalled()) == Ok(Some(true)) {
                 risks.stalled.push(partition.number().0);
             }
         }

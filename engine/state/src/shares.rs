@@ -19,7 +19,7 @@ pub use acquisitions::{
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;
-pub use job_index::{HeldJobs, JobInfo, JobOrder};
+pub use job_index::{HeldJobs, IndexAllowance, JobInfo, JobOrder};
 pub use ledger::{DeadLetterReason, Ledger, RecordState};
 pub use offset_ranges::OffsetRanges;
 pub use snapshot::{join, split};

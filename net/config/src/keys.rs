@@ -461,6 +461,9 @@ fn limits() -> Vec<Key> {
         key!("limits" "mirror_backlog_bytes_per_second", Size, limits.mirror_backlog_bytes_per_second,
             "Per-shard rate at which mirrors reduce their lag while the node has producers. A higher rate \
              shortens the first copy and raises produce latency. 0 means no limit."),
+        key!("limits" "job_index_bytes", Size, limits.job_index_bytes,
+            "Per-shard memory limit for the unfinished jobs of queues with an order or due times. At the limit, later \
+             jobs wait and the status warns. If unset, all shards together get a quarter of the memory."),
         key!("limits" "compaction_map_bytes", Size, limits.compaction_map_bytes,
             "Maximum size of the key map of a compaction pass, at about 30 bytes per key. A pass with \
              more dirty keys takes several rounds, each of which reads the cleaned part again. A node \

@@ -163,6 +163,8 @@ pub struct Limits {
     /// The per-shard rate limit for replica catch-up after a reassignment or an outage. Replication of new
     /// records has priority. A higher limit shortens recovery and raises produce latency.
     pub catch_up_bytes_per_second: u64,
+    /// The memory in bytes of a shard's indexes of ordered and scheduled jobs.
+    pub job_index_bytes: usize,
     /// The size in bytes of a compaction pass's key map, at about 30 bytes per key. A pass with more dirty keys
     /// takes several rounds, each of which reads the cleaned part of the partition again.
     pub compaction_map_bytes: usize,
@@ -260,6 +262,7 @@ impl Limits {
             retention_grace_ms: 5 * 60_000,
             scrub_interval_ms: 7 * 24 * 3_600_000,
             catch_up_bytes_per_second: 64 << 20,
+            job_index_bytes: 128 << 20,
             compaction_map_bytes: 64 << 20,
             compaction_bytes_per_second: 32 << 20,
             deletion_bytes_per_second: 64 << 20,

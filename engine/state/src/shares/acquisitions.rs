@@ -11,7 +11,9 @@ pub use job_states::JobState;
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;
-use super::{Acknowledge, DeadLetterReason, JobOrder, Ledger, RecordState, Rules, StoredOffsets};
+use super::{
+    Acknowledge, DeadLetterReason, JobOrder, Ledger, OffsetRanges, RecordState, Rules, StoredOffsets,
+};
 use crate::groups::Now;
 use crate::offset_gaps::OffsetGaps;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
@@ -132,6 +134,8 @@ enum Slot {
 }
 
 impl Slot {
+    const UNDELIVERED: Slot = Slot::Free { deliveries: 0, due: AT_ONCE };
+
     fn is_free(&self, now: UnixMillis) -> bool {
         matches!(self, Slot::Free { due, .. } if *due <= now)
     }
@@ -149,6 +153,8 @@ pub struct Acquisitions {
     gaps: WindowGaps,
     /// Only for a queue with a [`JobOrder`].
     index: Option<Box<JobIndex>>,
+    /// The unfinished offsets below `next` that the index has yet to read, and that have no slot. None has a delivery count.
+    unread: OffsetRanges,
     inherited: InheritedLocks,
 }
 
@@ -156,16 +162,27 @@ impl Acquisitions {
     /// Starts from the durable state.
     pub fn new(ledger: &Ledger, rules: &Rules, now: Mono) -> Acquisitions {
         let (next, mut slots) = (ledger.acquired_to(), RangeMap::new());
-        let acquired = ledger.start()..next;
-        if acquired.start < acquired.end {
-            // A worker may have held and processed these records, so they count as delivered once.
-            // With an order, they may just as well have been waiting.
-            let unknown = Slot::Free { deliveries: u8::from(rules.order == JobOrder::NONE), due: AT_ONCE };
-            ledger.acknowledged().gaps(acquired).for_each(|gap| slots.insert(gap, unknown));
+        let (unfinished, mut unread) =
+            (ledger.acknowledged().gaps(ledger.start()..next), OffsetRanges::default());
+        // A worker may have held and processed these records, so they count as delivered once.
+        // With an order, they may just as well have been waiting.
+        match rules.order {
+            JobOrder::NONE => {
+                slots.extend(unfinished.map(|gap| (gap, Slot::Free { deliveries: 1, due: AT_ONCE })))
+            }
+            _ => unread.extend(unfinished),
         }
+        ledger.runs().iter().for_each(|(range, _)| unread.remove(range.clone()));
         let inherited = InheritedLocks::restore(ledger, &mut slots, now);
-        let mut acquisitions =
-            Acquisitions { slots, next, young: None, gaps: WindowGaps::default(), index: None, inherited };
+        let mut acquisitions = Acquisitions {
+            slots,
+            next,
+            young: None,
+            gaps: WindowGaps::default(),
+            index: None,
+            unread,
+            inherited,
+        };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
     }
@@ -240,7 +257,7 @@ impl Acquisitions {
         if gap.start <= fresh.start && !fresh.is_empty() {
             self.gaps.add(&fresh, self.window_start(bounds), rules.window);
             self.next = fresh.end;
-            self.slots.insert(fresh, Slot::Free { deliveries: 0, due: AT_ONCE });
+            self.slots.insert(fresh, Slot::UNDELIVERED);
         }
     }
 
@@ -444,6 +461,7 @@ impl Acquisitions {
             self.inherited.remove(range);
             if let Some(index) = &mut self.index {
                 index.mark_in_flight(range.clone());
+                self.unread.remove(range.clone());
             }
         }
     }
@@ -472,7 +490,7 @@ impl Acquisitions {
         let delayed = self.delayed(bounds, rules).map(|(_, due)| at(due));
         if let Some(index) = &self.index {
             // Its slots are many, and the release of an expired lock wakes the workers anyway.
-            return index.next_timer().map(|(due, _)| at(due.max(now.wall))).into_iter().chain(delayed).min();
+            return index.next_timer().map(|due| at(due.max(now.wall))).into_iter().chain(delayed).min();
         }
         self.slots.iter().filter_map(|(_, slot)| turn(slot)).chain(delayed).min()
     }
@@ -506,7 +524,7 @@ impl Acquisitions {
             };
             *place += gaps.count(range.start.max(bounds.log_start)..range.end);
         }
-        self.count_index(&mut counts);
+        self.count_index(&mut counts, gaps);
         counts
     }
 }

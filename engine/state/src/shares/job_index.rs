@@ -2,16 +2,44 @@
 //! ready. It is not replicated: every leader fills it from the log in offset order, so it knows a job's predecessors
 //! before it knows the job.
 
+mod active;
+mod packed;
+#[cfg(test)]
+mod tests;
+
+use active::ActiveJobs;
+use flumen_model::node::limits::{BLOCKED_JOBS_MAX, INDEXED_JOBS_MAX};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, UnixMillis};
+use packed::PackedJobs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-/// The most jobs that become due in one call, which bounds its time.
-const DUE_PER_CALL_MAX: usize = 2_048;
-/// The end of a key's list. An `Option` would make every job 16 bytes larger.
-const NO_JOB: Offset = Offset(u64::MAX);
+/// The most jobs and chunks of jobs that become due in one call, which bounds its time.
+const DUE_JOBS_PER_CALL: usize = 2_048;
+const DUE_CHUNKS_PER_CALL: usize = 64;
+/// The index reads ahead until this many jobs are ready, with and without spare memory.
+const READY_WANTED: (usize, usize) = if cfg!(test) { (16, 4) } else { (1_000, 64) };
+/// Without spare memory, a partition has at most this many blocked jobs. With it, this many stay unpacked.
+const BLOCKED_JOBS_USUAL: usize = 50_000;
+/// An entry in the tree of keys.
+const KEY_BYTES: usize = 32;
+
+/// The memory that an index may use.
+#[derive(Clone, Copy, Debug)]
+pub struct IndexAllowance {
+    /// At this size, it reads no further jobs.
+    pub bytes: usize,
+    /// Whether it may use memory to be faster, or to pass a long run of blocked jobs.
+    pub has_spare: bool,
+}
+
+impl Default for IndexAllowance {
+    fn default() -> Self {
+        IndexAllowance { bytes: usize::MAX, has_spare: true }
+    }
+}
 
 /// What the jobs of a queue wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,66 +80,28 @@ pub struct HeldJobs {
     pub scheduled: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
     Scheduled,
     Blocked,
     Ready,
     /// A worker holds it, its new state is being committed, or its dead letter is being written.
+    #[default]
     InFlight,
     Retrying,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Job {
     key: Option<NonZeroU64>,
-    /// The neighbouring unfinished jobs with its key.
-    previous: Offset,
-    next: Offset,
+    /// An earlier job with its key is unfinished.
+    has_predecessor: bool,
     pub(super) due: UnixMillis,
     /// Its time to live starts no earlier: the latest due time among it and the jobs that it has waited for.
-    pub(super) lives_from: UnixMillis,
+    lives_from: UnixMillis,
     pub(super) retry_at: UnixMillis,
     pub(super) deliveries: u8,
     pub(super) phase: Phase,
-}
-
-/// The jobs by phase.
-#[derive(Clone, Debug, Default)]
-struct Phases {
-    /// It also has the jobs that were only counted.
-    scheduled: BTreeSet<(UnixMillis, Offset)>,
-    retrying: BTreeSet<(UnixMillis, Offset)>,
-    ready: BTreeSet<Offset>,
-    counts: [usize; 5],
-}
-
-impl Phases {
-    fn enter(&mut self, offset: Offset, job: &Job) {
-        self.counts[job.phase as usize] += 1;
-        match job.phase {
-            Phase::Scheduled => _ = self.scheduled.insert((job.due, offset)),
-            Phase::Retrying => _ = self.retrying.insert((job.retry_at, offset)),
-            Phase::Ready => _ = self.ready.insert(offset),
-            Phase::Blocked | Phase::InFlight => {}
-        }
-    }
-
-    fn leave(&mut self, offset: Offset, job: &Job) {
-        self.counts[job.phase as usize] -= 1;
-        match job.phase {
-            Phase::Scheduled => _ = self.scheduled.remove(&(job.due, offset)),
-            Phase::Retrying => _ = self.retrying.remove(&(job.retry_at, offset)),
-            Phase::Ready => _ = self.ready.remove(&offset),
-            Phase::Blocked | Phase::InFlight => {}
-        }
-    }
-
-    fn change(&mut self, offset: Offset, job: &mut Job, change: impl FnOnce(&mut Job)) {
-        self.leave(offset, job);
-        change(job);
-        self.enter(offset, job);
-    }
 }
 
 impl Job {
@@ -119,7 +109,7 @@ impl Job {
     fn classify(&mut self, now: UnixMillis) {
         self.phase = if self.due > now {
             Phase::Scheduled
-        } else if self.previous != NO_JOB {
+        } else if self.has_predecessor {
             Phase::Blocked
         } else if self.retry_at > now {
             Phase::Retrying
@@ -127,158 +117,307 @@ impl Job {
             Phase::Ready
         };
     }
+
+    fn unblock(&mut self, now: UnixMillis) {
+        self.has_predecessor = false;
+        if self.phase == Phase::Blocked {
+            self.classify(now);
+        }
+    }
+
+    fn can_be_packed(&self) -> bool {
+        matches!(self.phase, Phase::Scheduled | Phase::Blocked | Phase::Ready)
+            && (self.deliveries, self.retry_at.0) == (0, 0)
+    }
+}
+
+/// A job's delivery count and retry time; `None` if it is in flight.
+pub(super) type Deliveries = Option<(u8, UnixMillis)>;
+
+fn only(offset: Offset) -> Range<Offset> {
+    offset..offset.plus(1)
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct JobIndex {
     pub(super) order: JobOrder,
-    /// Every unfinished job below this offset is in the index.
+    pub(super) allowance: IndexAllowance,
+    /// Every unfinished job below this offset is either active or packed.
     pub(super) indexed_to: Offset,
     /// Every scheduled job below this offset is counted. It is at least `indexed_to`.
     pub(super) counted_to: Offset,
     /// An earlier index may have had the jobs below this offset.
     inherited_to: Offset,
-    jobs: BTreeMap<Offset, Job>,
-    #[expect(clippy::disallowed_types, reason = "never iterated, so its order cannot affect a simulation")]
-    last_of_key: std::collections::HashMap<NonZeroU64, Offset>,
-    phases: Phases,
+    active: ActiveJobs,
+    packed: PackedJobs,
+    /// The scheduled jobs beyond the index.
+    counted: PackedJobs,
+    by_key: BTreeSet<(NonZeroU64, Offset)>,
     now: UnixMillis,
 }
 
+/// Changes.
 impl JobIndex {
     pub(super) fn new(order: JobOrder, inherited_to: Offset) -> JobIndex {
         JobIndex { order, inherited_to, ..JobIndex::default() }
     }
 
-    /// Adds a job after all others. `free` has its delivery count and retry time, unless it is in flight.
-    pub(super) fn add(&mut self, JobInfo { offset, key, due }: JobInfo, free: Option<(u8, UnixMillis)>) {
-        let previous = key.and_then(|key| self.last_of_key.insert(key, offset)).unwrap_or(NO_JOB);
-        // Under an earlier leader, it may have waited for a scheduled job that is gone by now.
-        let may_have_waited = self.order.by_due_time && key.is_some() && offset < self.inherited_to;
-        let mut lives_from = if may_have_waited { due.max(self.now) } else { due };
-        if let Some(previous) = linked(&mut self.jobs, previous) {
-            previous.next = offset;
-            lives_from = lives_from.max(previous.lives_from);
+    /// Adds the unfinished jobs from `indexed_to` to `end`.
+    pub(super) fn add(&mut self, jobs: impl Iterator<Item = (JobInfo, Deliveries)>, end: Offset) {
+        let mut packed = packed::Jobs::new();
+        for (info, deliveries) in jobs {
+            let job = self.link(info, deliveries, &packed);
+            let is_needed_soon = match job.phase {
+                Phase::Scheduled => false,
+                Phase::Ready if self.packed.count(Phase::Ready) > 0 => false,
+                phase => self.active.count(phase) < 2 * self.ready_wanted(),
+            };
+            match job.can_be_packed() && !is_needed_soon {
+                true => packed.push((info.offset, job)),
+                false => self.active.insert(info.offset, job),
+            }
         }
-        let (deliveries, retry_at) = free.unwrap_or_default();
-        let mut job = Job {
-            key,
-            previous,
-            next: NO_JOB,
-            due,
-            lives_from,
-            retry_at,
-            deliveries,
-            phase: Phase::InFlight,
-        };
-        if free.is_some() {
+        self.packed.store(packed);
+        self.pass(end);
+    }
+
+    /// Puts a new job behind the last one with its key, which may be among the `unstored` ones.
+    fn link(
+        &mut self,
+        JobInfo { offset, key, due }: JobInfo,
+        deliveries: Deliveries,
+        unstored: &packed::Jobs,
+    ) -> Job {
+        let previous = key.and_then(|key| self.last_of_key(key));
+        self.by_key.extend(key.map(|key| (key, offset)));
+        let mut job =
+            Job { key, has_predecessor: previous.is_some(), due, lives_from: due, ..Job::default() };
+        if self.order.by_due_time && key.is_some() {
+            let previous =
+                previous.and_then(|at| match unstored.binary_search_by_key(&at, |(offset, _)| *offset) {
+                    Ok(found) => Some(unstored[found].1),
+                    Err(_) => self.get(at),
+                });
+            // Under an earlier leader, it may have waited for a scheduled job that is gone by now.
+            let inherited = (offset < self.inherited_to).then_some(self.now);
+            job.lives_from =
+                previous.map(|one| one.lives_from).into_iter().chain(inherited).fold(due, UnixMillis::max);
+        }
+        if let Some(deliveries) = deliveries {
+            (job.deliveries, job.retry_at) = deliveries;
             job.classify(self.now);
         }
-        if offset < self.counted_to {
-            self.phases.scheduled.remove(&(due, offset));
-        }
-        self.phases.enter(offset, &job);
-        self.jobs.insert(offset, job);
+        job
     }
 
-    /// Counts a job beyond the index, if it is scheduled.
-    pub(super) fn count_ahead(&mut self, job: JobInfo) {
-        if job.due > self.now {
-            self.phases.scheduled.insert((job.due, job.offset));
-        }
+    fn pass(&mut self, end: Offset) {
+        self.counted.remove(Offset(0)..end);
+        (self.indexed_to, self.counted_to) = (end, self.counted_to.max(end));
     }
 
-    /// Undoes [`JobIndex::count_ahead`] for a cancelled job.
-    pub(super) fn uncount_ahead(&mut self, job: JobInfo) {
-        if job.offset >= self.indexed_to {
-            self.phases.scheduled.remove(&(job.due, job.offset));
-        }
-    }
-
-    pub(super) fn has_key(&self, key: Option<NonZeroU64>) -> bool {
-        key.is_some_and(|key| self.last_of_key.contains_key(&key))
+    /// Counts the scheduled ones among the unfinished jobs from `counted_to` to `end`.
+    pub(super) fn count_ahead(&mut self, jobs: impl Iterator<Item = JobInfo>, end: Offset) {
+        let scheduled = |JobInfo { offset, due, .. }| {
+            (offset, Job { due, lives_from: due, phase: Phase::Scheduled, ..Job::default() })
+        };
+        self.counted.store(jobs.filter(|job| job.due > self.now).map(scheduled).collect());
+        self.counted_to = end;
     }
 
     /// Removes finished jobs, and unblocks their successors.
     pub(super) fn remove(&mut self, range: &Range<Offset>) {
-        while let Some((offset, job)) = { self.jobs.extract_if(range.clone(), |_, _| true).next() } {
-            self.phases.leave(offset, &job);
-            if let Some(previous) = linked(&mut self.jobs, job.previous) {
-                previous.next = job.next;
-            }
-            match (linked(&mut self.jobs, job.next), job.key) {
-                (Some(next), _) => {
-                    next.previous = job.previous;
-                    if next.phase == Phase::Blocked {
-                        self.phases.change(job.next, next, |next| next.classify(self.now));
-                    }
-                }
-                (None, Some(key)) if job.previous == NO_JOB => _ = self.last_of_key.remove(&key),
-                (None, Some(key)) => _ = self.last_of_key.insert(key, job.previous),
-                (None, None) => {}
+        let mut left = range.end.0 - range.start.0;
+        while let Some((offset, job)) = self.active.pop(range.clone()) {
+            self.unlink(offset, job, range.end);
+            left -= 1;
+        }
+        if left == 0 {
+            return;
+        }
+        while let Some((first, _)) = { self.packed.range(range.clone()).next() } {
+            self.unpack(first, |offset, _| range.contains(&offset));
+            while let Some((offset, job)) = self.active.pop(range.clone()) {
+                self.unlink(offset, job, range.end);
             }
         }
-        if self.jobs.is_empty() {
-            self.last_of_key.shrink_to(64);
+        self.counted.remove(range.clone());
+    }
+
+    /// Takes a job off its key. The jobs after it up to `removed_to` are being removed too.
+    fn unlink(&mut self, offset: Offset, job: Job, removed_to: Offset) {
+        let Some(key) = job.key else { return };
+        self.by_key.remove(&(key, offset));
+        let first = self.by_key.range((key, Offset(0))..).next().filter(|(other, _)| *other == key);
+        let Some(&(_, next)) = first.filter(|(_, next)| *next >= removed_to) else { return };
+        let now = self.now;
+        if !self.active.change(only(next), |job| job.unblock(now)) {
+            // Its blocked neighbours will probably follow.
+            let takes_all =
+                self.allowance.has_spare && self.active.count(Phase::Blocked) < BLOCKED_JOBS_USUAL;
+            self.unpack(next, |offset, job| {
+                let is_blocked = job.phase == Phase::Blocked;
+                if offset == next {
+                    job.unblock(now);
+                }
+                is_blocked && takes_all
+            });
+        }
+    }
+
+    /// Visits the chunk at an offset, and makes the selected jobs active.
+    fn unpack(&mut self, at: Offset, select: impl Fn(Offset, &mut Job) -> bool) {
+        self.packed.retain_near(only(at), |offset, job| {
+            let is_selected = select(offset, job);
+            if is_selected {
+                self.active.insert(offset, *job);
+            }
+            !is_selected
+        });
+    }
+
+    fn change(&mut self, range: Range<Offset>, change: impl Fn(&mut Job)) {
+        if !self.active.change(range.clone(), &change) {
+            while let Some((first, _)) = { self.packed.range(range.clone()).next() } {
+                self.unpack(first, |offset, _| range.contains(&offset));
+            }
+            self.active.change(range, change);
         }
     }
 
     pub(super) fn mark_in_flight(&mut self, range: Range<Offset>) {
-        for (offset, job) in self.jobs.range_mut(range).filter(|(_, job)| job.phase != Phase::InFlight) {
-            self.phases.change(*offset, job, |job| job.phase = Phase::InFlight);
-        }
+        self.change(range, |job| job.phase = Phase::InFlight);
     }
 
     pub(super) fn release(&mut self, range: Range<Offset>, deliveries: u8, retry_at: UnixMillis) {
-        for (offset, job) in self.jobs.range_mut(range) {
-            self.phases.change(*offset, job, |job| {
-                (job.deliveries, job.retry_at) = (deliveries, retry_at);
-                job.classify(self.now);
-            });
-        }
+        let now = self.now;
+        self.change(range, |job| {
+            (job.deliveries, job.retry_at) = (deliveries, retry_at);
+            job.classify(now);
+        });
     }
 
     /// Follows the clock and the log start offset.
     pub(super) fn advance(&mut self, now: UnixMillis, log_start: Offset) {
         self.now = now;
-        if self.jobs.first_key_value().is_some_and(|(first, _)| *first < log_start) {
-            self.remove(&(Offset(0)..log_start));
-        }
-        if log_start > self.indexed_to {
-            self.phases.scheduled.retain(|(_, offset)| *offset >= log_start);
-            (self.indexed_to, self.counted_to) = (log_start, self.counted_to.max(log_start));
-        }
-        for _ in 0..DUE_PER_CALL_MAX {
-            let Some(timer @ (_, offset)) = self.next_timer().filter(|(time, _)| *time <= now) else { break };
-            self.phases.scheduled.remove(&timer);
-            if let Some(job) = self.jobs.get_mut(&offset) {
-                self.phases.change(offset, job, |job| job.classify(now));
+        if self
+            .active()
+            .keys()
+            .next()
+            .copied()
+            .into_iter()
+            .chain(self.packed.first())
+            .any(|first| first < log_start)
+        {
+            match log_start >= self.indexed_to {
+                true => (self.active, self.packed, self.by_key) = Default::default(),
+                false => self.remove(&(Offset(0)..log_start)),
             }
         }
-    }
-
-    /// The earliest due time or retry time, and its job.
-    pub(super) fn next_timer(&self) -> Option<(UnixMillis, Offset)> {
-        self.phases.scheduled.first().into_iter().chain(self.phases.retrying.first()).min().copied()
-    }
-
-    pub(super) fn jobs(&self) -> &BTreeMap<Offset, Job> {
-        &self.jobs
-    }
-
-    pub(super) fn ready(&self) -> &BTreeSet<Offset> {
-        &self.phases.ready
-    }
-
-    pub(super) fn count(&self, phase: Phase) -> usize {
-        self.phases.counts[phase as usize]
-    }
-
-    pub(super) fn held(&self) -> HeldJobs {
-        HeldJobs { blocked: self.count(Phase::Blocked) as u64, scheduled: self.phases.scheduled.len() as u64 }
+        if log_start > self.indexed_to {
+            self.pass(log_start);
+        }
+        let due = |timer: Option<(UnixMillis, Offset)>| {
+            timer.filter(|(time, _)| *time <= now).map(|(_, at)| only(at))
+        };
+        for _ in 0..DUE_JOBS_PER_CALL {
+            let Some(job) = due(self.active.next_timer()) else { break };
+            self.active.change(job, |job| job.classify(now));
+        }
+        for _ in 0..DUE_CHUNKS_PER_CALL {
+            match (due(self.packed.next_timer()), due(self.counted.next_timer())) {
+                (Some(chunk), _) => self.packed.retain_near(chunk, |_, job| {
+                    job.classify(now);
+                    true
+                }),
+                (None, Some(chunk)) => self.counted.retain_near(chunk, |_, job| job.due > now),
+                (None, None) => break,
+            }
+        }
+        // A job that has become due goes ahead of a backlog of later ones.
+        while let Some(first) = self.packed.first_ready()
+            && self.ready().len()
+                < self.ready_wanted() * if self.ready().last() > Some(&first) { 3 } else { 1 }
+        {
+            self.unpack(first, |_, job| job.phase == Phase::Ready);
+        }
     }
 }
 
-fn linked(jobs: &mut BTreeMap<Offset, Job>, offset: Offset) -> Option<&mut Job> {
-    if offset == NO_JOB { None } else { jobs.get_mut(&offset) }
+/// Queries.
+impl JobIndex {
+    fn last_of_key(&self, key: NonZeroU64) -> Option<Offset> {
+        let last = self.by_key.range(..=(key, Offset(u64::MAX))).next_back();
+        last.filter(|(other, _)| *other == key).map(|(_, offset)| *offset)
+    }
+
+    pub(super) fn has_key(&self, key: Option<NonZeroU64>) -> bool {
+        key.and_then(|key| self.last_of_key(key)).is_some()
+    }
+
+    pub(super) fn get(&self, offset: Offset) -> Option<Job> {
+        self.active().get(&offset).copied().or_else(|| self.packed(only(offset)).next().map(|(_, job)| job))
+    }
+
+    /// The jobs that were ever delivered, and some that will be soon.
+    pub(super) fn active(&self) -> &BTreeMap<Offset, Job> {
+        self.active.jobs()
+    }
+
+    /// The other jobs in a range.
+    pub(super) fn packed(&self, range: Range<Offset>) -> impl Iterator<Item = (Offset, Job)> {
+        self.packed.range(range)
+    }
+
+    /// The jobs below `to` whose time to live has begun before `cutoff`, in no order.
+    pub(super) fn expired(&self, to: Offset, cutoff: UnixMillis) -> impl Iterator<Item = Offset> {
+        let active = self
+            .active()
+            .range(..to)
+            .filter(move |(_, job)| job.lives_from < cutoff && job.phase != Phase::InFlight);
+        active.map(|(offset, _)| *offset).chain(self.packed.expired(to, cutoff))
+    }
+
+    /// The earliest due time or retry time.
+    pub(super) fn next_timer(&self) -> Option<UnixMillis> {
+        let timers = [self.active.next_timer(), self.packed.next_timer(), self.counted.next_timer()];
+        timers.into_iter().flatten().map(|(time, _)| time).min()
+    }
+
+    /// The first of the ready jobs.
+    pub(super) fn ready(&self) -> &BTreeSet<Offset> {
+        self.active.ready()
+    }
+
+    pub(super) fn ready_wanted(&self) -> usize {
+        if self.allowance.has_spare { READY_WANTED.0 } else { READY_WANTED.1 }
+    }
+
+    pub(super) fn count(&self, phase: Phase) -> usize {
+        self.active.count(phase) + self.packed.count(phase)
+    }
+
+    pub(super) fn held(&self) -> HeldJobs {
+        let scheduled = self.count(Phase::Scheduled) + self.counted.count(Phase::Scheduled);
+        HeldJobs { blocked: self.count(Phase::Blocked) as u64, scheduled: scheduled as u64 }
+    }
+
+    /// An estimate of its memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.active.bytes() + self.packed.bytes() + self.counted.bytes() + self.by_key.len() * KEY_BYTES
+    }
+
+    /// Whether it can take no further job. The counted ones must not keep it from reaching them.
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes() - self.counted.bytes() >= self.allowance.bytes
+            || self.active().len() + self.packed.sequences() >= INDEXED_JOBS_MAX
+            || self.count(Phase::Blocked)
+                >= if self.allowance.has_spare { BLOCKED_JOBS_MAX } else { BLOCKED_JOBS_USUAL }
+    }
+
+    /// Whether it can count further scheduled jobs.
+    pub(super) fn can_count(&self) -> bool {
+        self.order.by_due_time
+            && self.bytes() < self.allowance.bytes
+            && self.held().scheduled < INDEXED_JOBS_MAX as u64
+    }
 }

@@ -2,8 +2,6 @@
 
 use super::snapshot::{number, strings};
 use super::warnings::topics;
-use flumen_config::display::count;
-use flumen_model::node::limits::BLOCKED_JOBS_MAX;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +16,10 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
                  and deletes none; workers need group.id={queue}"
             )
         }));
-        warnings.extend(list("stalled").map(|partition| {
+        warnings.extend(list("stalled").next().map(|partition| {
             format!(
-                "{queue}/{partition} has {} blocked jobs, so all later jobs wait, whatever their key; see \
-                 `flumen queue jobs {queue}`",
-                count(BLOCKED_JOBS_MAX as u64)
+                "{queue}/{partition} has too many blocked or scheduled jobs, so all later jobs wait, whatever their key; \
+                 see `flumen queue jobs {queue}`. If it has far fewer than 200,000, raise limits.job_index_bytes"
             )
         }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {

@@ -14,6 +14,8 @@ use flumen_model::node::limits::{
 const MIB: u64 = 1 << 20;
 /// Caches above their default size get this part of the memory, so that three full nodes fit on one machine.
 const LARGE_CACHES_DIVISOR: u64 = 5;
+/// A job takes at most a quarter of what it took in 0.1.2, so this part holds all jobs that fitted then.
+const JOB_INDEX_DIVISOR: u64 = 4;
 /// Links to other nodes get at most this part of the file descriptors.
 const LINKS_DIVISOR: u64 = 4;
 
@@ -133,6 +135,9 @@ fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {
         let part = |divisor: u64| ((memory / divisor / shards / MIB).max(1) * MIB) as usize;
         let cache = &mut config.limits.cache_bytes;
         *cache = (*cache).clamp(part(LARGE_CACHES_DIVISOR), part(CACHES_MEMORY_DIVISOR));
+    }
+    if let Some(memory) = resources.memory_bytes.filter(|_| !config.is_set("limits.job_index_bytes")) {
+        config.limits.job_index_bytes = ((memory / JOB_INDEX_DIVISOR / shards / MIB).max(1) * MIB) as usize;
     }
 }
 

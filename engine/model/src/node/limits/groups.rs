@@ -25,10 +25,13 @@ pub const GROUP_PROTOCOLS_MAX: usize = 64;
 /// bounds the leader's state.
 pub const SHARE_WINDOW_RECORDS: u64 = 10_000;
 /// A partition with `queue.order=key` looks at no later job while this many wait for an earlier job with their key.
-pub const BLOCKED_JOBS_MAX: usize = 50_000;
+pub const BLOCKED_JOBS_MAX: usize = 2_000_000;
+/// The same for all unfinished jobs that the leader has read, of which consecutive ones with one key count as one. Each can
+/// add a range of finished jobs to the partition's checkpoint.
+pub const INDEXED_JOBS_MAX: usize = 200_000;
 /// The most jobs of a partition that wait for their due time.
 pub const SCHEDULED_JOBS_MAX: usize = 100_000;
-/// How far ahead a due time may be. A job keeps all later segments of its partition on disk until then.
+/// How far ahead a due time may be.
 pub const DUE_DAYS_MAX: i64 = 31;
 /// The default and the maximum in-flight window of a share group on a topic that is not its queue. Both
 /// values are Kafka's.

@@ -7,19 +7,20 @@ use super::{
     ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
     not_acquired,
 };
+use crate::offset_gaps::OffsetGaps;
 use crate::shares::job_index::{JobIndex, Phase};
-use crate::shares::{HeldJobs, JobInfo, JobOrder, RecordState, Rules};
-use flumen_model::node::limits::{BLOCKED_JOBS_MAX, SCHEDULED_JOBS_MAX, SHARE_WINDOW_RECORDS};
+use crate::shares::{HeldJobs, IndexAllowance, JobInfo, JobOrder, OffsetRanges, RecordState, Rules};
+use flumen_model::node::limits::SHARE_WINDOW_RECORDS;
 use flumen_model::{Offset, Result, UnixMillis};
 use rangemap::RangeMap;
+use std::collections::VecDeque;
 use std::ops::Range;
 
 const WINDOW: usize = SHARE_WINDOW_RECORDS as usize;
-/// The index reads ahead until this many jobs are ready.
-const READY_WANTED: usize = 1_000;
-/// A scan starts only below this number of jobs, and may exceed it by a window. Only a queue that got due times before it
-/// checked their number can reach it.
-const JOBS_MAX: usize = SCHEDULED_JOBS_MAX + BLOCKED_JOBS_MAX + 4 * WINDOW;
+/// The most jobs that one command discards, which bounds its time.
+const EXPIRED_PER_COMMAND: usize = 2_000;
+/// Unread jobs within this many offsets share a read.
+const READ_OFFSETS: u64 = 256;
 
 /// A part of the log that the index needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,21 +37,46 @@ impl Acquisitions {
     /// Creates, replaces or drops the index as the rules say, and brings it up to date. Call it before any other method.
     pub fn refresh(&mut self, bounds: &PartitionBounds, rules: &Rules) {
         if self.index.as_ref().map_or(JobOrder::NONE, |index| index.order) != rules.order {
-            let new =
-                (rules.order != JobOrder::NONE).then(|| Box::new(JobIndex::new(rules.order, self.next)));
-            let old = std::mem::replace(&mut self.index, new);
-            for (offset, job) in
-                old.iter().flat_map(|old| old.jobs()).filter(|(_, job)| job.phase != Phase::InFlight)
-            {
-                self.slots.insert(
-                    *offset..offset.plus(1),
-                    Slot::Free { deliveries: job.deliveries, due: job.retry_at },
-                );
-            }
+            self.replace_index(rules.order);
         }
         if let Some(index) = &mut self.index {
             index.advance(bounds.now.wall, bounds.log_start);
+            if self.unread.first().is_some_and(|first| first.start < bounds.log_start) {
+                self.unread.remove(Offset(0)..bounds.log_start);
+            }
         }
+    }
+
+    #[cold]
+    fn replace_index(&mut self, order: JobOrder) {
+        let new = (order != JobOrder::NONE).then(|| Box::new(JobIndex::new(order, self.next)));
+        let Some(old) = std::mem::replace(&mut self.index, new) else { return };
+        for (offset, job) in old.active().iter().filter(|(_, job)| job.phase != Phase::InFlight) {
+            self.slots.insert(
+                *offset..offset.plus(1),
+                Slot::Free { deliveries: job.deliveries, due: job.retry_at },
+            );
+        }
+        let later = std::mem::take(&mut self.unread);
+        self.unread.extend(
+            old.packed(Offset(0)..old.indexed_to)
+                .map(|(offset, _)| offset..offset.plus(1))
+                .chain(later.iter()),
+        );
+        if self.index.is_none() {
+            self.slots
+                .extend(std::mem::take(&mut self.unread).iter().map(|range| (range, Slot::UNDELIVERED)));
+        }
+    }
+
+    /// Sets the memory that the index may use.
+    pub fn allow(&mut self, allowance: IndexAllowance) {
+        self.index.iter_mut().for_each(|index| index.allowance = allowance);
+    }
+
+    /// An estimate of the index's memory.
+    pub fn index_bytes(&self) -> usize {
+        self.index.as_ref().map_or(0, |index| index.bytes())
     }
 
     /// The operations on the index, if there is one.
@@ -64,6 +90,7 @@ impl Acquisitions {
         Some(IndexedJobs {
             index,
             slots: &mut self.slots,
+            unread: &mut self.unread,
             next: &mut self.next,
             inherited: &mut self.inherited,
             resumed: None,
@@ -80,14 +107,20 @@ impl Acquisitions {
         resolved: usize,
     ) -> Result<Vec<(Range<Offset>, Slot)>> {
         let (Some(index), mut free) = (&self.index, Vec::new()) else { return Ok(Vec::new()) };
-        for (offset, job) in self.slots.gaps(range).flat_map(|gap| index.jobs().range(gap)) {
-            if matches!(job.phase, Phase::Scheduled | Phase::Blocked) || resolved + free.len() > 2 * WINDOW {
-                return Err(not_acquired(range));
+        for gap in self.slots.gaps(range) {
+            let active = index.active().range(gap.clone()).map(|(offset, job)| (*offset, *job));
+            let indexed = active.chain(index.packed(gap.clone())).map(|(offset, job)| {
+                let slot = Slot::Free { deliveries: job.deliveries, due: job.retry_at };
+                (!matches!(job.phase, Phase::Scheduled | Phase::Blocked))
+                    .then_some((offset..offset.plus(1), slot))
+            });
+            for found in indexed.chain(self.unread.within(gap).map(|part| Some((part, Slot::UNDELIVERED)))) {
+                free.push(
+                    found
+                        .filter(|_| resolved + free.len() <= 2 * WINDOW)
+                        .ok_or_else(|| not_acquired(range))?,
+                );
             }
-            free.push((
-                *offset..offset.plus(1),
-                Slot::Free { deliveries: job.deliveries, due: job.retry_at },
-            ));
         }
         Ok(free)
     }
@@ -95,12 +128,13 @@ impl Acquisitions {
     pub(super) fn apply_to_index(&mut self, states: &[(Range<Offset>, RecordState)]) {
         let Some(index) = &mut self.index else { return };
         for (range, state) in states {
+            self.unread.remove(range.clone());
             match *state {
                 RecordState::Acknowledged => index.remove(range),
                 RecordState::Released { deliveries, due } => {
                     index.release(range.clone(), deliveries, due);
                     index
-                        .jobs()
+                        .active()
                         .range(range.clone())
                         .for_each(|(offset, _)| self.slots.remove(*offset..offset.plus(1)));
                 }
@@ -111,8 +145,9 @@ impl Acquisitions {
         }
     }
 
-    pub(super) fn count_index(&self, counts: &mut Counts) {
+    pub(super) fn count_index(&self, counts: &mut Counts, gaps: &OffsetGaps) {
         let Some(index) = &self.index else { return };
+        counts.ready += self.unread.iter().map(|range| gaps.count(range)).sum::<u64>();
         let count = |phase| index.count(phase) as u64;
         let scheduled_ahead = index.held().scheduled - count(Phase::Scheduled);
         let delayed = counts.waiting.saturating_sub(scheduled_ahead.saturating_sub(counts.ready));
@@ -121,10 +156,33 @@ impl Acquisitions {
     }
 }
 
+/// The unfinished offsets of a scan that have no slot.
+struct Undelivered(VecDeque<Range<Offset>>);
+
+impl Undelivered {
+    /// Returns whether it has a job's offset. `skip` gets the earlier ones, which have no job.
+    #[inline]
+    fn take(&mut self, offset: Offset, mut skip: impl FnMut(Range<Offset>)) -> bool {
+        while let Some(first) = self.0.front_mut().filter(|first| first.start <= offset) {
+            Some(first.start..first.end.min(offset))
+                .filter(|gap| !gap.is_empty())
+                .into_iter()
+                .for_each(&mut skip);
+            if offset < first.end {
+                first.start = offset.plus(1);
+                return true;
+            }
+            self.0.pop_front();
+        }
+        false
+    }
+}
+
 /// The jobs of a queue with a [`JobOrder`].
 pub struct IndexedJobs<'a> {
     index: &'a mut JobIndex,
     slots: &'a mut RangeMap<Offset, Slot>,
+    unread: &'a mut OffsetRanges,
     next: &'a mut Offset,
     inherited: &'a mut InheritedLocks,
     /// The member whose inherited jobs take the place of the ready ones.
@@ -136,27 +194,43 @@ pub struct IndexedJobs<'a> {
 }
 
 impl IndexedJobs<'_> {
-    /// The first run of unfinished offsets from `from` on.
+    /// The first run of unfinished offsets from `from` on, together with unread ones that follow closely.
     fn unfinished(&self, from: Offset) -> Range<Offset> {
-        let known = self.slots.overlapping(from..Offset(u64::MAX)).next();
-        known.map_or(from.max(*self.next)..self.bounds.end, |(range, _)| range.start.max(from)..range.end)
+        let known = self
+            .slots
+            .overlapping(from..Offset(u64::MAX))
+            .next()
+            .map(|(range, _)| range.start.max(from)..range.end);
+        let mut unread = self.unread.within(from..Offset(u64::MAX));
+        match known.into_iter().chain(unread.next()).min_by_key(|range| range.start) {
+            Some(first) => {
+                let near = unread.take_while(|range| range.start < first.start.plus(READ_OFFSETS)).last();
+                first.start..near.map_or(first.end, |last| last.end)
+            }
+            None => from.max(*self.next)..self.bounds.end,
+        }
+    }
+
+    /// Whether no job is ready, because the index is too full to read later ones.
+    pub fn is_stalled(&self) -> bool {
+        self.index.is_full()
+            && self.index.ready().is_empty()
+            && self.unfinished(self.index.indexed_to).start < self.delayed_from
     }
 
     /// What to read next, if anything.
     pub fn next_scan(&self) -> Option<Scan> {
         let (index, order) = (&*self.index, self.index.order);
-        let wants_jobs = index.count(Phase::Ready) < READY_WANTED
-            && index.count(Phase::Blocked) < BLOCKED_JOBS_MAX
+        let wants_jobs = index.count(Phase::Ready) < index.ready_wanted()
             && index.count(Phase::InFlight) + index.count(Phase::Retrying) < self.rules.window as usize
-            && index.jobs().len() < JOBS_MAX;
-        let wants_count = order.by_due_time && index.held().scheduled < JOBS_MAX as u64;
+            && !index.is_full();
         let scan = |is_wanted: bool, from, end, only_counts| {
             is_wanted
                 .then(|| Scan { offsets: self.unfinished(from), order, only_counts })
                 .filter(|scan| scan.offsets.start < end)
         };
         scan(wants_jobs, index.indexed_to, self.delayed_from, false)
-            .or_else(|| scan(wants_count, index.counted_to, self.bounds.end, true))
+            .or_else(|| scan(index.can_count(), index.counted_to, self.bounds.end, true))
     }
 
     /// Adds all jobs in a scan's offsets, and returns whether the scan may continue.
@@ -171,43 +245,32 @@ impl IndexedJobs<'_> {
             .end
             .min(if scan.only_counts { self.bounds.end } else { self.delayed_from })
             .max(from);
-        for &job in jobs.iter().filter(|job| (from..end).contains(&job.offset)) {
-            let is_fresh = job.offset >= *self.next;
-            let slot = if is_fresh {
-                Some(Slot::Free { deliveries: 0, due: AT_ONCE })
-            } else {
-                self.slots.get(&job.offset).copied()
+        let jobs = jobs.iter().copied().filter(|job| (from..end).contains(&job.offset));
+        let fresh = Some(from.max(*self.next)..end).filter(|fresh| !fresh.is_empty());
+        let mut undelivered = Undelivered(self.unread.within(from..end).chain(fresh).collect());
+        if scan.only_counts {
+            let is_free = |job: &JobInfo| {
+                undelivered.take(job.offset, drop)
+                    || matches!(self.slots.get(&job.offset), Some(Slot::Free { .. }))
             };
-            match (slot, scan.only_counts) {
-                (Some(Slot::Free { .. }), true) => self.index.count_ahead(job),
-                (None, _) | (_, true) => {}
-                (Some(Slot::Free { deliveries, due }), false) => {
-                    self.index.add(job, Some((deliveries, due)));
-                    if is_fresh {
-                        self.pass_gap_to(job.offset);
-                        *self.next = job.offset.plus(1);
-                    } else {
-                        self.slots.remove(job.offset..job.offset.plus(1));
-                    }
-                }
-                (Some(_), false) => self.index.add(job, None),
+            self.index.count_ahead(jobs.filter(is_free), end);
+            return end >= scan.offsets.end && self.index.can_count();
+        }
+        let with_deliveries = |job: JobInfo| {
+            if undelivered.take(job.offset, |gap| self.slots.insert(gap, Slot::UNDELIVERED)) {
+                return Some((job, Some((0, AT_ONCE))));
             }
-        }
-        if !scan.only_counts {
-            self.pass_gap_to(end);
-            self.index.indexed_to = end;
-        }
-        self.index.counted_to = self.index.counted_to.max(end);
-        let size =
-            if scan.only_counts { self.index.held().scheduled as usize } else { self.index.jobs().len() };
-        end >= scan.offsets.end && size < JOBS_MAX + WINDOW
-    }
-
-    fn pass_gap_to(&mut self, end: Offset) {
-        if *self.next < end {
-            self.slots
-                .insert(std::mem::replace(self.next, end)..end, Slot::Free { deliveries: 0, due: AT_ONCE });
-        }
+            let &Slot::Free { deliveries, due } = self.slots.get(&job.offset)? else {
+                return Some((job, None));
+            };
+            self.slots.remove(job.offset..job.offset.plus(1));
+            Some((job, Some((deliveries, due))))
+        };
+        self.index.add(jobs.filter_map(with_deliveries), end);
+        undelivered.take(end, |gap| self.slots.insert(gap, Slot::UNDELIVERED));
+        self.unread.remove(from..end);
+        *self.next = end.max(*self.next);
+        end >= scan.offsets.end && !self.index.is_full()
     }
 
     /// The states that acknowledge the offsets without a job.
@@ -220,16 +283,11 @@ impl IndexedJobs<'_> {
 
     /// The states that discard the first jobs below `to` whose time to live has begun before `cutoff`.
     pub fn resolve_expired(&self, to: Offset, cutoff: UnixMillis) -> Vec<(Range<Offset>, RecordState)> {
-        let expired = self
-            .index
-            .jobs()
-            .range(..to)
-            .filter(|(_, job)| job.lives_from < cutoff && job.phase != Phase::InFlight);
         let mut states: Vec<(Range<Offset>, RecordState)> = Vec::new();
-        for (offset, _) in expired.take(WINDOW) {
+        for offset in self.index.expired(to, cutoff).take(EXPIRED_PER_COMMAND) {
             match states.last_mut() {
-                Some((last, _)) if last.end == *offset => last.end = offset.plus(1),
-                _ => states.push((*offset..offset.plus(1), RecordState::Acknowledged)),
+                Some((last, _)) if last.end == offset => last.end = offset.plus(1),
+                _ => states.push((offset..offset.plus(1), RecordState::Acknowledged)),
             }
         }
         states
@@ -243,7 +301,7 @@ impl IndexedJobs<'_> {
     }
 
     fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
-        self.inherited.of_earlier_session(member).filter(|offset| self.index.jobs().contains_key(offset))
+        self.inherited.of_earlier_session(member).filter(|offset| self.index.active().contains_key(offset))
     }
 
     /// The jobs from `from` on that the worker can acquire now.
@@ -262,7 +320,7 @@ impl IndexedJobs<'_> {
     fn next_delivery(&self, offset: Offset) -> u8 {
         match self.resumed.and_then(|_| self.slots.get(&offset)) {
             Some(Slot::Acquired { deliveries, .. }) => *deliveries,
-            _ => self.index.jobs()[&offset].deliveries.saturating_add(1),
+            _ => self.index.active()[&offset].deliveries.saturating_add(1),
         }
     }
 
@@ -305,8 +363,11 @@ impl IndexedJobs<'_> {
 
     /// The first job that waits for workers, and its due time. Without one, it is the first offset that is not indexed.
     pub fn oldest(&self) -> (Offset, UnixMillis) {
-        let first =
-            self.index.jobs().iter().find(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked));
+        let first = self
+            .index
+            .active()
+            .iter()
+            .find(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked));
         first.map_or_else(
             || (self.unfinished(self.index.indexed_to).start, AT_ONCE),
             |(offset, job)| (*offset, job.due),
@@ -315,7 +376,7 @@ impl IndexedJobs<'_> {
 
     /// Whether more jobs have become due than one [`Acquisitions::refresh`] handles.
     pub fn is_behind_clock(&self) -> bool {
-        self.index.next_timer().is_some_and(|(time, _)| time <= self.bounds.now.wall)
+        self.index.next_timer().is_some_and(|time| time <= self.bounds.now.wall)
     }
 
     /// The numbers of blocked and scheduled jobs.

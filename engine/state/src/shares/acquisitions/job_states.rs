@@ -3,9 +3,11 @@
 use super::{AT_ONCE, Acquisitions, PartitionBounds, Slot};
 use crate::shares::job_index::Phase;
 use crate::shares::{JobInfo, RecordState, Rules};
-use flumen_model::node::limits::BLOCKED_JOBS_MAX;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use std::ops::Range;
+
+/// Each cancelled job beyond the index adds a range to the checkpoint.
+const UNREAD_RANGES_MAX: usize = 50_000;
 
 /// The state of an unfinished job. The numbers are those of the native protocol.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +43,12 @@ impl Acquisitions {
     /// The first offset from `from` on that may have an unfinished job.
     pub fn first_unfinished(&self, from: Offset) -> Offset {
         let in_slots = self.slots.overlapping(from..Offset(u64::MAX)).next().map(|(range, _)| range.start);
-        let in_index = self
-            .index
-            .as_ref()
-            .and_then(|index| index.jobs().range(from..).next())
-            .map(|(offset, _)| *offset);
-        in_slots.into_iter().chain(in_index).fold(self.next, Offset::min).max(from)
+        let unread = self.unread.within(from..self.next).next().map(|range| range.start);
+        let in_index = self.index.iter().flat_map(|index| {
+            let active = index.active().range(from..).next().map(|(offset, _)| *offset);
+            active.into_iter().chain(index.packed(from..self.next).next().map(|(offset, _)| offset))
+        });
+        in_slots.into_iter().chain(unread).chain(in_index).fold(self.next, Offset::min).max(from)
     }
 
     /// A job's state and its deliveries so far; `None` if it is finished.
@@ -67,9 +69,9 @@ impl Acquisitions {
                 (JobState::Running, deliveries)
             }
             Some(Slot::Committing(_)) => return None,
-            None if job.offset >= self.next => (unread(AT_ONCE), 0),
+            None if job.offset >= self.next || self.unread.contains(job.offset) => (unread(AT_ONCE), 0),
             None => {
-                let known = self.index.as_ref()?.jobs().get(&job.offset)?;
+                let known = self.index.as_ref()?.get(job.offset)?;
                 let state = match known.phase {
                     Phase::Scheduled => JobState::Scheduled,
                     Phase::Blocked => JobState::Blocked,
@@ -95,7 +97,10 @@ impl Acquisitions {
         let mut states = Vec::new();
         let unread =
             self.next.max(bounds.log_start)..jobs.last().map_or(Offset(0), |last| last.offset.plus(1));
-        let obstacle = if self.slots.len() > BLOCKED_JOBS_MAX && !self.is_indexed_to(unread.end) {
+        let obstacle = if !self.is_indexed_to(unread.end)
+            && !jobs.is_empty()
+            && self.slots.len() + self.unread.iter().count() > UNREAD_RANGES_MAX
+        {
             Some("too many cancelled jobs lie between those that the workers have not reached; retry later")
         } else if unread.is_empty() {
             None
@@ -111,16 +116,13 @@ impl Acquisitions {
         }
         if !unread.is_empty() {
             self.next = unread.end;
-            self.slots.insert(unread.clone(), Slot::Free { deliveries: 0, due: AT_ONCE });
+            self.slots.insert(unread.clone(), Slot::UNDELIVERED);
             if self.index.is_none() {
                 // The next leader would otherwise count a delivery for each of them.
                 states.push((unread, RecordState::Released { deliveries: 0, due: AT_ONCE }));
             }
         }
-        for job in jobs {
-            self.index.iter_mut().for_each(|index| index.uncount_ahead(*job));
-            states.push((job.offset..job.offset.plus(1), RecordState::Acknowledged));
-        }
+        states.extend(jobs.iter().map(|job| (job.offset..job.offset.plus(1), RecordState::Acknowledged)));
         Ok(states)
     }
 

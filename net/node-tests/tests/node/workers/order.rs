@@ -1,7 +1,6 @@
 //! Tests of `queue.order=key`, and the fixture that the tests of due times share.
 
 use super::*;
-use flumen_model::node::limits::BLOCKED_JOBS_MAX;
 use flumen_wire::node::CountJobsRequest;
 
 pub(super) const ORDERED: (&str, &str) = ("queue.order", "key");
@@ -152,19 +151,49 @@ fn a_later_worker_continues_a_key_at_the_job_that_a_disconnected_worker_held() {
 }
 
 #[test]
-fn a_stuck_key_holds_up_others_only_beyond_the_limit() {
-    with_jobs(&MemWorld::new(), &[ORDERED], async |jobs| {
-        for _ in 0..BLOCKED_JOBS_MAX / 1000 {
+fn a_stuck_key_holds_up_no_other_key_also_after_a_restart() {
+    let world = MemWorld::new();
+    with_jobs(&world, &[ORDERED], async |jobs| {
+        for _ in 0..250 {
             jobs.produce(&["a"; 1000].join(" ")).await;
         }
         assert_eq!(jobs.take(1000).await, [(0, 1)]);
+        jobs.settle(0, Verdict::Release(Some(600_000))).await;
         jobs.produce("b a").await;
-        assert_eq!(jobs.take(1000).await, [(BLOCKED_JOBS_MAX as u64, 1)]);
-        jobs.produce("c").await;
-        assert_eq!((jobs.take(1000).await, jobs.counts().await), (vec![], [1, BLOCKED_JOBS_MAX as u64, 0]));
-        jobs.trim(BLOCKED_JOBS_MAX as u64).await;
-        assert_eq!(jobs.counts().await, [2, 0, 0]);
+        assert_eq!(jobs.take(5000).await, [(250_000, 1)]);
+        jobs.settle(250_000, Verdict::Accept).await;
     });
+    with_jobs(&world, &[], async |jobs| {
+        jobs.produce("c").await;
+        assert_eq!((jobs.take(5000).await, jobs.counts().await), (vec![(250_002, 1)], [0, 250_000, 0]));
+        jobs.trim(249_999).await;
+        assert_eq!(jobs.take(1000).await, [(249_999, 1)]);
+    });
+}
+
+#[test]
+fn an_index_at_its_memory_limit_refuses_no_job_and_continues_when_jobs_are_gone() {
+    let mut small = config(2);
+    small.limits.job_index_bytes = 200_000;
+    run_node(
+        &MemWorld::new(),
+        1,
+        2,
+        small,
+        |machine| machine,
+        |backend| async move {
+            let place = queue(&backend, &[ORDERED], 0).await;
+            let jobs = Jobs { worker: Worker::new(&backend, place, 1).await, backend, place };
+            for _ in 0..10 {
+                jobs.produce(&["a"; 1000].join(" ")).await;
+            }
+            jobs.produce("b").await;
+            assert_eq!([jobs.take(1000).await, jobs.take(1000).await], [vec![(0, 1)], vec![]]);
+            assert!((1000..6000).contains(&jobs.counts().await[1]));
+            jobs.trim(9000).await;
+            assert_eq!(jobs.counts().await, [2, 999, 0]);
+        },
+    );
 }
 
 #[test]

@@ -1,0 +1,93 @@
+//! The jobs that workers hold or will soon get, in a form that is quick to change.
+
+use super::{Job, Phase};
+use flumen_model::{Offset, UnixMillis};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// A job's entries in two trees, which are about half full.
+const JOB_BYTES: usize = 112;
+
+/// The jobs by phase.
+#[derive(Clone, Debug, Default)]
+struct Phases {
+    /// The due times and retry times.
+    timers: BTreeSet<(UnixMillis, Offset)>,
+    ready: BTreeSet<Offset>,
+    counts: [usize; 5],
+}
+
+impl Phases {
+    fn enter(&mut self, offset: Offset, job: &Job) {
+        self.counts[job.phase as usize] += 1;
+        match job.phase {
+            Phase::Scheduled => _ = self.timers.insert((job.due, offset)),
+            Phase::Retrying => _ = self.timers.insert((job.retry_at, offset)),
+            Phase::Ready => _ = self.ready.insert(offset),
+            Phase::Blocked | Phase::InFlight => {}
+        }
+    }
+
+    fn leave(&mut self, offset: Offset, job: &Job) {
+        self.counts[job.phase as usize] -= 1;
+        match job.phase {
+            Phase::Scheduled => _ = self.timers.remove(&(job.due, offset)),
+            Phase::Retrying => _ = self.timers.remove(&(job.retry_at, offset)),
+            Phase::Ready => _ = self.ready.remove(&offset),
+            Phase::Blocked | Phase::InFlight => {}
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ActiveJobs {
+    jobs: BTreeMap<Offset, Job>,
+    phases: Phases,
+}
+
+impl ActiveJobs {
+    pub(super) fn insert(&mut self, offset: Offset, job: Job) {
+        self.phases.enter(offset, &job);
+        self.jobs.insert(offset, job);
+    }
+
+    /// Removes the first job in a range.
+    pub(super) fn pop(&mut self, range: Range<Offset>) -> Option<(Offset, Job)> {
+        self.jobs
+            .extract_if(range, |_, _| true)
+            .next()
+            .inspect(|(offset, job)| self.phases.leave(*offset, job))
+    }
+
+    /// Changes the jobs in a range, and returns whether each of its offsets has one.
+    pub(super) fn change(&mut self, range: Range<Offset>, change: impl Fn(&mut Job)) -> bool {
+        let mut others = range.end.0 - range.start.0;
+        for (offset, job) in self.jobs.range_mut(range) {
+            self.phases.leave(*offset, job);
+            change(job);
+            self.phases.enter(*offset, job);
+            others -= 1;
+        }
+        others == 0
+    }
+
+    pub(super) fn jobs(&self) -> &BTreeMap<Offset, Job> {
+        &self.jobs
+    }
+
+    pub(super) fn ready(&self) -> &BTreeSet<Offset> {
+        &self.phases.ready
+    }
+
+    pub(super) fn next_timer(&self) -> Option<(UnixMillis, Offset)> {
+        self.phases.timers.first().copied()
+    }
+
+    pub(super) fn count(&self, phase: Phase) -> usize {
+        self.phases.counts[phase as usize]
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.jobs.len() * JOB_BYTES
+    }
+}

@@ -1,0 +1,94 @@
+//! A comparison of the index with a plain list of jobs, and tests of its size.
+
+use super::*;
+use proptest::prelude::*;
+
+const BOTH: JobOrder = JobOrder { by_key: true, by_due_time: true };
+const NEW: Deliveries = Some((0, UnixMillis(0)));
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// The gap before each job, its key, and its delay.
+    Add(Vec<(u64, u64, i64)>),
+    Finish(usize),
+    Cancel(u64, u64),
+    Trim(u64),
+    Wait(i64),
+    Spare(bool),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let job = (0..2_u64, 0..6_u64, prop_oneof![3 => Just(0), 1 => 1..300_i64]);
+    prop_oneof![
+        4 => prop::collection::vec(job, 1..60).prop_map(Step::Add),
+        8 => (1..20_usize).prop_map(Step::Finish),
+        2 => (0..300_u64, 1..30_u64).prop_map(|(first, count)| Step::Cancel(first, count)),
+        1 => (0..100_u64).prop_map(Step::Trim),
+        3 => (1..100_i64).prop_map(Step::Wait),
+        1 => any::<bool>().prop_map(Step::Spare),
+    ]
+}
+
+fn check(index: &JobIndex, model: &[JobInfo], now: UnixMillis) {
+    let (mut keys, mut counts) = (BTreeSet::new(), [0; 3]);
+    for job in model {
+        let phase = match job.key.is_some_and(|key| !keys.insert(key)) {
+            _ if job.due > now => Phase::Scheduled,
+            true => Phase::Blocked,
+            false => Phase::Ready,
+        };
+        assert_eq!(
+            index.get(job.offset).map(|known| (known.phase, known.key, known.due)),
+            Some((phase, job.key, job.due))
+        );
+        counts[phase as usize] += 1;
+    }
+    assert_eq!([Phase::Scheduled, Phase::Blocked, Phase::Ready].map(|phase| index.count(phase)), counts);
+    assert!(index.ready().len() >= counts[Phase::Ready as usize].min(index.ready_wanted()));
+    assert_eq!(index.next_timer(), model.iter().map(|job| job.due).filter(|due| *due > now).min());
+    assert_eq!(index.bytes() == 0, model.is_empty());
+}
+
+proptest! {
+    #[test]
+    fn every_job_has_the_phase_that_its_key_and_due_time_give_it(steps in prop::collection::vec(step(), 1..40)) {
+        let (mut index, mut model) = (JobIndex::new(BOTH, Offset(0)), Vec::<JobInfo>::new());
+        let (mut now, mut start) = (UnixMillis(0), Offset(0));
+        for step in steps {
+            let mut finished = Vec::new();
+            match step {
+                Step::Add(jobs) => {
+                    let (known, mut next) = (model.len(), index.indexed_to);
+                    for (gap, key, delay) in jobs {
+                        let due = UnixMillis(if delay == 0 { 0 } else { now.0 + delay });
+                        model.push(JobInfo { offset: next.plus(gap), key: NonZeroU64::new(key), due });
+                        next = next.plus(gap + 1);
+                    }
+                    index.add(model[known..].iter().map(|job| (*job, NEW)), next);
+                }
+                Step::Finish(count) => finished.extend(index.ready().iter().take(count).copied().map(only)),
+                Step::Cancel(first, count) => finished.push(start.plus(first)..start.plus(first + count)),
+                Step::Trim(count) => start = start.plus(count),
+                Step::Wait(ms) => now.0 += ms,
+                Step::Spare(has_spare) => index.allowance.has_spare = has_spare,
+            }
+            finished.iter().for_each(|range| index.mark_in_flight(range.clone()));
+            finished.iter().for_each(|range| index.remove(range));
+            model.retain(|job| job.offset >= start && !finished.iter().any(|range| range.contains(&job.offset)));
+            (0..3).for_each(|_| index.advance(now, start));
+            check(&index, &model, now);
+        }
+    }
+}
+
+#[test]
+fn jobs_that_become_due_together_stay_packed_until_workers_need_them() {
+    let mut index = JobIndex::new(BOTH, Offset(0));
+    let jobs =
+        (0..10_000).map(|offset| (JobInfo { offset: Offset(offset), key: None, due: UnixMillis(5) }, NEW));
+    index.add(jobs, Offset(10_000));
+    let bytes = index.bytes();
+    (0..100).for_each(|_| index.advance(UnixMillis(5), Offset(0)));
+    assert_eq!((index.count(Phase::Ready), index.ready().len()), (10_000, READY_WANTED.0));
+    assert!(index.bytes() < bytes * 11 / 10);
+}
