@@ -280,9 +280,10 @@ impl<B: IoBackend> Controller<B> {
         if command.settings().is_some_and(TopicSettings::names_job_order) {
             self.metadata.with(|metadata| metadata.validate(command))?;
             self.enable_feature(Feature::JobOrder).await?;
+            self.enable_if_supported(Feature::FinishedJobs).await?;
         }
         if command.settings().is_some_and(TopicSettings::names_key_order) {
-            self.enable_queue_locks().await?;
+            self.enable_if_supported(Feature::QueueLocks).await?;
         }
         if matches!(command, Command::Tiering(_)) {
             // Adopted and restored records may have markers.

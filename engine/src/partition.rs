@@ -16,6 +16,7 @@ mod load;
 mod memory_acks;
 mod mirror_log;
 mod offset_gap;
+mod queue_size;
 mod reading;
 mod remote_log;
 mod replica;
@@ -387,9 +388,7 @@ impl<B: IoBackend> Partition<B> {
         }
         let settings = self.settings.borrow();
         if self.is_full_queue() {
-            let message = "the queue is full; its consumers must commit or acknowledge records, or raise its \
-                 retention.bytes";
-            return Err(self.error(Code::DiskFull, message));
+            return Err(self.full_queue_error());
         }
         let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))
             .map_err(|error| self.named(error))?;

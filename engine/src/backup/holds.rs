@@ -142,6 +142,11 @@ impl<B: IoBackend> BackupHolds<B> {
             || (holds.reads.contains_key(&raft_group) && !holds.is_disk_low)
     }
 
+    /// Whether a backup has yet to copy a partition, even if the disk is nearly full.
+    pub(crate) fn has_hold(&self, raft_group: RaftGroupId) -> bool {
+        self.table.borrow().by_run.values().any(|hold| hold.needed_from.contains_key(&raft_group))
+    }
+
     /// Deletes the files that are no longer held. It runs after each free space check.
     pub(crate) fn release(&self, free: Option<u64>) {
         let mut holds = self.table.borrow_mut();

@@ -89,7 +89,7 @@ impl<B: IoBackend> RecordSource<B> {
             }
         };
         // A pass maps keys only from the log start offset, so the cleaned offsets say nothing about earlier records.
-        if from < to && from < partition.log_start() {
+        if from < to && from < partition.log_start() && partition.has_compacted_keys() {
             let message = format!("offset {from} has been deleted; continue at the log start offset");
             return Err(partition.error(Code::OffsetOutOfRange, &message));
         }

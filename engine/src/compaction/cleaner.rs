@@ -5,12 +5,14 @@
 mod check;
 mod pacer;
 mod reader;
+mod reclaim;
 mod round;
 mod scheduler;
 
 use crate::compaction::layout::Layout;
 use crate::compaction::planner::Planner;
 use crate::compaction::progress::Progress;
+use crate::compaction::queue_space::QueueSpace;
 use crate::compaction::{
     CleanerSlots, CompactionHold, CompactionHoldReason, CompactionMetrics, CompactionOrder, CompactionStatus,
     PassProgress, PassSummary,
@@ -30,7 +32,7 @@ use std::time::Duration;
 /// The interval at which a task polls for something that is about to happen.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A replica of a partition that is or was compacted.
+/// A replica of a partition that is or was compacted, or of a queue whose finished jobs may be removed.
 struct CompactedReplica<B: IoBackend> {
     partition: Rc<Partition<B>>,
     state: RefCell<ReplicaState>,
@@ -40,6 +42,7 @@ struct CompactedReplica<B: IoBackend> {
 struct ReplicaState {
     planner: Planner,
     progress: Progress,
+    space: QueueSpace,
     /// The log entry of the last order that this replica proposed.
     proposed: Option<(Index, Term)>,
     /// The offset up to which an operator has requested a pass.
@@ -290,8 +293,19 @@ impl<B: IoBackend> Cleaner<B> {
         self.track_compacted(partition);
     }
 
+    /// Checks a queue at its bound without waiting for the next interval. The caller must flush.
+    pub(crate) fn check_now(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
+        if let Some(replica) = self.track_compacted(partition) {
+            self.check_replica(&replica, &replica.layout());
+        }
+    }
+
+    fn applies_to(&self, partition: &Partition<B>) -> bool {
+        partition.is_compacted() || reclaim::pressure_on(&self.shard, partition).is_some()
+    }
+
     fn track_compacted(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> Option<Rc<CompactedReplica<B>>> {
-        if !partition.is_compacted() {
+        if !self.applies_to(partition) {
             return None;
         }
         self.slots.get()?;

@@ -18,5 +18,5 @@ mod tests;
 
 pub(crate) use budget::{Job, JobStep, WorkBudget};
 pub(crate) use filter::{BatchFilter, Filtered};
-pub(crate) use filter_rule::loses_records;
+pub(crate) use filter_rule::{FinishedRule, loses_records};
 pub(crate) use key_map::{KeyMap, Mapped};

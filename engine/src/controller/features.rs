@@ -93,13 +93,15 @@ impl<B: IoBackend> Controller<B> {
         self.wait_until_applied().await
     }
 
-    /// Enables replicated locks if all nodes support them. An ordered queue works without, as in release 0.1.2, and the
-    /// status then warns.
-    pub(super) async fn enable_queue_locks(&self) -> Result<()> {
-        match self.enable_feature(Feature::QueueLocks).await {
+    /// Enables a feature if all nodes support it, and returns whether they do. Queues work without theirs, as in release 0.1.2.
+    ///
+    /// # Errors
+    /// An I/O error, or as [`Controller::commit`].
+    pub async fn enable_if_supported(&self, feature: Feature) -> Result<bool> {
+        match self.enable_feature(feature).await {
             // The shards learn of it from the metadata, also on a standalone node.
-            Ok(()) => self.finalize(Feature::QueueLocks.bit()).await,
-            Err(error) if error.code == Code::Unsupported => Ok(()),
+            Ok(()) => self.finalize(feature.bit()).await.map(|()| true),
+            Err(error) if error.code == Code::Unsupported => Ok(false),
             Err(error) => Err(error),
         }
     }

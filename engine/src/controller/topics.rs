@@ -2,10 +2,12 @@
 //! this node has applied it.
 
 use super::Controller;
+use crate::Feature;
 use crate::metadata::{AlterTopic, Command, CreateTopic, Outcome, Topic, topic_exists};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{
-    Change, DEAD_LETTER_PREFIX, QUEUE_ORDER, TopicName, TopicSettings, check_not_reserved,
+    Change, DEAD_LETTER_PREFIX, QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, TopicName, TopicSettings,
+    check_not_reserved,
 };
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
@@ -166,11 +168,19 @@ impl<B: IoBackend> Controller<B> {
             return self.metadata.with(|metadata| metadata.validate(&command)).map(drop);
         }
         self.commit_and_wait(&command).await?;
-        // Setting the order again upgrades a queue of release 0.1.2, although the command then changes nothing.
-        let sets_order = |(key, change): &(String, Change)| {
-            key == QUEUE_ORDER && matches!(change, Change::Set(order) if order == "key")
+        // Setting these again upgrades a queue of release 0.1.2, although the command then changes nothing.
+        let sets = |setting: &str, value: &str| {
+            changes
+                .iter()
+                .any(|(key, change)| key == setting && matches!(change, Change::Set(new) if new == value))
         };
-        if changes.iter().any(sets_order) { self.enable_queue_locks().await } else { Ok(()) }
+        if sets(QUEUE_ORDER, "key") {
+            self.enable_if_supported(Feature::QueueLocks).await?;
+        }
+        if sets(QUEUE_ORDER, "key") || sets(QUEUE_SCHEDULE_ENABLE, "true") {
+            self.enable_if_supported(Feature::FinishedJobs).await?;
+        }
+        Ok(())
     }
 
     /// Deletes a topic. Clients no longer see it when this returns; its files are deleted in the background.

@@ -10,6 +10,11 @@ impl<B: IoBackend> Partition<B> {
         self.orders.borrow().as_deref().map(CompactionOrders::latest)
     }
 
+    /// Whether a pass may have removed records by their keys. The order of a queue does not do that.
+    pub(crate) fn has_compacted_keys(&self) -> bool {
+        self.compaction_order().is_some_and(|order| order.up_to.0 > 0)
+    }
+
     /// Whether compaction may leave gaps in the offsets: it is the topic's policy, or it was once.
     pub fn is_compacted(&self) -> bool {
         self.orders.borrow().is_some() || self.settings.borrow().is_compacted()

@@ -3,6 +3,7 @@
 
 use super::Partition;
 use super::index_budget::{IndexAccount, IndexBudget};
+use super::queue_size::QueueSize;
 use super::schedule_limit::ScheduleLimit;
 use super::waiters::Requirement;
 use crate::ack::{Ack, AckSink, Appended};
@@ -10,16 +11,15 @@ use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::raft_replica::Role;
 use crate::shares::{
-    Acknowledge, Acquired, Acquisitions, Command, Holder, PartitionBounds, RecordState, Rules, Share, Shares,
-    Terms,
+    Acknowledge, Acquired, Acquisitions, Command, Holder, Ledger, PartitionBounds, RecordState, Rules, Share,
+    Shares, Terms,
 };
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Index, Term};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -34,8 +34,7 @@ pub(super) struct ShareState {
     terms: RefCell<BTreeMap<Box<str>, Terms>>,
     /// Groups with an uncommitted open or close command.
     changing: RefCell<BTreeSet<Box<str>>>,
-    /// Where the log start was in the segments at the last measurement. Only for queues with `retention.bytes`.
-    deleted: Cell<DeletedPrefix>,
+    pub(super) size: QueueSize,
     pub(super) scheduled: ScheduleLimit,
     /// Set once this leader has begun to index jobs.
     account: RefCell<Option<IndexAccount>>,
@@ -59,7 +58,8 @@ impl ShareState {
 
     /// Drops the leader-only state, after a leader change or a snapshot.
     pub(super) fn drop_acquisitions(&self) {
-        drop((self.acquisitions.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
+        drop((self.acquisitions.take(), self.terms.take(), self.changing.take()));
+        self.size.reset();
         self.scheduled.reset();
         self.account.take();
     }
@@ -179,36 +179,11 @@ impl<B: IoBackend> Partition<B> {
         if next >= segments.end_offset() { self.high_watermark() } else { next }
     }
 
-    /// Whether this is a queue whose remaining records have reached `retention.bytes`. Finished records do
-    /// not count, although they stay on disk until their whole segment is deleted.
-    pub(super) fn is_full_queue(&self) -> bool {
-        let Some((segments, bytes_max)) = self.log.segments().zip(self.reached_queue_limit()) else {
-            return false;
-        };
-        segments.retained_bytes(self.log_start(), self.shares.deleted.get()) >= bytes_max
-    }
-
-    /// A queue's `retention.bytes`, if its segments are at least that large.
-    fn reached_queue_limit(&self) -> Option<u64> {
-        let settings = self.settings.borrow();
-        settings.retention_bytes().filter(|bytes_max| settings.is_queue() && self.bytes() >= *bytes_max)
-    }
-
-    /// Whether [`Partition::is_full_queue`] depends on [`Partition::measure_deleted`] being called regularly.
-    pub(crate) fn needs_measuring(&self) -> bool {
-        self.reached_queue_limit().is_some() && self.is_serving()
-    }
-
-    /// Finds the log start in the segments. After a failed read the previous result stays, which overstates
-    /// the queue's size.
-    pub(crate) async fn measure_deleted(&self, backend: &B, budget: &ReadBudget) {
-        let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
-        let previous = self.shares.deleted.get();
-        if let Some(deleted) =
-            Box::pin(segments.deleted_prefix(backend, budget, self.log_start(), previous)).await
-        {
-            self.shares.deleted.set(deleted);
-        }
+    /// Accesses the ledger that says which jobs are finished, if there is one.
+    pub(crate) fn finished_jobs<T>(&self, access: impl FnOnce(&Ledger) -> T) -> Option<T> {
+        let shares = self.shares.ledgers.borrow();
+        let mut owners = shares.iter().filter(|(_, ledger)| ledger.deletes_acknowledged() && self.is_queue());
+        owners.next().map(|(_, ledger)| access(ledger))
     }
 
     /// Makes the job index count towards a budget, for as long as this replica leads.

@@ -246,6 +246,14 @@ impl<B: IoBackend> ShardHandle<B> {
         self.shard().jobs.backup_holds.is_backup_reading(raft_group)
     }
 
+    pub(crate) fn has_backup_hold(&self, raft_group: RaftGroupId) -> bool {
+        self.shard().jobs.backup_holds.has_hold(raft_group)
+    }
+
+    pub(crate) fn check_finished_jobs(&self, partition: &Rc<Partition<B>>) {
+        self.shard().jobs.cleaner.check_now(partition);
+    }
+
     pub(crate) fn is_disk_low(&self) -> bool {
         self.shard().jobs.backup_holds.is_disk_low()
     }

@@ -385,13 +385,11 @@ impl<B: IoBackend> Shard<B> {
     /// Deletes the segments below a new log start offset, in the background.
     pub(super) fn log_start_moved(&self, moved: &Rc<RaftGroupLog<B>>, to: Offset) {
         // A backup cannot read a compacted partition below its log start offset.
-        let to = match self
-            .partition(moved.raft_group())
-            .is_ok_and(|partition| partition.compaction_order().is_none())
-        {
-            true => self.jobs.backup_holds.deletable_below(moved.raft_group(), to),
-            false => to,
-        };
+        let to =
+            match self.partition(moved.raft_group()).is_ok_and(|partition| !partition.has_compacted_keys()) {
+                true => self.jobs.backup_holds.deletable_below(moved.raft_group(), to),
+                false => to,
+            };
         let (log, moved) = (self.log.clone(), moved.clone());
         let (events, name) = (self.events.clone(), self.partition_name(moved.raft_group()));
         // Nothing waits for this: the next start deletes whatever a crash leaves behind.

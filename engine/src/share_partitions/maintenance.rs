@@ -83,6 +83,9 @@ impl<B: IoBackend> SharePartitions<B> {
                 if let Some(partition) = partition {
                     self.start_indexer(&partition);
                     partition.measure_deleted(&self.shard.backend, self.shard.log.budget()).await;
+                    if partition.needs_measuring() {
+                        self.shard.check_finished_jobs(&partition);
+                    }
                     let is_skipping = Box::pin(self.skip_to_first_job(&partition)).await;
                     is_used = self.maintain(&partition) || partition.needs_measuring() || is_skipping;
                 }

@@ -50,6 +50,9 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         status["queues_without_replicated_locks"] = topics(&view, |topic| {
             topic.settings.orders_by_key() && !Feature::QueueLocks.is_in(view.features())
         });
+        status["queues_keeping_finished_jobs"] = topics(&view, |topic| {
+            topic.settings.schedules_jobs() && !Feature::FinishedJobs.is_in(view.features())
+        });
     }
     status["queue_risks"] = queue_risks(shard, &view);
     if let failing @ [_, ..] = &shard.jobs().mirrors.failing.borrow()[..] {

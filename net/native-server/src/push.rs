@@ -452,15 +452,13 @@ impl<B: IoBackend> Connection<B> {
     /// Notifies the client once that the gaps in the following batches are no loss. A topic can become
     /// compacted at any time.
     fn notify_if_compacted(self: &Rc<Self>, round: &PushRound<B>, log_start: Offset) {
-        let is_compacted = || match &round.local {
-            Some(partition) => partition.is_compacted(),
-            None => self
-                .context
-                .shard
-                .view()
-                .partition(round.raft_group)
-                .is_some_and(|(topic, _)| topic.settings.is_compacted()),
-        };
+        let is_compacted =
+            || match &round.local {
+                Some(partition) => partition.is_compacted(),
+                None => self.context.shard.view().partition(round.raft_group).is_some_and(|(topic, _)| {
+                    topic.settings.is_compacted() || topic.settings.names_job_order()
+                }),
+            };
         if self.context.features & FEATURE_COMPACTED == 0 || !is_compacted() {
             return;
         }

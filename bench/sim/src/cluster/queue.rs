@@ -90,6 +90,9 @@ impl Queue {
         let order = [
             has_keys.then_some(("queue.order", "key")),
             has_due_times.then_some(("queue.schedule.enable", "true")),
+            // The replicas then remove finished jobs.
+            ((has_keys || has_due_times) && !rng::stream(context.plan.seed, 0x7003).one_in(3))
+                .then_some(("retention.bytes", "262144")),
         ];
         let order = order.into_iter().flatten().map(|(key, value)| (key, value.to_owned()));
         let settings = settings.into_iter().chain(order).map(|(key, value)| {
@@ -172,7 +175,11 @@ impl Queue {
         context.until(RECOVERY_TIMEOUT, || self.busy.get() == 0).await;
         let mut last = Worker::new(self, context.plan.workers);
         let redelivers = async |partition_client: &mut PartitionClient| {
-            self.produce(partition_client, &[Job::default()], 1).await?;
+            if self.produce(partition_client, &[Job::default()], 1).await.is_none() {
+                // The queue may be full.
+                last.accept_all().await;
+                return None;
+            }
             last.redelivers_after_disconnect().await.then_some(())
         };
         request_with_retry(

@@ -109,6 +109,9 @@ features! {
     /// The locks of ordered queues in the logs of partitions.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     QueueLocks = 268435456, Cluster, "replicated locks of ordered queues";
+    /// Queues without the finished jobs between their unfinished ones, and a mirror's copy of which jobs are finished.
+    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    FinishedJobs = 536870912, Cluster, "the removal and mirroring of finished jobs";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -2,6 +2,7 @@
 //! proposes the next order for those that it leads. With nothing due it does no I/O and wakes no Raft group.
 
 use super::Cleaner;
+use super::reclaim::Reclamation;
 use super::{CompactedReplica, POLL_INTERVAL, ReplicaState};
 use crate::compaction::layout::Layout;
 use crate::compaction::planner::{Plan, PlanInput};
@@ -38,14 +39,21 @@ impl<B: IoBackend> Cleaner<B> {
         for slice in replicas.chunks(SLICE) {
             for replica in slice {
                 self.look_up_first_dirty(replica).await;
-                if replica.partition.closed.get() || !replica.partition.is_compacted() {
+                if replica.partition.closed.get() || !self.applies_to(&replica.partition) {
+                    replica.partition.set_unfinished_bytes(None);
                     self.forget_compacted(replica);
                     continue;
                 }
                 let layout = replica.layout();
                 self.check_replica(replica, &layout);
-                if replica.partition.settings().is_compacted() {
-                    grown += self.add_to_gauges(replica, &layout, &mut gauges);
+                let (settings, appended) = (replica.partition.settings(), replica.partition.load.total());
+                let before = replica.state.borrow_mut().appended.replace(appended);
+                if settings.is_compacted() {
+                    self.add_to_gauges(replica, &layout, &mut gauges);
+                }
+                if settings.is_compacted() || (settings.names_job_order() && replica.partition.is_compacted())
+                {
+                    grown += before.map_or(0, |before| appended.wrapping_sub(before));
                 }
             }
             self.shard.flush();
@@ -64,13 +72,7 @@ impl<B: IoBackend> Cleaner<B> {
         }
     }
 
-    /// Returns the bytes that were appended to the replica since the last call.
-    fn add_to_gauges(
-        &self,
-        replica: &CompactedReplica<B>,
-        layout: &Layout,
-        gauges: &mut CompactionMetrics,
-    ) -> u64 {
+    fn add_to_gauges(&self, replica: &CompactedReplica<B>, layout: &Layout, gauges: &mut CompactionMetrics) {
         let status = replica.status(layout);
         let mut state = replica.state.borrow_mut();
         gauges.partitions += 1;
@@ -82,8 +84,6 @@ impl<B: IoBackend> Cleaner<B> {
             *gauges.held.entry(hold.reason).or_default() += 1;
         }
         state.bytes = Some(status.bytes);
-        let appended = replica.partition.load.total();
-        state.appended.replace(appended).map_or(0, |before| appended.wrapping_sub(before))
     }
 
     /// Reads the timestamp from which `max.compaction.lag.ms` counts, once per order.
@@ -112,11 +112,12 @@ impl<B: IoBackend> Cleaner<B> {
         }
         let is_pending = replica.is_pending(state, layout);
         self.update_staleness(partition, state, layout, is_pending);
-        if !is_pending && !replica.segments().has_files_to_delete() {
+        let is_reclaiming = Reclamation::due(self, replica, state, layout).is_some();
+        if !is_pending && !is_reclaiming && !replica.segments().has_files_to_delete() {
             (state.pending_since, state.failure) = (None, None);
         } else if state.pending_since.is_none() {
             state.pending_since = Some(now);
-            state.not_before = now.plus(self.follower_delay(partition));
+            state.not_before = if is_reclaiming { now } else { now.plus(self.follower_delay(partition)) };
         }
         let is_due = state.pending_since.is_some() && now >= state.not_before && state.round.is_none();
         if is_due && self.may_clean(partition) && !std::mem::replace(&mut state.is_queued, true) {

@@ -2,6 +2,7 @@
 //! round, so neither a pass of many rounds nor one that always fails keeps the others waiting.
 
 use super::Cleaner;
+use super::reclaim::Reclamation;
 use super::round::{self, RoundOutcome};
 use super::{CompactedReplica, POLL_INTERVAL};
 use crate::compaction::progress::RoundPlan;
@@ -86,6 +87,10 @@ impl<B: IoBackend> Cleaner<B> {
         if let Some(plan) = &plan {
             replica.state.borrow_mut().round = Some(PassProgress::default());
             result = round::run(self, replica, plan, &mut outcome).await.map(Some);
+        } else if let Some(due) =
+            { Reclamation::due(self, replica, &mut replica.state.borrow_mut(), &replica.layout()) }
+        {
+            result = due.run().await.map(|()| None);
         }
         let is_interrupted = plan.is_some_and(|plan| !self.may_continue(replica, &plan));
         if !self.shard.is_closing() && !partition.closed.get() {

@@ -1,7 +1,7 @@
 //! The filter of one batch. A batch keeps its offset range, base timestamp, producer, codec and the bytes of its remaining
 //! records, or is removed as a whole. So batch borders are the same on all replicas, and no batch is ever empty.
 
-use super::filter_rule::{Rule, Search};
+use super::filter_rule::{KeyRule, Rule, Search};
 use super::{Job, JobStep, KeyMap};
 use crate::record_reader::Step;
 use bytes::{Bytes, BytesMut};
@@ -46,9 +46,18 @@ impl BatchFilter {
         map: &'a KeyMap,
         horizon: Offset,
     ) -> impl Job<Output = Filtered> + 'a {
+        self.filter_by(batch, KeyRule::new(map, horizon))
+    }
+
+    /// The same for any rule.
+    pub(crate) fn filter_by<'a>(
+        &'a mut self,
+        batch: BatchView<'a>,
+        rule: impl Rule + 'a,
+    ) -> impl Job<Output = Filtered> + 'a {
         Filtering {
             filter: self,
-            search: Search::new(batch, Rule::new(map, horizon)),
+            search: Search::new(batch, rule),
             phase: Phase::Searching,
             unwritten_bytes: 0,
             count: 0,
@@ -64,9 +73,9 @@ enum Phase {
 }
 
 /// The job of [`BatchFilter::filter`]. It writes nothing before it has found a record to remove.
-struct Filtering<'a> {
+struct Filtering<'a, R> {
     filter: &'a mut BatchFilter,
-    search: Search<'a>,
+    search: Search<'a, R>,
     phase: Phase,
     /// The rest of the latest record that stays.
     unwritten_bytes: usize,
@@ -75,7 +84,7 @@ struct Filtering<'a> {
     newest: i64,
 }
 
-impl Job for Filtering<'_> {
+impl<R: Rule> Job for Filtering<'_, R> {
     type Output = Filtered;
 
     #[inline]
@@ -99,7 +108,7 @@ impl Job for Filtering<'_> {
     }
 }
 
-impl Filtering<'_> {
+impl<R: Rule> Filtering<'_, R> {
     fn begin_rewrite(&mut self) -> Result<JobStep<Filtered>> {
         let Search { batch, reader: Some(reader), .. } = &mut self.search else {
             return Ok(JobStep::Done(Filtered::Removed));

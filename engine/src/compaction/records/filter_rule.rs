@@ -1,25 +1,58 @@
-//! The rule for which records a round removes, and the search for the first such record of a batch.
+//! The rules for which records a round removes, and the search for the first such record of a batch.
 
 use super::{Filtered, Job, JobStep, KeyMap};
 use crate::record_reader::{RecordReader, Step, StoredRecord};
 use flumen_model::batch::BatchView;
 use flumen_model::error::Result;
 use flumen_model::ids::Offset;
+use flumen_model::node::transactions::Decision;
+use std::ops::Range;
 
 /// The decision which records a round removes.
-pub(super) struct Rule<'a> {
+pub(crate) trait Rule {
+    /// The result for a batch whose records need not be read.
+    fn judge_by_header(&self, batch: &BatchView<'_>) -> Option<Filtered>;
+
+    fn removes(&self, record: &StoredRecord<'_>) -> bool;
+}
+
+/// The finished jobs of one batch of a queue, in offset order.
+pub(crate) struct FinishedRule<'a>(pub(crate) &'a [Range<Offset>]);
+
+impl Rule for FinishedRule<'_> {
+    fn judge_by_header(&self, batch: &BatchView<'_>) -> Option<Filtered> {
+        match self.0 {
+            // Another replica may still have the records of an abort marker.
+            _ if batch.is_control() && Decision::of_marker(batch) != Some(Decision::Commit) => {
+                Some(Filtered::Unchanged)
+            }
+            [] => Some(Filtered::Unchanged),
+            [all] if *all == (batch.base_offset()..batch.next_offset()) => Some(Filtered::Removed),
+            _ => None,
+        }
+    }
+
+    fn removes(&self, record: &StoredRecord<'_>) -> bool {
+        let at = self.0.partition_point(|range| range.end <= record.offset);
+        self.0.get(at).is_some_and(|range| range.start <= record.offset)
+    }
+}
+
+/// The rule of a compacted topic.
+pub(super) struct KeyRule<'a> {
     map: &'a KeyMap,
     horizon: Offset,
 }
 
-impl<'a> Rule<'a> {
-    pub(super) fn new(map: &'a KeyMap, horizon: Offset) -> Rule<'a> {
+impl<'a> KeyRule<'a> {
+    pub(super) fn new(map: &'a KeyMap, horizon: Offset) -> KeyRule<'a> {
         // A tombstone in the dirty range must outlast this round: a crash could leave the older values of its key in place.
-        Rule { map, horizon: horizon.min(map.start()) }
+        KeyRule { map, horizon: horizon.min(map.start()) }
     }
+}
 
-    /// The result for a batch whose records need not be read.
-    pub(super) fn judge_by_header(&self, batch: &BatchView<'_>) -> Option<Filtered> {
+impl Rule for KeyRule<'_> {
+    fn judge_by_header(&self, batch: &BatchView<'_>) -> Option<Filtered> {
         if batch.is_control() {
             // A marker goes like a tombstone, so an abort marker outlasts its records on every replica.
             return Some(if batch.base_offset() < self.horizon {
@@ -44,7 +77,7 @@ impl<'a> Rule<'a> {
     }
 
     #[inline]
-    pub(super) fn removes(&self, record: &StoredRecord<'_>) -> bool {
+    fn removes(&self, record: &StoredRecord<'_>) -> bool {
         let is_expired = record.offset < self.horizon && (record.is_tombstone || record.key.is_none());
         is_expired || self.map.supersedes(record)
     }
@@ -57,26 +90,26 @@ pub(crate) fn loses_records<'a>(
     map: &'a KeyMap,
     horizon: Offset,
 ) -> impl Job<Output = bool> + 'a {
-    Search::new(batch, Rule::new(map, horizon))
+    Search::new(batch, KeyRule::new(map, horizon))
 }
 
 /// The search for the first record that the rule removes.
-pub(super) struct Search<'a> {
+pub(super) struct Search<'a, R> {
     pub(super) batch: BatchView<'a>,
-    pub(super) rule: Rule<'a>,
+    pub(super) rule: R,
     /// Absent if the header was enough.
     pub(super) reader: Option<RecordReader<'a>>,
     /// The records below this offset stay.
     pub(super) first_removed: Offset,
 }
 
-impl<'a> Search<'a> {
-    pub(super) fn new(batch: BatchView<'a>, rule: Rule<'a>) -> Search<'a> {
+impl<'a, R> Search<'a, R> {
+    pub(super) fn new(batch: BatchView<'a>, rule: R) -> Self {
         Search { batch, rule, reader: None, first_removed: batch.base_offset() }
     }
 }
 
-impl Job for Search<'_> {
+impl<R: Rule> Job for Search<'_, R> {
     type Output = bool;
 
     #[inline]

@@ -56,6 +56,14 @@ impl Metadata {
         if self.tables.topics.iter().any(|(_, topic)| topic.settings.names_key_order()) {
             tables.features |= self.tables.features & Feature::QueueLocks.bit();
         }
+        if self
+            .tables
+            .topics
+            .iter()
+            .any(|(_, topic)| topic.settings.names_job_order() || topic.link.is_some())
+        {
+            tables.features |= self.tables.features & Feature::FinishedJobs.bit();
+        }
         let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
             let replica = Replica {
                 id: ReplicaId(raft_group.0),

@@ -331,6 +331,10 @@ impl<B: IoBackend> PartitionCopy<B> {
     /// Checks that what compaction has removed at the source cannot be the tombstone of a copied record.
     /// Returns false if the fetcher must first read the source's `delete.retention.ms`.
     fn check_tombstones(&self) -> Result<bool> {
+        // A queue only loses finished jobs.
+        if self.link.borrow().source_settings.is_queue() {
+            return Ok(true);
+        }
         let mut progress = self.progress.borrow_mut();
         let TombstoneRetention::Known(current_ms) = progress.tombstone_retention else {
             progress.tombstone_retention = TombstoneRetention::Needed;

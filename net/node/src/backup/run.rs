@@ -203,7 +203,9 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
             view.topics().find_map(|topic| topic.settings.leader_racks()).map(|_| Feature::LeaderPlacement),
         )
         .chain(view.topics().any(|topic| topic.settings.names_job_order()).then_some(Feature::JobOrder))
-        .chain(Feature::finalized(view.features() & Feature::QueueLocks.bit()))
+        .chain(Feature::finalized(
+            view.features() & (Feature::QueueLocks.bit() | Feature::FinishedJobs.bit()),
+        ))
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
         .chain(committed.transactions().is_used().then_some(Feature::Transactions))
         .chain(Feature::finalized(view.security().feature()))

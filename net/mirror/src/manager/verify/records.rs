@@ -99,7 +99,9 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
     }
 
     fn is_compacted(&self) -> bool {
-        self.topic.settings.is_compacted()
+        // Such a queue removes its finished jobs.
+        self.topic.settings.names_job_order()
+            || self.topic.settings.is_compacted()
             || self.topic.link.as_ref().is_some_and(|link| link.source_settings.is_compacted())
     }
 

@@ -201,3 +201,59 @@ fn the_limit_refuses_only_new_scheduled_jobs_also_after_a_restart() {
         assert_eq!(jobs.counts().await, [SCHEDULED_JOBS_MAX as u64, 0, 1]);
     });
 }
+
+#[test]
+fn reminders_do_not_fill_a_bounded_queue_and_outlast_the_finished_jobs_around_them() {
+    const BOUND: usize = 200_000;
+    let world = MemWorld::new();
+    for settings in [&[SCHEDULED, ("retention.bytes", "200000")][..], &[]] {
+        with_jobs(&world, settings, async |jobs| {
+            for codec in CODECS.into_iter().cycle().take(20) {
+                jobs.send(codec, &[("-", None), ("-", jobs.after(300_000)), ("-", None)]).await.unwrap();
+                let large = [&[7; 10_000][..]; 5];
+                produce_at(&jobs.backend, jobs.place, jobs.backend.wall_ms(), Compression::None, &large)
+                    .await
+                    .unwrap();
+                jobs.sleep(1).await;
+                let taken = [jobs.take(0).await, jobs.take(0).await].concat();
+                assert_eq!(taken.len(), 7);
+                for (offset, _) in taken {
+                    jobs.settle(offset, Verdict::Accept).await;
+                }
+            }
+            let stored = NativeClient::connect(&jobs.backend, jobs.place.1)
+                .await
+                .read_all(jobs.place.0, 0)
+                .await
+                .unwrap();
+            assert!(stored.iter().map(|(_, value)| value.len()).sum::<usize>() < BOUND);
+        });
+    }
+    with_jobs(&world, &[], async |jobs| {
+        jobs.sleep(300).await;
+        let taken = [jobs.take(0).await, jobs.take(0).await].concat();
+        assert_eq!(taken, Vec::from_iter((0..40).map(|round| (8 * round + 1, 1))));
+    });
+}
+
+#[test]
+fn unfinished_jobs_still_fill_a_queue_that_removes_its_finished_ones() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ("retention.bytes", "200000")], async |jobs| {
+        jobs.send(Compression::None, &[("-", jobs.after(300_000)), ("-", None)]).await.unwrap();
+        assert_eq!(jobs.take(1000).await, [(1, 1)]);
+        jobs.settle(1, Verdict::Accept).await;
+        let mut accepted = 0;
+        for _ in 0..40 {
+            let produced = produce_at(
+                &jobs.backend,
+                jobs.place,
+                jobs.backend.wall_ms(),
+                Compression::None,
+                &[&[7; 10_000]],
+            );
+            accepted += usize::from(produced.await.is_ok());
+            jobs.sleep(1).await;
+        }
+        assert!((20..=22).contains(&accepted), "{accepted}");
+    });
+}
