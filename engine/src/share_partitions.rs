@@ -3,6 +3,7 @@
 mod acquire;
 mod acquire_indexed;
 mod excerpt;
+mod finished_jobs;
 mod indexer;
 mod job_reader;
 mod job_scan;
@@ -13,6 +14,7 @@ mod queue_depth;
 mod risks;
 
 pub use acquire::{AcquireLimits, AcquireResult};
+pub use finished_jobs::FinishedPage;
 pub use job_scan::{JobPage, JobQuery, JobRow, JobScan};
 pub use locks::PendingLocks;
 pub use maintenance::DeadLetterRange;

@@ -131,6 +131,7 @@ impl<B: IoBackend> CatchUp<B> {
                 parts.transactions.map(|_| Feature::Transactions),
                 parts.mirrored.map(|_| Feature::Mirroring),
                 parts.shares.has_locks().then_some(Feature::QueueLocks),
+                parts.shares.mirrored().map(|_| Feature::FinishedJobs),
             ];
             for feature in features.into_iter().flatten() {
                 self.shard.log.enable_feature(feature).await?;

@@ -183,7 +183,12 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn finished_jobs<T>(&self, access: impl FnOnce(&Ledger) -> T) -> Option<T> {
         let shares = self.shares.ledgers.borrow();
         let mut owners = shares.iter().filter(|(_, ledger)| ledger.deletes_acknowledged() && self.is_queue());
-        owners.next().map(|(_, ledger)| access(ledger))
+        shares.mirrored().or_else(|| Some(owners.next()?.1)).map(access)
+    }
+
+    /// Whether this is a promoted queue whose owner has yet to take over the jobs that its source had finished.
+    pub(crate) fn awaits_owner(&self) -> bool {
+        self.shares.ledgers.borrow().mirrored().is_some() && self.is_queue() && !self.is_mirrored()
     }
 
     /// Makes the job index count towards a budget, for as long as this replica leads.
@@ -264,7 +269,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Proposes a partition command. The receiver resolves when it is committed.
-    fn propose_awaited(&self, command: Bytes) -> Result<Receiver<Result<()>>> {
+    pub(crate) fn propose_awaited(&self, command: Bytes) -> Result<Receiver<Result<()>>> {
         self.propose_command(command).map(|place| self.await_entry(place))
     }
 

@@ -131,7 +131,7 @@ impl<B: IoBackend> SharePartitions<B> {
     }
 
     /// The followers can commit a command before this replica has written and applied it.
-    async fn await_applied(
+    pub(super) async fn await_applied(
         &self,
         partition: &Rc<Partition<B>>,
         commit: crate::oneshot::Receiver<Result<()>>,

@@ -70,7 +70,8 @@ impl<B: IoBackend> SharePartitions<B> {
 
     /// Starts a partition's indexer unless it is running; `None` if the partition needs no index.
     pub(super) fn start_indexer(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> Option<Rc<Indexer>> {
-        if JobOrder::of(&partition.settings()) == JobOrder::NONE
+        // The task also opens the share group.
+        if (JobOrder::of(&partition.settings()) == JobOrder::NONE && !partition.awaits_owner())
             || !partition.is_serving()
             || partition.is_mirrored()
         {

@@ -122,6 +122,7 @@ impl<B: IoBackend> SharePartitions<B> {
         if partition.is_serving()
             && (!partition.share_names().is_empty()
                 || partition.needs_measuring()
+                || partition.awaits_owner()
                 || partition.may_start_without_job()
                 || partition.settings().schedules_jobs())
         {

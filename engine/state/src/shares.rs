@@ -28,6 +28,10 @@ pub use terms::{Rules, Share, Start, Terms};
 
 use std::collections::BTreeMap;
 
+/// The name of the ledger with the jobs that a mirror's source has finished. No worker can use it, so a rehearsal on the
+/// standby finishes none. The queue's owner takes it over after the promotion. It needs `Feature::FinishedJobs`.
+pub const MIRRORED_LEDGER: &str = "";
+
 /// All share groups of a partition, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shares {
@@ -47,8 +51,24 @@ impl Shares {
 
     /// Whether a share group exists, and deletes acknowledged records if that is required. When a topic
     /// becomes a queue its group starts over, because records that it consumed as an ordinary share group
-    /// must not be deleted.
+    /// must not be deleted. It must also be opened again to take over the [`MIRRORED_LEDGER`].
     pub fn has(&self, name: &str, deletes_acknowledged: bool) -> bool {
+        self.exists(name, deletes_acknowledged) && !self.inherits(name, deletes_acknowledged)
+    }
+
+    /// The [`MIRRORED_LEDGER`].
+    pub fn mirrored(&self) -> Option<&Ledger> {
+        let first = self.ledgers.first_key_value();
+        first
+            .filter(|(name, ledger)| ***name == *MIRRORED_LEDGER && ledger.deletes_acknowledged())
+            .map(|(_, ledger)| ledger)
+    }
+
+    fn inherits(&self, name: &str, deletes_acknowledged: bool) -> bool {
+        deletes_acknowledged && name != MIRRORED_LEDGER && self.mirrored().is_some()
+    }
+
+    fn exists(&self, name: &str, deletes_acknowledged: bool) -> bool {
         self.get(name).is_some_and(|known| known.deletes_acknowledged() || !deletes_acknowledged)
     }
 
@@ -58,17 +78,23 @@ impl Shares {
         runs.any(|(_, state)| matches!(state, RecordState::Locked { .. }))
     }
 
-    /// All share groups.
+    /// All share groups. The [`MIRRORED_LEDGER`] is none.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Ledger)> {
-        self.ledgers.iter().map(|(name, ledger)| (&**name, ledger))
+        self.ledgers.iter().skip(self.mirrored().is_some().into()).map(|(name, ledger)| (&**name, ledger))
     }
 
     /// Applies a committed command. A command for a deleted group has no effect.
     pub fn apply(&mut self, command: &Command) {
         match command {
             Command::Open { name, start, deletes_acknowledged } => {
-                if !self.has(name, *deletes_acknowledged) {
+                if !self.exists(name, *deletes_acknowledged) {
                     self.ledgers.insert(name.clone(), Ledger::new(*start, *deletes_acknowledged));
+                }
+                if self.inherits(name, *deletes_acknowledged)
+                    && let Some((mirrored, own)) =
+                        self.ledgers.remove(MIRRORED_LEDGER).zip(self.ledgers.get_mut(name))
+                {
+                    own.inherit(&mirrored);
                 }
             }
             Command::Acknowledge(acknowledge) => {

@@ -219,6 +219,8 @@ kinds! {
     104 FetchStableOffsets;
     105 HoldMarkers;
     106 ReleaseMarkers;
+    112 ReadFinishedJobs;
+    113 StoreFinishedJobs;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

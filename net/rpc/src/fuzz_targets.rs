@@ -39,7 +39,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions DescribeTransaction
         FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
         DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
-        ScanJobs
+        ScanJobs ReadFinishedJobs StoreFinishedJobs
     });
     samples
 }

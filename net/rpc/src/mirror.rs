@@ -1,6 +1,7 @@
 //! The requests of mirrors.
 
 use flumen_engine::metadata::MirrorSource;
+use flumen_engine::share_partitions::FinishedPage;
 use flumen_model::{Offset, RaftGroupId};
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -46,4 +47,22 @@ pub struct CopyReport {
     pub is_stopped: bool,
     /// The generation of the link that was promoted, and where its copy has ended.
     pub promoted: Option<(u64, Offset)>,
+}
+
+/// Requests a queue's finished jobs for a standby.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct ReadFinishedJobs {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The page has the last ranges that begin below this offset.
+    pub before: Offset,
+}
+
+/// Stores the jobs that the source of a mirrored queue has finished. The response is the partition's new total.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct StoreFinishedJobs {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The jobs.
+    pub page: FinishedPage,
 }

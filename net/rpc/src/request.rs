@@ -9,7 +9,9 @@ use crate::fetch::FetchId;
 use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
-use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
+use crate::mirror::{
+    CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
+};
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
 };
@@ -23,7 +25,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::share_partitions::JobPage;
+use flumen_engine::share_partitions::{FinishedPage, JobPage};
 use flumen_engine::shares::HeldJobs;
 use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
@@ -400,6 +402,8 @@ requests! {
     RunTierTask(RunTierTask) -> Vec<Result<Option<TaskResult>>>;
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     ScanJobs(ScanJobs) -> JobPage;
+    ReadFinishedJobs(ReadFinishedJobs) -> FinishedPage;
+    StoreFinishedJobs(StoreFinishedJobs) -> u64;
     // Handled by shard 0 of any node.
     CheckSource(CheckSource) -> ();
     CheckStore(CheckStore) -> ();

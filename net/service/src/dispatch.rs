@@ -47,6 +47,8 @@ dispatch! {
         CountQueues => count_queues,
         CountJobs => count_jobs,
         ScanJobs => scan_jobs,
+        ReadFinishedJobs => read_finished_jobs,
+        StoreFinishedJobs => store_finished_jobs,
         CountShared => count_shared,
         ResetShared => reset_shared,
         Compact => compact,

@@ -3,12 +3,13 @@
 
 use crate::ShardService;
 use crate::fetch::FetchWaiter;
-use flumen_engine::share_partitions::{JobPage, JobScan, PendingLocks};
+use flumen_engine::share_partitions::{FinishedPage, JobPage, JobScan, PendingLocks};
 use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, Result};
+use flumen_rpc::mirror::{ReadFinishedJobs, StoreFinishedJobs};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus,
     ScanJobs,
@@ -223,6 +224,17 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn scan_jobs(self: Rc<Self>, request: ScanJobs) -> Result<JobPage> {
         let partition = self.partition(request.raft_group, None)?;
         JobScan::run(&self.shard.jobs().shares, &partition, request.query).await
+    }
+
+    pub(crate) async fn read_finished_jobs(
+        self: Rc<Self>,
+        request: ReadFinishedJobs,
+    ) -> Result<FinishedPage> {
+        FinishedPage::read(&*self.partition(request.raft_group, None)?, request.before)
+    }
+
+    pub(crate) async fn store_finished_jobs(self: Rc<Self>, request: StoreFinishedJobs) -> Result<u64> {
+        request.page.store(&self.shard.jobs().shares, &self.partition(request.raft_group, None)?).await
     }
 
     async fn count(&self, partition: &Rc<Partition<B>>) -> Result<(QueueStatus, HeldJobs)> {

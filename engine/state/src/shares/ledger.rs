@@ -119,6 +119,12 @@ impl Ledger {
         }
     }
 
+    /// Acknowledges what another ledger has acknowledged.
+    pub(super) fn inherit(&mut self, other: &Ledger) {
+        other.acknowledged.iter().for_each(|range| self.set(range, RecordState::Acknowledged));
+        self.advance(other.start);
+    }
+
     pub(super) fn acknowledge(&mut self, acknowledge: &Acknowledge) {
         acknowledge.states.iter().for_each(|(range, state)| self.set(range.clone(), *state));
         self.advance(acknowledge.log_start);

@@ -9,6 +9,7 @@ from confluent_kafka import TopicPartition
 from mirror.sites import ROOT, Clients, kafka, mirror, stopping, wait_until_promotable
 from mirror.standby import (
     a_failover_invents_no_job_and_skips_no_record,
+    finished_jobs_return_neither_on_a_standby_nor_from_a_backup,
     queues_and_groups_continue_as_at_the_source,
     users_and_acls_follow,
 )
@@ -115,5 +116,6 @@ SCENARIOS = [
     mistakes_are_refused_with_their_remedy,
     queues_and_groups_continue_as_at_the_source,
     a_failover_invents_no_job_and_skips_no_record,
+    finished_jobs_return_neither_on_a_standby_nor_from_a_backup,
     users_and_acls_follow,
 ]

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import time
+from pathlib import Path
 from unittest.mock import patch
 
 from applications import scratch_directory
@@ -47,7 +48,6 @@ def queues_and_groups_continue_as_at_the_source(*_):
         assert redriven(east) == 2
         east.flumen("queue", "consume", "jobs", "--exec", "true", "--count", "2")
         done(source.admin.delete_records([TopicPartition("batch", 0, 6)]))
-        assert any("4 jobs" in warning for warning in mirror(west, "promote", "east", "--dry-run")["warnings"])
         mirror(west, "promote", "east")
 
         with copy.consumer("batch") as owner:
@@ -58,6 +58,36 @@ def queues_and_groups_continue_as_at_the_source(*_):
         assert redriven(west) == 1
         # The queue deletes the failed job a moment after it has become a dead letter.
         becomes([3], lambda: copy.values("jobs"))
+
+
+def finished_jobs_return_neither_on_a_standby_nor_from_a_backup(*_):
+    def work(site, count):
+        return site.flumen("queue", "consume", "jobs", "--count", str(count)).split()
+
+    def unfinished(site):
+        site.flumen("topic", "alter", "jobs", "--set", "queue.schedule.enable=false")
+        return sorted(site.flumen("queue", "consume", "jobs", "--idle", "2").split())
+
+    with stopping(Node()) as east, stopping(Node()) as west:
+        settings = "--set=queue.schedule.enable=true", "--set=retention.bytes=1MiB"
+        east.flumen("topic", "create", "jobs", "--queue", "--partitions", "1", *settings)
+        mirror(west, "create", "east", "--from", east.kafka, "--topics", ".*", "--groups", ".*")
+        producer, tomorrow = Clients(east.kafka).producer(), {"flumen-due-ms": str(int(time.time() + 86_400) * 1000)}
+        # The finished jobs are twice the bound, and need two pages.
+        for _ in range(4):
+            for _ in range(400):
+                producer.produce("jobs", "reminder", headers=tomorrow)
+                producer.produce("jobs", "x" * 1500)
+            assert producer.flush(PATIENCE_SECONDS) == 0 and "reminder" not in work(east, 400)
+        east.flumen("queue", "cancel", "jobs", "--partition", "0", "--offset", "2")
+        east.flumen("produce", "jobs", given="open\n")
+        becomes(True, lambda: len(Clients(west.kafka).read("jobs")) < 2400)
+        mirror(west, "verify", "east")
+        mirror(west, "promote", "east")
+        data = Path(east.directory.name) / "data"
+        east.flumen("backup", data.with_name("backup"))
+        east.restart(lambda: (data.rename(data.with_name("lost")), data.with_name("backup").rename(data)))
+        assert unfinished(west) == unfinished(east) == ["open"] + ["reminder"] * 1599
 
 
 def a_failover_invents_no_job_and_skips_no_record(*_):

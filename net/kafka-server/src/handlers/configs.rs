@@ -178,6 +178,11 @@ async fn requested_settings<B: IoBackend>(
             {
                 return Ok(topic.link.as_deref().map_or_else(Vec::new, mirrors::origin));
             }
+            if let Some([key]) = resource.configuration_keys.as_deref()
+                && let Some(request) = mirrors::finished_jobs_request(&topic, key)
+            {
+                return Box::pin(mirrors::finished_jobs(context, key, request)).await;
+            }
             Ok(settings_of(context, &topic).into_iter().map(ConfigEntry::of_topic).collect())
         }
         BROKER

@@ -16,6 +16,11 @@ pub const MIRROR_ORIGIN: &str = "flumen.mirror.origin";
 /// space, and the number of further entries. If the version is higher, those are the users and quotas.
 pub const MIRROR_USERS: &str = "flumen.mirror.users.after.";
 
+/// The prefix of a key of a queue that Flumen describes only if it is requested alone. The topic's id, a partition's number
+/// and an offset follow it, separated by dots.
+/// The value has the partition's last ranges of finished jobs that begin below that offset.
+pub const MIRROR_FINISHED: &str = "flumen.mirror.finished.";
+
 const DEFAULT_CONFIG_SOURCE: i8 = 5;
 const ANY: i8 = 1;
 

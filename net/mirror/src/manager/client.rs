@@ -120,7 +120,7 @@ impl<B: IoBackend> SourceClient<B> {
     }
 
     /// Pipelines requests, and holds one response at a time. `handle` gets the request's index too.
-    async fn call_each<R: SourceRequest>(
+    pub(super) async fn call_each<R: SourceRequest>(
         &self,
         broker: Broker,
         requests: &[R],

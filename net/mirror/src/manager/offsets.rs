@@ -4,6 +4,7 @@
 mod activity;
 mod consumers;
 mod deleted;
+mod finished_jobs;
 mod local_only;
 mod missing;
 mod outcome;
@@ -90,7 +91,8 @@ struct Round<'a, B: IoBackend> {
     missing: BTreeMap<RaftGroupId, Range<Offset>>,
     is_complete: bool,
     require_stable: bool,
-    reads_all_deleted: bool,
+    /// It has the time for all deleted groups and finished jobs.
+    is_exhaustive: bool,
 }
 
 impl OffsetSync {
@@ -123,7 +125,7 @@ impl OffsetSync {
             number: self.rounds.replace(self.rounds.get() + 1),
             is_complete: depth != Depth::Background,
             require_stable: matches!(depth, Depth::Final | Depth::Forced),
-            reads_all_deleted: matches!(depth, Depth::Complete | Depth::Final),
+            is_exhaustive: matches!(depth, Depth::Complete | Depth::Final),
         };
         round.missing = Box::pin(missing::find(&round)).await;
         outcome.remarks = missing::notices(&round);
@@ -192,7 +194,7 @@ impl OffsetSync {
                 .iter()
                 .filter(|(name, _)| !listed.contains(name.as_str()))
                 .map(|(_, known)| known.listing.clone())
-                .take(if round.reads_all_deleted { usize::MAX } else { CONFIRMED_PER_ROUND }),
+                .take(if round.is_exhaustive { usize::MAX } else { CONFIRMED_PER_ROUND }),
         );
         let handle = async |group: &SourceGroup, confirmed| match confirmed {
             Ok(Some(found)) => outcome.groups.extend(Box::pin(self.copy(round, group, found)).await),

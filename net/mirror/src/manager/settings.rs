@@ -58,7 +58,7 @@ pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSetting
         return Err(refusal(format!("the source has no valid {key} for it; set one there")));
     }
     if is_queue {
-        differences.push("queue=true: it is a plain topic until its promotion, and then redelivers from the first unacknowledged job on".into());
+        differences.push("queue=true: it is a plain topic until its promotion, and then delivers the unfinished jobs with a new delivery count".into());
     }
     Ok((settings, differences))
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The source's high watermark must not have moved for this long before a promotion.
 pub(super) const QUIET: Duration = Duration::from_secs(3);
 /// The time left is estimated from the lag in this window.

@@ -9,7 +9,9 @@ use crate::drive::{DescribeDrive, DriveReport};
 use crate::health::DescribeHealth;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
-use crate::mirror::{CheckSource, CopyReport, DescribeCopies, MirrorAdmin};
+use crate::mirror::{
+    CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
+};
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
 };
@@ -37,7 +39,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::share_partitions::JobPage;
+use flumen_engine::share_partitions::{FinishedPage, JobPage};
 use flumen_engine::shares::Acquired;
 use flumen_engine::shares::HeldJobs;
 use flumen_engine::tiering::api::{TaskResult, TierReport};
@@ -105,9 +107,9 @@ archived! {
     JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets, EndTransaction,
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers, ReleaseMarkers,
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
-    ScanJobs,
+    ScanJobs, ReadFinishedJobs, StoreFinishedJobs,
     // Responses.
-    JobPage,
+    JobPage, FinishedPage,
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,

@@ -42,7 +42,7 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
-use flumen_engine::share_partitions::{JobPage, JobQuery, JobRow};
+use flumen_engine::share_partitions::{FinishedPage, JobPage, JobQuery, JobRow};
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::shares::{HeldJobs, JobState};
 use flumen_engine::tiering::api::{Task, TaskResult, TierReport, TierTotals};
@@ -172,6 +172,9 @@ structs! {
     Counts { ready acquired waiting dead }
     HeldJobs { blocked scheduled }
     ScanJobs { raft_group query }
+    ReadFinishedJobs { raft_group before }
+    StoreFinishedJobs { raft_group page }
+    FinishedPage { total start ranges }
     JobQuery { from end key includes_ready cancels }
     JobPage { jobs next }
     JobRow { offset state deliveries due key }

@@ -2,12 +2,16 @@
 
 use super::{ConfigEntry, source_of};
 use crate::context::RequestContext;
-use flumen_engine::metadata::{LinkPhase, MirrorLink};
+use flumen_engine::metadata::{LinkPhase, MirrorLink, Topic};
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
-use flumen_kafka::source::{MIRROR_ORIGIN, MIRROR_USERS};
-use flumen_model::Result;
+use flumen_kafka::source::{MIRROR_FINISHED, MIRROR_ORIGIN, MIRROR_USERS};
 use flumen_model::node::topic::{SettingType, Source};
+use flumen_model::{Code, Offset, Result};
+use flumen_rpc::mirror::ReadFinishedJobs;
+use std::time::Duration;
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn entry(key: &str, value: String) -> ConfigEntry {
     ConfigEntry {
@@ -42,4 +46,27 @@ pub(super) fn users<B: IoBackend>(context: &RequestContext<B>, known: u64) -> Re
     }
     let (key, first) = (format!("{MIRROR_USERS}{known}"), format!("{version} {}", texts.len()));
     Ok(std::iter::once(first).chain(texts).map(|value| entry(&key, value)).collect())
+}
+
+/// What a key with [`MIRROR_FINISHED`] asks for.
+pub(super) fn finished_jobs_request(queue: &Topic, key: &str) -> Option<ReadFinishedJobs> {
+    let (number, before) = key.strip_prefix(&format!("{MIRROR_FINISHED}{}.", queue.id.0))?.split_once('.')?;
+    let partition = queue.partitions.get(number.parse::<usize>().ok()?)?;
+    Some(ReadFinishedJobs { raft_group: partition.raft_group, before: Offset(before.parse().ok()?) })
+}
+
+pub(super) async fn finished_jobs<B: IoBackend>(
+    context: &RequestContext<B>,
+    key: &str,
+    request: ReadFinishedJobs,
+) -> Result<Vec<ConfigEntry>> {
+    match context
+        .router()
+        .call_known_leader(&context.view(), request.raft_group, request, LEADER_TIMEOUT)
+        .await
+    {
+        // The leader runs an earlier release, which does not know the key.
+        Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
+        page => Ok(vec![entry(key, page?.to_text())]),
+    }
 }

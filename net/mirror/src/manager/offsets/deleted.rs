@@ -41,7 +41,7 @@ impl DeletedGroups {
     ) -> Result<Vec<SourceGroup>> {
         self.scan(round, listed).await?;
         let (names, mut confirmed) = (self.names.borrow(), self.confirmed.borrow_mut());
-        confirmed.retain(|name| names.contains(name) && !round.reads_all_deleted);
+        confirmed.retain(|name| names.contains(name) && !round.is_exhaustive);
         Ok(names.difference(&confirmed).cloned().map(listing).collect())
     }
 
@@ -112,9 +112,7 @@ impl DeletedGroups {
         }
         let groups =
             Vec::from_iter(self.names.borrow().intersection(&self.confirmed.borrow()).cloned().map(listing));
-        for some in
-            groups.chunks(DROPPED_PER_ROUND).take(if round.reads_all_deleted { usize::MAX } else { 1 })
-        {
+        for some in groups.chunks(DROPPED_PER_ROUND).take(if round.is_exhaustive { usize::MAX } else { 1 }) {
             self.drop_some(round, some).await?;
         }
         Ok(())

@@ -2,13 +2,14 @@
 //! offsets there. The fetchers move that of a queue. Dead letters stay here, so an offset tells a redrive which to skip.
 
 use super::activity::{self, Activity};
+use super::finished_jobs::FinishedJobSync;
 use super::selection::Selection;
 use super::{GroupOutcome, Outcome, Round, consumers, missing};
 use crate::advice;
 use crate::api::{GroupKind, GroupState};
 use crate::manager::client::Bounds;
 use flumen_engine::groups::{CommittedOffset, FetchOffsets};
-use flumen_engine::metadata::Topic;
+use flumen_engine::metadata::{Partition, Topic};
 use flumen_io::IoBackend;
 use flumen_kafka::source::{Bound, GroupOffsets, SourceGroup};
 use flumen_model::node::topic::{DEAD_LETTER_PREFIX, REDRIVE_GROUP_PREFIX};
@@ -19,7 +20,10 @@ use std::collections::BTreeMap;
 const REDRIVEN: &str = "earlier records were redriven or deleted at the source";
 
 #[derive(Default)]
-pub(super) struct QueueSync(RefCell<Activity>);
+pub(super) struct QueueSync {
+    activity: RefCell<Activity>,
+    finished: FinishedJobSync,
+}
 
 fn is_queue(topic: &Topic) -> bool {
     topic.active_link().is_some_and(|link| link.source_settings.is_queue())
@@ -44,13 +48,14 @@ impl QueueSync {
             .filter_map(|topic| Some((topic, round.source.topic(topic.name.as_str())?)))
             .unzip();
         let starts = round.client.bounds(Bound::Start, &sources).await;
+        self.finished.forget_deleted(round);
         for topic in topics {
             let mut own = GroupOutcome::new(topic.name.as_str(), GroupKind::Queue);
             own.topics.insert(topic.name.to_string());
             let result = match is_queue(topic) {
                 true => {
                     let consumed = Box::pin(check_local_commits(round, topic, &mut own)).await;
-                    consumed.and_then(|()| self.check_queue(round, topic, &starts, &mut own))
+                    consumed.and(Box::pin(self.check_queue(round, topic, &starts, &mut own)).await)
                 }
                 false => Box::pin(mark_redriven(round, topic, &starts, listed, &mut own)).await,
             };
@@ -61,7 +66,7 @@ impl QueueSync {
         }
     }
 
-    fn check_queue<B: IoBackend>(
+    async fn check_queue<B: IoBackend>(
         &self,
         round: &Round<'_, B>,
         topic: &Topic,
@@ -69,12 +74,25 @@ impl QueueSync {
         outcome: &mut GroupOutcome,
     ) -> Result<()> {
         let (name, mut all, mut jobs) = (topic.name.as_str(), Vec::new(), 0);
+        // With a problem, the source may have given these offsets to other jobs.
+        let has_jobs = |one: &&Partition| {
+            round.reports[&one.raft_group].as_ref().is_ok_and(|report| {
+                report.problem.is_none() && report.source_end.is_some() && report.log_start < report.end
+            })
+        };
+        let finished = self
+            .finished
+            .run(round, topic, &Vec::from_iter(topic.partitions.iter().filter(has_jobs)))
+            .await?;
         for partition in topic.partitions.iter() {
             let start = starts.of(name, partition.number)?;
             outcome.loss = outcome.loss.take().or_else(|| missing::loss_at(round, topic, partition, start));
-            all.push((partition.number.0 as i32, start.0 as i64));
-            match &round.reports[&partition.raft_group] {
-                Ok(report) if report.log_start >= start => {
+            let totals = finished.get(&partition.raft_group);
+            all.push((partition.number.0 as i32, totals.map_or(start.0, |totals| totals.source) as i64));
+            match (&round.reports[&partition.raft_group], totals) {
+                (Ok(report), Some(totals)) if report.log_start >= start && totals.copied >= totals.source => {
+                }
+                (Ok(report), None) if report.log_start >= start => {
                     jobs += round
                         .gaps
                         .get(&partition.raft_group)
@@ -88,7 +106,7 @@ impl QueueSync {
                 }
             }
         }
-        self.0.borrow_mut().observe(
+        self.activity.borrow_mut().observe(
             name,
             activity::digest(all.into_iter()),
             false,
@@ -96,7 +114,7 @@ impl QueueSync {
             outcome,
         );
         if jobs > 0 && outcome.status.state != GroupState::Local {
-            outcome.note(format!("its workers get the {jobs} jobs from the first unfinished one on, even those among them that are finished"));
+            outcome.note(format!("its workers get the {jobs} jobs from the first unfinished one on, even those among them that are finished, unless both clusters run 0.1.3"));
         }
         Ok(())
     }
