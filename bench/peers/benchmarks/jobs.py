@@ -3,7 +3,7 @@
 Jobs have 256 bytes and one of 10,000 random keys, and at most 10,000 are unfinished. The scheduled jobs have a key each, and
 are due at random times within 20 s. Their memory is what a new node needs more than for the same jobs in a plain queue.
 
-Set FLUMEN to a flumen binary to skip its build. The benchmark needs a C compiler, librdkafka and the whole machine."""
+Set FLUMEN and QUEUE_LOAD to binaries to skip their builds. The benchmark needs a C compiler, librdkafka and the whole machine."""
 
 import argparse
 import json
@@ -20,6 +20,15 @@ from rounds import measure
 from table import FLUMEN, Figure, Results, text
 
 WORKERS, KEYS, SCHEDULED, PERIOD_SECONDS = 32, 10_000, 100_000, 20
+
+
+def load_program() -> str:
+    return os.environ.get("QUEUE_LOAD") or built("examples/queue_load", "-p", "flumen-client", "--example", "queue_load")
+
+
+def resident_mib(load: Load) -> float:
+    status = Path(f"/proc/{load.broker.processes[0].pid}/status").read_text()
+    return int(status.split("VmRSS:")[1].split()[0]) / 1024
 
 
 def run(program: str, load: Load, verb: str, *numbers: int) -> dict[str, float]:
@@ -41,10 +50,9 @@ def scheduled(program: str, options: argparse.Namespace) -> Figures:
             run(program, load, "schedule", SCHEDULED, PERIOD_SECONDS)
             subprocess.check_output([*flumen, "queue", "stats"])
             time.sleep(2)
-            status = Path(f"/proc/{load.broker.processes[0].pid}/status").read_text()
-            resident.append(int(status.split("VmRSS:")[1].split()[0]) / 1024)
+            resident.append(resident_mib(load))
             for name, ms in run(program, load, "lateness", WORKERS, SCHEDULED).items() if settings else []:
-                yield Figure(f"Lateness, {name}, ms", itself=200), ms
+                yield Figure(f"Lateness, {name}, ms", itself=None if name == "max" else 200), ms
     yield Figure(f"Memory of {SCHEDULED:,} scheduled jobs, MiB", itself=32), resident[1] - resident[0]
 
 
@@ -53,7 +61,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="(3)")
     parser.add_argument("--only", nargs="+", choices=["order", "schedule"], default=["order", "schedule"])
     options = parse(parser, ["flumen"], [1])
-    program = built("examples/queue_load", "-p", "flumen-client", "--example", "queue_load")
+    program = load_program()
     results: Results = {}
     if "schedule" in options.only:
         measure(results, {"ordered": partial(scheduled, program, options)}, options.rounds)

@@ -6,6 +6,8 @@
 //!   `keyed` leaves that setting out.
 //! - `queue_load ADDR schedule QUEUE JOBS SECONDS`: schedules jobs at random times of a period that starts in ten seconds.
 //! - `queue_load ADDR lateness QUEUE WORKERS JOBS`: processes them.
+//! - `queue_load ADDR distant QUEUE JOBS`: schedules that many small jobs in each partition, 1 to 30 days ahead.
+//! - `queue_load ADDR through QUEUE MEGABYTES REMINDERS`: processes jobs of 10 kB, with reminders for tomorrow among them.
 //! - `queue_load ADDR latency QUEUE SECONDS`: one record at a time, alternately to a waiting worker and to a
 //!   subscriber.
 //! - `queue_load ADDR idle NAME COUNT`: creates queues and processes one record in each.
@@ -17,8 +19,8 @@ use flumen_client::model::batch::{BatchBuilder, Compression};
 use flumen_client::model::{Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, Worker, WorkerSettings};
 use flumen_wire::{
-    Acks, CreateTopicRequest, CreditRequest, MetadataRequest, SettleRequest, Settlement, SubscribeRequest,
-    TakeRequest, Verdict,
+    Acks, CreateTopicRequest, CreditRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement,
+    SubscribeRequest, TakeRequest, Verdict,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -33,6 +35,7 @@ const OPEN_MAX: usize = 10_000;
 /// The default of Kafka's Java client.
 const BATCH_BYTES: usize = 16 * 1024;
 const WARM_UP: Duration = Duration::from_secs(1);
+const DAY_MS: i64 = 86_400_000;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -51,6 +54,8 @@ async fn main() -> Result<()> {
         }
         ("schedule", &[jobs, time]) => schedule(addr, name, jobs, seconds(time)).await,
         ("lateness", &[workers, jobs]) => lateness(addr, name, workers, jobs as usize).await,
+        ("distant", &[jobs]) => schedule_distant(addr, name, jobs),
+        ("through", &[megabytes, reminders]) => pass_through(addr, name, megabytes, reminders).await,
         ("latency", &[time]) => latency(addr, name, seconds(time)),
         ("idle", &[count]) => idle(addr, name, count),
         _ => panic!("invalid arguments; see the usage at the top of queue_load.rs"),
@@ -135,6 +140,56 @@ async fn schedule(addr: &str, queue: &str, jobs: u32, period: Duration) -> Resul
     Ok(())
 }
 
+fn schedule_distant(addr: &str, queue: &str, jobs: u32) -> Result<()> {
+    let (mut random, mut batches) = (random_below(29 * DAY_MS as u64), Vec::new());
+    for first in (0..jobs).step_by(1000) {
+        let mut batch = BatchBuilder::new(1 << 20, Compression::None)?;
+        for key in (first..jobs).take(1000) {
+            let due = (now_ms() + DAY_MS + random() as i64).to_string();
+            let header = (&b"flumen-due-ms"[..], Some(due.as_bytes()));
+            batch.append(UnixMillis(now_ms()), Some(&key.to_le_bytes()), Some(&VALUE[..16]), &[header])?;
+        }
+        batches.push(batch.finish());
+    }
+    let mut connection = RawConnection::connect(addr, Some(ShardId(0)))?;
+    for partition in
+        &connection.call(&MetadataRequest { topics: vec![queue.to_owned()] })?.topics[0].partitions
+    {
+        let mut writer = RawConnection::connect(addr, Some(partition.shard))?;
+        for batch in batches.iter().cloned() {
+            writer.call(&ProduceRequest { group: partition.group, acks: Acks::Quorum, batch })?;
+        }
+    }
+    Ok(())
+}
+
+async fn pass_through(addr: &str, queue: &str, megabytes: u32, reminders: u32) -> Result<()> {
+    const OPEN_JOBS: u32 = 2000;
+    let (client, jobs, began) = (Client::new(addr, Settings::default()), 100 * megabytes, Instant::now());
+    let (permits, producer) =
+        (Arc::new(Semaphore::new(OPEN_JOBS as usize)), client.producer(ProducerSettings::default())?);
+    for _ in 0..4 {
+        let worker =
+            client.worker(queue, WorkerSettings { records_max: 500, ..WorkerSettings::default() })?;
+        tokio::spawn(work(worker, permits.clone(), Arc::default()));
+    }
+    let job = NewRecord::to(queue).value(vec![7; 10_000]);
+    for _ in 0..reminders {
+        let mut sent =
+            vec![producer.send(job.clone().header("flumen-due-ms", (now_ms() + DAY_MS).to_string()))];
+        for _ in 0..jobs / reminders {
+            permits.acquire().await.expect("it is never closed").forget();
+            sent.push(producer.send(job.clone()));
+        }
+        for ack in sent {
+            ack.await?;
+        }
+    }
+    drop(permits.acquire_many(OPEN_JOBS).await);
+    println!("{{\"per_second\": {}}}", f64::from(megabytes) / began.elapsed().as_secs_f64());
+    Ok(())
+}
+
 async fn lateness(addr: &str, queue: &str, workers: u32, jobs: usize) -> Result<()> {
     let (client, (sender, mut receiver)) =
         (Client::new(addr, Settings::default()), tokio::sync::mpsc::unbounded_channel());
@@ -160,7 +215,7 @@ async fn lateness(addr: &str, queue: &str, workers: u32, jobs: usize) -> Result<
         late.push(receiver.recv().await.expect("a worker is running"));
     }
     late.sort_unstable();
-    println!("{{\"min\": {}, \"p99\": {}}}", late[0], late[jobs * 99 / 100]);
+    println!("{{\"min\": {}, \"p99\": {}, \"max\": {}}}", late[0], late[jobs * 99 / 100], late[jobs - 1]);
     Ok(())
 }
 
