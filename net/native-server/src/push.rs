@@ -454,7 +454,11 @@ impl<B: IoBackend> Connection<B> {
     fn notify_if_compacted(self: &Rc<Self>, round: &PushRound<B>, log_start: Offset) {
         let is_compacted =
             || match &round.local {
-                Some(partition) => partition.is_compacted(),
+                // A standby also has the gaps that its source's queue has left.
+                Some(partition) => {
+                    partition.is_compacted()
+                        || (partition.is_mirrored() && partition.settings().names_job_order())
+                }
                 None => self.context.shard.view().partition(round.raft_group).is_some_and(|(topic, _)| {
                     topic.settings.is_compacted() || topic.settings.names_job_order()
                 }),

@@ -221,12 +221,20 @@ fn reminders_do_not_fill_a_bounded_queue_and_outlast_the_finished_jobs_around_th
                     jobs.settle(offset, Verdict::Accept).await;
                 }
             }
-            let stored = NativeClient::connect(&jobs.backend, jobs.place.1)
-                .await
-                .read_all(jobs.place.0, 0)
-                .await
-                .unwrap();
-            assert!(stored.iter().map(|(_, value)| value.len()).sum::<usize>() < BOUND);
+            let (mut offset, mut stored) = (Offset(0), 0);
+            loop {
+                let fetch = FetchRequest {
+                    group: jobs.place.0,
+                    offset,
+                    bytes_max: 1 << 20,
+                    bytes_min: 0,
+                    wait_ms: 0,
+                };
+                let batches = jobs.worker.connection.call(&fetch).await.unwrap().batches;
+                let Some(last) = Batches::new(&batches).last() else { break };
+                (offset, stored) = (last.next_offset(), stored + batches.len());
+            }
+            assert!((1..BOUND).contains(&stored), "{stored}");
         });
     }
     with_jobs(&world, &[], async |jobs| {
