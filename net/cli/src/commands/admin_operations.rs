@@ -6,6 +6,7 @@ use super::{cluster, maintenance, recover};
 use crate::args::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat, label, progress, units};
+use flumen_admin::health::snapshot::view;
 use flumen_admin::node_client::{NodeClient, call_once, settings};
 use flumen_client::Servers;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
@@ -57,6 +58,9 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
         && is_done(&operation, &last)
     {
         check_reassigned(args, servers)?;
+    }
+    if matches!(command, ClusterCommand::Finalize) {
+        check_finalized(servers)?;
     }
     let result = OperationResult {
         done: is_done(&operation, &last),
@@ -113,6 +117,26 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
             let message =
                 "the partition was reassigned elsewhere in the meantime; see `flumen topic describe`";
             return Err(Error::new(Code::InvalidRequest, message));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// A controller of an earlier release enables only the features that it knows.
+fn check_finalized(servers: &Servers) -> Result<()> {
+    let began = Instant::now();
+    // A node's metadata may lag behind the controller's.
+    while let Ok(cluster) = cluster::gather(servers)
+        && let Some(node) = cluster.nodes.iter().find(|node| !view(&node.shards)["unfinalized"][0].is_null())
+    {
+        if began.elapsed() > NOTE_INTERVAL {
+            let message = format!(
+                "node {} has features that are still off, because the controller does not know them; upgrade all \
+                 nodes, and run this again",
+                node.node
+            );
+            return Err(Error::new(Code::Unsupported, message));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
