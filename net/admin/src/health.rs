@@ -220,7 +220,8 @@ impl Node {
                     _ => format!("refuses this login at {address}, so its state is unknown: {error}"),
                 },
                 Some(address) if !self.offline => format!("does not respond at {address}"),
-                _ => "is offline: start it, or remove it with `flumen cluster remove`".to_owned(),
+                _ => "is offline: start it, or remove it with `flumen cluster remove`; if it runs, check its link \
+                      to the controller".to_owned(),
             }];
         }
         let view = view(&self.shards);
