@@ -47,12 +47,19 @@ impl<'a, B: IoBackend> ReplicaSelector<'a, B> {
 
     /// The broker to send the consumer back to, if this follower cannot serve it. After an error, some clients would stay
     /// here for as long as the leader does not change.
-    pub(crate) fn way_back(&self, raft_group: RaftGroupId) -> Option<i32> {
+    pub(crate) fn way_back(&self, raft_group: RaftGroupId, requested_epoch: i32) -> Option<i32> {
         let leaders = self.context.router().leaders();
-        let leader =
-            leaders.of(raft_group)?.leader.map(|(node, _)| node).or(leaders.last_leader(raft_group))?;
+        let known = leaders.of(raft_group)?;
+        let leader = known.leader.map(|(node, _)| node).or(leaders.last_leader(raft_group))?;
+        if !self.is_in_rack {
+            // If its follower becomes the leader, librdkafka can know that, and still stay with the former one.
+            let is_stranded = self.near.contains(&leader)
+                && known.leader.is_some()
+                && i64::from(requested_epoch) == i64::from(known.epoch);
+            return is_stranded.then_some(leader.0 as i32);
+        }
         // A consumer is only ever redirected by a leader outside its rack.
         let is_far = !self.view.node(leader)?.shares_rack(self.view.node(self.context.setup.node)?);
-        (self.is_in_rack && is_far).then_some(leader.0 as i32)
+        is_far.then_some(leader.0 as i32)
     }
 }

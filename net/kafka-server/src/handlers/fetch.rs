@@ -188,7 +188,7 @@ fn redirect_to_leaders<B: IoBackend>(
             && let Ok(topic) = context.authorized_topic(Api::Fetch, &known.topic)
             && let Ok(partition) = partition(&topic, known.requested.number)
         {
-            part.read_replica = selector.way_back(partition.raft_group);
+            part.read_replica = selector.way_back(partition.raft_group, known.requested.leader_epoch);
             part.leader = part.leader.filter(|_| part.read_replica.is_none());
         }
     }

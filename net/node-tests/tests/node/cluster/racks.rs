@@ -118,6 +118,21 @@ fn a_follower_serves_its_rack_only_while_that_is_enabled() {
 }
 
 #[test]
+fn a_consumer_that_knows_the_leader_in_its_rack_is_redirected_from_a_distant_follower() {
+    with_racks(|nodes| async move {
+        let leader = nodes.set_follower_fetch(true).await;
+        let epoch = nodes.partition_leaders("t").await[0].1;
+        for (epoch, expected) in
+            [(epoch, (0, leader as i32 + 1, 0)), (-1, (codes::NOT_LEADER_OR_FOLLOWER, -1, 0))]
+        {
+            let mut request = from_b("t", 0, 0).with_rack_id(text("a"));
+            request.topics[0].partitions[0].current_leader_epoch = epoch;
+            assert_eq!(outcome(nodes.call_node(FAR, Api::Fetch, 11, &request).await), expected);
+        }
+    });
+}
+
+#[test]
 fn an_idle_partition_redirects_at_once_also_in_an_incremental_fetch() {
     with_racks(|nodes| async move {
         let client = nodes.connect(nodes.set_follower_fetch(false).await).await;
