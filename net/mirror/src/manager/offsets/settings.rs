@@ -196,7 +196,9 @@ async fn apply<B: IoBackend>(
         // Otherwise the source may have them too.
         if new.differences.is_empty() {
             new.only_here = altered.settings;
-            new.only_here.retain(|(key, _)| new.values.iter().all(|(copied, _)| copied != key));
+            new.only_here.retain(|(key, _)| {
+                key.starts_with(SHARE_SETTINGS_PREFIX) && new.values.iter().all(|(copied, _)| copied != key)
+            });
         }
         return Ok(new);
     }
