@@ -37,6 +37,7 @@ pub(crate) use index_budget::IndexBudget;
 pub use mirror_log::MirrorLog;
 pub use offset_gap::gaps_of;
 pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
+pub(crate) use queue_size::UnfinishedBytes;
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;
 pub(crate) use share_groups::{unknown_share_group, withdraw_jobs};

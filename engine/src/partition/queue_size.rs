@@ -14,8 +14,19 @@ const STORED_QUARTERS_MAX: u64 = 7;
 pub(super) struct QueueSize {
     /// Where the log start was in the segments.
     deleted: Cell<DeletedPrefix>,
-    /// While the cleaner can remove finished jobs: the unfinished bytes, less all that were appended until then.
-    unfinished_base: Cell<Option<u64>>,
+    /// With the bytes that had been appended until then.
+    unfinished: Cell<(UnfinishedBytes, u64)>,
+}
+
+/// What the cleaner knows of a queue's unfinished jobs.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum UnfinishedBytes {
+    /// It removes no finished job, so all count.
+    #[default]
+    All,
+    /// The queue was far below its bound.
+    Unmeasured,
+    Estimate(u64),
 }
 
 impl QueueSize {
@@ -39,32 +50,33 @@ impl<B: IoBackend> Partition<B> {
     }
 
     fn has_space_to_reclaim(&self) -> bool {
-        let unfinished =
-            self.shares.size.unfinished_base.get().map(|base| base.wrapping_add(self.load.total()));
-        unfinished.is_some() && unfinished < self.reached_queue_limit()
+        let (UnfinishedBytes::Estimate(bytes), appended) = self.shares.size.unfinished.get() else {
+            return false;
+        };
+        Some(bytes + self.load.total().wrapping_sub(appended)) < self.reached_queue_limit()
     }
 
+    /// Clients retry by themselves until the cleaner has found that the unfinished jobs fill the queue.
     #[cold]
     pub(super) fn full_queue_error(&self) -> Error {
         let has_finished = self.finished_jobs(|ledger| !ledger.acknowledged().is_empty()) == Some(true);
-        let message = if self.has_space_to_reclaim() {
-            "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise its retention.bytes"
-                .to_owned()
-        } else if has_finished && self.shares.size.unfinished_base.get().is_none() {
-            format!(
-                "the queue is full, because the job at offset {} keeps later finished ones on disk; see `flumen queue jobs`, or \
-                 raise its retention.bytes",
+        let unfinished = self.shares.size.unfinished.get().0;
+        let is_full = matches!(unfinished, UnfinishedBytes::Estimate(bytes) if Some(bytes) >= self.reached_queue_limit());
+        let mut message = "the queue is full; its consumers must commit or acknowledge records, or raise its retention.bytes".to_owned();
+        if has_finished && unfinished == UnfinishedBytes::All {
+            message += &format!(
+                ". The job at offset {} keeps later finished ones on disk; see `flumen queue jobs`",
                 self.log_start()
-            )
-        } else {
-            "the queue is full; its consumers must commit or acknowledge records, or raise its retention.bytes".to_owned()
-        };
+            );
+        } else if has_finished && !is_full {
+            let message = "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise its retention.bytes";
+            return self.error(Code::Busy, message);
+        }
         self.error(Code::DiskFull, &message)
     }
 
-    /// Takes the cleaner's estimate; `None` if it can remove nothing.
-    pub(crate) fn set_unfinished_bytes(&self, bytes: Option<u64>) {
-        self.shares.size.unfinished_base.set(bytes.map(|bytes| bytes.wrapping_sub(self.load.total())));
+    pub(crate) fn set_unfinished_bytes(&self, bytes: UnfinishedBytes) {
+        self.shares.size.unfinished.set((bytes, self.load.total()));
     }
 
     /// A queue's `retention.bytes`, if its segments are at least that large.

@@ -7,7 +7,7 @@ use crate::compaction::CompactionOrder;
 use crate::compaction::layout::Layout;
 use crate::compaction::queue_space::{FinishedJobs, Pressure, unfinished_bytes};
 use crate::compaction::records::{BatchFilter, Filtered, FinishedRule};
-use crate::partition::Partition;
+use crate::partition::{Partition, UnfinishedBytes};
 use crate::shard::ShardHandle;
 use crate::shares::JobOrder;
 use bytes::{Bytes, BytesMut};
@@ -59,19 +59,20 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         layout: &Layout,
     ) -> Option<Self> {
         let (shard, partition) = (&*cleaner.shard, &*replica.partition);
-        partition.set_unfinished_bytes(None);
-        let pressure =
-            pressure_on(shard, partition).filter(|pressure| pressure.affects(partition.bytes()))?;
+        let pressure = pressure_on(shard, partition);
+        partition
+            .set_unfinished_bytes(pressure.map_or(UnfinishedBytes::All, |_| UnfinishedBytes::Unmeasured));
+        let pressure = pressure.filter(|pressure| pressure.affects(partition.bytes()))?;
         let (start, mut removable) =
             partition.finished_jobs(|ledger| (ledger.start(), ledger.acknowledged().clone()))?;
-        // The last record stays, so that every consumer reaches the end of the log.
-        removable.remove(Offset(partition.last_stable_offset().0.saturating_sub(1))..Offset(u64::MAX));
         if removable.is_empty() {
             return None;
         }
+        // The last record stays, so that every consumer reaches the end of the log.
+        removable.remove(Offset(partition.last_stable_offset().0.saturating_sub(1))..Offset(u64::MAX));
         let finished = FinishedJobs { start: start.max(layout.start), removable };
         let estimate = state.space.estimate(layout, &finished);
-        partition.set_unfinished_bytes(Some(unfinished_bytes(&estimate)));
+        partition.set_unfinished_bytes(UnfinishedBytes::Estimate(unfinished_bytes(&estimate)));
         let ranges = state.space.plan(
             &estimate,
             pressure,

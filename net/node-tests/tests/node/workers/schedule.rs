@@ -263,5 +263,24 @@ fn unfinished_jobs_still_fill_a_queue_that_removes_its_finished_ones() {
             jobs.sleep(1).await;
         }
         assert!((20..=22).contains(&accepted), "{accepted}");
+        assert_eq!(jobs.send(Compression::None, &[("-", None)]).await.unwrap_err().code, Code::DiskFull);
+    });
+}
+
+#[test]
+fn a_producer_gets_a_retriable_error_until_the_finished_jobs_are_removed() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED], async |jobs| {
+        jobs.send(Compression::None, &[("-", jobs.after(300_000))]).await.unwrap();
+        for offset in 1..=20 {
+            produce_at(&jobs.backend, jobs.place, jobs.backend.wall_ms(), Compression::None, &[&[7; 10_000]])
+                .await
+                .unwrap();
+            assert_eq!(jobs.take(1000).await, [(offset, 1)]);
+            jobs.settle(offset, Verdict::Accept).await;
+        }
+        jobs.set(("retention.bytes", "50000")).await;
+        assert_eq!(jobs.send(Compression::None, &[("-", None)]).await.unwrap_err().code, Code::Busy);
+        jobs.sleep(2).await;
+        jobs.send(Compression::None, &[("-", None)]).await.unwrap();
     });
 }
