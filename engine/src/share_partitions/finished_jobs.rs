@@ -113,6 +113,16 @@ impl FinishedPage {
 mod tests {
     use super::*;
 
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_refused_or_gives_ordered_ranges(text in "([0-9]{1,20}[ ]|[ +x-]?[0-9][ ]){0,8}[0-9]{0,20}") {
+            if let Some(page) = FinishedPage::from_text(&text) {
+                assert!(page.ranges.iter().flat_map(|(from, to)| [from, to]).is_sorted());
+                assert_eq!(FinishedPage::from_text(&page.to_text()), Some(page));
+            }
+        }
+    }
+
     #[test]
     fn a_page_survives_its_text_and_other_text_is_refused() {
         let page = FinishedPage {
