@@ -172,6 +172,7 @@ fn an_explicit_setting_is_kept_even_if_it_equals_the_default() {
         ("limits.disk_warn_bytes", "8GiB"),
         ("limits.disk_refuse_bytes", "2GiB"),
         ("limits.disk_reserve_bytes", "1GiB"),
+        ("limits.job_index_bytes", "128MiB"),
     ];
     let directory = Directory::Formatted { shards: 1, journals_bytes: GIB };
     let poor = Resources {
