@@ -186,6 +186,11 @@ impl<B: IoBackend> Partition<B> {
         shares.mirrored().or_else(|| Some(owners.next()?.1)).map(access)
     }
 
+    /// The offsets that the queue's owner has acknowledged, and its mirror's source has not.
+    pub(crate) fn finished_only_here(&self) -> u64 {
+        self.shares.ledgers.borrow().count_unmirrored(self.log_start())
+    }
+
     /// Whether this is a promoted queue whose owner has yet to take over the jobs that its source had finished.
     pub(crate) fn awaits_owner(&self) -> bool {
         self.shares.ledgers.borrow().mirrored().is_some() && self.is_queue() && !self.is_mirrored()

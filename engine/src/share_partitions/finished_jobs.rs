@@ -45,7 +45,8 @@ impl FinishedPage {
         Ok(FinishedPage { total, start, ranges: ranges.into() })
     }
 
-    /// Durably adds the jobs that a mirrored partition has copied so far, and returns its own total.
+    /// Durably adds the jobs that a mirrored partition has copied so far, and returns its own total. It also returns how
+    /// many other offsets it has finished in its time as a queue, which a failback cannot undo.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] if it is not mirrored, or the errors of a produce.
@@ -53,7 +54,7 @@ impl FinishedPage {
         &self,
         shares: &SharePartitions<B>,
         partition: &Rc<Partition<B>>,
-    ) -> Result<u64> {
+    ) -> Result<(u64, u64)> {
         shares.wait_to_acknowledge().await;
         let (end, start) = (partition.readable_end()?, partition.log_start());
         if !partition.is_mirrored() {
@@ -83,7 +84,7 @@ impl FinishedPage {
                 Command::Acknowledge(Acknowledge { name, acquired_to: start, log_start: start, states });
             shares.await_applied(partition, partition.propose_awaited(command.encode())?).await?;
         }
-        FinishedPage::read(partition, Offset(0)).map(|own| own.total)
+        FinishedPage::read(partition, Offset(0)).map(|own| (own.total, partition.finished_only_here()))
     }
 
     /// The total, the start, and the distances between the following bounds.

@@ -26,6 +26,7 @@ pub use snapshot::{join, split};
 pub(crate) use snapshot::{put_ledgers, read_ledgers};
 pub use terms::{Rules, Share, Start, Terms};
 
+use flumen_model::Offset;
 use std::collections::BTreeMap;
 
 /// The name of the ledger with the jobs that a mirror's source has finished. No worker can use it, so a rehearsal on the
@@ -62,6 +63,22 @@ impl Shares {
         first
             .filter(|(name, ledger)| ***name == *MIRRORED_LEDGER && ledger.deletes_acknowledged())
             .map(|(_, ledger)| ledger)
+    }
+
+    /// The offsets from `start` on that a queue's owner has acknowledged, and that the [`MIRRORED_LEDGER`] lacks.
+    pub fn count_unmirrored(&self, start: Offset) -> u64 {
+        let start = start.max(self.mirrored().map_or(start, Ledger::start));
+        let owners = self.iter().map(|(_, ledger)| ledger).filter(|ledger| ledger.deletes_acknowledged());
+        let ranges = owners.flat_map(|own| {
+            own.acknowledged().within(start..Offset(u64::MAX)).chain(Some(start..own.start().max(start)))
+        });
+        ranges
+            .map(|range| {
+                range.end.0
+                    - range.start.0
+                    - self.mirrored().map_or(0, |other| other.acknowledged().count(range))
+            })
+            .sum()
     }
 
     fn inherits(&self, name: &str, deletes_acknowledged: bool) -> bool {

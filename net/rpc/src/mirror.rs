@@ -58,7 +58,7 @@ pub struct ReadFinishedJobs {
     pub before: Offset,
 }
 
-/// Stores the jobs that the source of a mirrored queue has finished. The response is the partition's new total.
+/// Stores the jobs that the source of a mirrored queue has finished. The response is that of [`FinishedPage::store`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct StoreFinishedJobs {
     /// The partition.

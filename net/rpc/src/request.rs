@@ -403,7 +403,7 @@ requests! {
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     ScanJobs(ScanJobs) -> JobPage;
     ReadFinishedJobs(ReadFinishedJobs) -> FinishedPage;
-    StoreFinishedJobs(StoreFinishedJobs) -> u64;
+    StoreFinishedJobs(StoreFinishedJobs) -> (u64, u64);
     // Handled by shard 0 of any node.
     CheckSource(CheckSource) -> ();
     CheckStore(CheckStore) -> ();

@@ -233,7 +233,10 @@ impl<B: IoBackend> ShardService<B> {
         FinishedPage::read(&*self.partition(request.raft_group, None)?, request.before)
     }
 
-    pub(crate) async fn store_finished_jobs(self: Rc<Self>, request: StoreFinishedJobs) -> Result<u64> {
+    pub(crate) async fn store_finished_jobs(
+        self: Rc<Self>,
+        request: StoreFinishedJobs,
+    ) -> Result<(u64, u64)> {
         request.page.store(&self.shard.jobs().shares, &self.partition(request.raft_group, None)?).await
     }
 

@@ -86,6 +86,9 @@ def finished_jobs_return_neither_on_a_standby_nor_from_a_backup(*_):
         mirror(west, "promote", "east")
         data = Path(east.directory.name) / "data"
         east.flumen("backup", data.with_name("backup"))
+        east.flumen("queue", "cancel", "jobs", "--partition", "0", "--offset", "4")
+        mirror(east, "create", "west", "--from", west.kafka, "--topics", "jobs")
+        becomes(True, lambda: "skip 1 jobs" in str(mirror(east, "status", "west")["warnings"]))
         east.restart(lambda: (data.rename(data.with_name("lost")), data.with_name("backup").rename(data)))
         assert unfinished(west) == unfinished(east) == ["open"] + ["reminder"] * 1599
 

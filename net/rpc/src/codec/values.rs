@@ -109,7 +109,7 @@ archived! {
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, ReadFinishedJobs, StoreFinishedJobs,
     // Responses.
-    JobPage, FinishedPage,
+    JobPage, FinishedPage, (u64, u64),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>, TransactionReport,

@@ -9,7 +9,7 @@ use flumen_engine::metadata::{Partition, Topic};
 use flumen_engine::share_partitions::FinishedPage;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{DescribeConfigs, MIRROR_FINISHED, ResourceKind};
-use flumen_model::{Offset, RaftGroupId, Result};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_rpc::mirror::StoreFinishedJobs;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -112,11 +112,7 @@ impl FinishedJobSync {
             .first()
             .map(|(from, _)| *from)
             .filter(|_| page.ranges.len() == FinishedPage::RANGES_MAX);
-        let request = StoreFinishedJobs { raft_group, page };
-        let copied = context
-            .router()?
-            .call_known_leader(&context.view()?, raft_group, request, LEADER_TIMEOUT)
-            .await?;
+        let (copied, _) = store(round, raft_group, page).await?;
         let next =
             older.filter(|_| copied < source).map(|older| older.min(known.resume_before.unwrap_or(NEWEST)));
         self.0.borrow_mut().insert(raft_group, Progress { copied, resume_before: next });
@@ -126,5 +122,29 @@ impl FinishedJobSync {
     pub(super) fn forget_deleted<B: IoBackend>(&self, round: &Round<'_, B>) {
         let view = round.context.shard.view();
         self.0.borrow_mut().retain(|raft_group, _| view.partition(*raft_group).is_some());
+    }
+}
+
+async fn store<B: IoBackend>(
+    round: &Round<'_, B>,
+    raft_group: RaftGroupId,
+    page: FinishedPage,
+) -> Result<(u64, u64)> {
+    let (context, request) = (round.context, StoreFinishedJobs { raft_group, page });
+    context.router()?.call_known_leader(&context.view()?, raft_group, request, LEADER_TIMEOUT).await
+}
+
+/// The jobs that a former source has finished, and the present one has not. The copy must be complete.
+pub(super) async fn only_here<B: IoBackend>(
+    round: &Round<'_, B>,
+    queue: &Topic,
+    partition: &Partition,
+) -> Result<u64> {
+    if queue.active_link().is_none_or(|link| link.end_of(partition.number) == Offset(0)) {
+        return Ok(0);
+    }
+    match store(round, partition.raft_group, FinishedPage::default()).await {
+        Err(error) if error.code == Code::Unsupported => Ok(0),
+        stored => stored.map(|(_, only_here)| only_here),
     }
 }

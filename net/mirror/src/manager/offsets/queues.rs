@@ -2,7 +2,7 @@
 //! offsets there. The fetchers move that of a queue. Dead letters stay here, so an offset tells a redrive which to skip.
 
 use super::activity::{self, Activity};
-use super::finished_jobs::FinishedJobSync;
+use super::finished_jobs::{FinishedJobSync, only_here};
 use super::selection::Selection;
 use super::{GroupOutcome, Outcome, Round, consumers, missing};
 use crate::advice;
@@ -73,7 +73,7 @@ impl QueueSync {
         starts: &Bounds,
         outcome: &mut GroupOutcome,
     ) -> Result<()> {
-        let (name, mut all, mut jobs) = (topic.name.as_str(), Vec::new(), 0);
+        let (name, mut all, mut jobs, mut skipped) = (topic.name.as_str(), Vec::new(), 0, 0);
         // With a problem, the source may have given these offsets to other jobs.
         let has_jobs = |one: &&Partition| {
             round.reports[&one.raft_group].as_ref().is_ok_and(|report| {
@@ -91,6 +91,7 @@ impl QueueSync {
             all.push((partition.number.0 as i32, totals.map_or(start.0, |totals| totals.source) as i64));
             match (&round.reports[&partition.raft_group], totals) {
                 (Ok(report), Some(totals)) if report.log_start >= start && totals.copied >= totals.source => {
+                    skipped += only_here(round, topic, partition).await?
                 }
                 (Ok(report), None) if report.log_start >= start => {
                     jobs += round
@@ -113,6 +114,12 @@ impl QueueSync {
             round.context.now(),
             outcome,
         );
+        if skipped > 0 && outcome.loss.is_none() {
+            outcome.loss = Some(format!(
+                "its workers skip {skipped} jobs that were accepted or cancelled only in this cluster; to get them, before the promotion {}",
+                advice::delete(name)
+            ));
+        }
         if jobs > 0 && outcome.status.state != GroupState::Local {
             outcome.note(format!("its workers get the {jobs} jobs from the first unfinished one on, even those among them that are finished, unless both clusters run 0.1.3"));
         }
