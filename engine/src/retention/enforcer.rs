@@ -279,8 +279,15 @@ fn retention_of(topic: &Topic, defaults: Retention) -> Retention {
         return Retention::UNLIMITED;
     }
     let retention = defaults.for_topic(&topic.settings);
-    // A full queue refuses producers instead of dropping jobs.
-    Retention { bytes: retention.bytes.filter(|_| !topic.settings.is_queue()), ..retention }
+    let source = topic.active_link().map(|link| &link.source_settings);
+    Retention {
+        // A full queue refuses producers instead of dropping jobs.
+        bytes: retention
+            .bytes
+            .filter(|_| !topic.settings.is_queue() && !source.is_some_and(|source| source.is_queue())),
+        // A standby does not know the due times.
+        ms: retention.ms.filter(|_| !source.is_some_and(|source| source.schedules_jobs())),
+    }
 }
 
 /// Records with a timestamp before this are older than `retention_ms`.

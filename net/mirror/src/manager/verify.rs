@@ -147,11 +147,17 @@ async fn compare_settings<B: IoBackend>(
         (Vec::from_iter(topics.iter().map(|topic| topic.name.as_str())), Vec::new());
     let compare = async |at: usize, described| {
         // The round has reported an error.
-        let Ok(theirs) = translate(described).and_then(|(settings, _)| while_mirrored(&settings)) else {
+        let Ok((expected, theirs)) =
+            translate(described).and_then(|(settings, _)| Ok((while_mirrored(&settings)?, settings)))
+        else {
             return;
         };
         let own = context.shard.settings_of(topics[at]);
-        for (key, value) in theirs.since(&own).0.pairs() {
+        // The limits of a queue may also have the values that they get while it is mirrored.
+        let unexpected = expected.since(&own).0;
+        for (key, value) in
+            theirs.since(&own).0.pairs().filter(|(key, _)| unexpected.pairs().any(|(other, _)| other == *key))
+        {
             let here =
                 own.pairs().find(|(other, _)| *other == key).map_or("unset".to_owned(), |(_, value)| value);
             differences.push(format!("{}: {key} is {here} here, and {value} at the source", names[at]));

@@ -245,3 +245,15 @@ fn a_matching_topic_that_is_not_copied_counts_as_lag() {
         assert!(warnings.contains("t: this mirror has copied none of its records"), "{warnings}");
     });
 }
+
+#[test]
+fn the_time_to_live_of_a_mirrored_queue_deletes_no_scheduled_job() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.extend([("queue", "true"), ("queue.schedule.enable", "true")]);
+        sites.log(0).write(&["a"]).write(&["b"]);
+        sites.create().await;
+        sites.alter("retention.ms", "1000").await.unwrap();
+        sites.wait(30).await;
+        assert_eq!(sites.read(0, 0).await.0, "0=a 1=b");
+    });
+}
