@@ -67,8 +67,11 @@ pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSetting
 fn treatment(key: &str, value: &str) -> Option<&'static str> {
     Some(match (key, value) {
         ("compression.type", "producer")
-        | ("remote.storage.enable" | "unclean.leader.election.enable" | "queue", "false")
+        | ("remote.storage.enable" | "unclean.leader.election.enable", "false")
         | (_, "") => return None,
+        ("queue", "false") => {
+            "if the source is a standby, its copy of a queue stays a plain topic here; mirror the queue from its own cluster"
+        }
         ("min.insync.replicas", "1" | "2") => return None,
         ("min.insync.replicas" | "durability" | "leader.racks", _) => {
             "it is not copied, because replication is this cluster's own"
