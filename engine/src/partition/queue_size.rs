@@ -3,7 +3,7 @@
 use super::Partition;
 use flumen_io::IoBackend;
 use flumen_log::segment::{DeletedPrefix, ReadBudget};
-use flumen_model::{Code, Error};
+use flumen_model::{Code, Error, Offset};
 use std::cell::Cell;
 
 /// With its finished jobs, a queue takes producers up to this many quarters of its bound. A rewrite needs the rest of twice it.
@@ -16,6 +16,8 @@ pub(super) struct QueueSize {
     deleted: Cell<DeletedPrefix>,
     /// With the bytes that had been appended until then.
     unfinished: Cell<(UnfinishedBytes, u64)>,
+    /// The end and the size of the last batch, if its last job is finished. The cleaner cannot remove that job.
+    finished_tail: Cell<(Offset, u64)>,
 }
 
 /// What the cleaner knows of a queue's unfinished jobs.
@@ -46,7 +48,21 @@ impl<B: IoBackend> Partition<B> {
         } else {
             bytes_max
         };
-        segments.retained_bytes(self.log_start(), self.shares.size.deleted.get()) >= stored_max
+        segments.retained_bytes(self.log_start(), self.shares.size.deleted.get())
+            >= stored_max.saturating_add(self.finished_tail_bytes())
+    }
+
+    fn finished_tail_bytes(&self) -> u64 {
+        let (end, bytes) = self.shares.size.finished_tail.get();
+        if end == self.log_end() { bytes } else { 0 }
+    }
+
+    /// The last offset, if it is finished and its batch is not measured yet.
+    fn unmeasured_tail(&self) -> Option<Offset> {
+        let last = Offset(self.log_end().0.checked_sub(1)?);
+        let is_needed =
+            self.shares.size.unfinished.get().0 != UnfinishedBytes::All && self.finished_tail_bytes() == 0;
+        (is_needed && self.finished_jobs(|ledger| ledger.acknowledged().contains(last))?).then_some(last)
     }
 
     fn has_space_to_reclaim(&self) -> bool {
@@ -63,14 +79,18 @@ impl<B: IoBackend> Partition<B> {
         let unfinished = self.shares.size.unfinished.get().0;
         let is_full = matches!(unfinished, UnfinishedBytes::Estimate(bytes) if Some(bytes) >= self.reached_queue_limit());
         let mut message = "the queue is full; its consumers must commit or acknowledge records, or raise its retention.bytes".to_owned();
-        if has_finished && unfinished == UnfinishedBytes::All {
+        if has_finished
+            && unfinished != UnfinishedBytes::All
+            && (!is_full || self.unmeasured_tail().is_some())
+        {
+            let message = "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise \
+                           its retention.bytes";
+            return self.error(Code::Busy, message);
+        } else if has_finished {
             message += &format!(
-                ". The job at offset {} keeps later finished ones on disk; see `flumen queue jobs`",
+                ". The unfinished job at offset {} keeps later records on disk; see `flumen queue jobs`",
                 self.log_start()
             );
-        } else if has_finished && !is_full {
-            let message = "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise its retention.bytes";
-            return self.error(Code::Busy, message);
         }
         self.error(Code::DiskFull, &message)
     }
@@ -90,7 +110,7 @@ impl<B: IoBackend> Partition<B> {
         self.reached_queue_limit().is_some() && self.is_serving()
     }
 
-    /// Finds the log start in the segments. After a failed read the previous result stays, which overstates
+    /// Finds the log start and the last batch in the segments. After a failed read the previous result stays, which overstates
     /// the queue's size.
     pub(crate) async fn measure_deleted(&self, backend: &B, budget: &ReadBudget) {
         let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
@@ -99,6 +119,11 @@ impl<B: IoBackend> Partition<B> {
             Box::pin(segments.deleted_prefix(backend, budget, self.log_start(), previous)).await
         {
             self.shares.size.deleted.set(deleted);
+        }
+        if let Some(last) = self.unmeasured_tail()
+            && let Ok(runs) = Box::pin(segments.read(backend, budget, last, last.plus(1), 1)).await
+        {
+            self.shares.size.finished_tail.set((last.plus(1), runs.iter().map(|run| run.len() as u64).sum()));
         }
     }
 }

@@ -284,3 +284,24 @@ fn a_producer_gets_a_retriable_error_until_the_finished_jobs_are_removed() {
         jobs.send(Compression::None, &[("-", None)]).await.unwrap();
     });
 }
+
+#[test]
+fn a_finished_last_job_does_not_keep_its_queue_full() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ("retention.bytes", "10000")], async |jobs| {
+        jobs.send(Compression::None, &[("-", jobs.after(300_000))]).await.unwrap();
+        for offset in 1..=3 {
+            produce_at(
+                &jobs.backend,
+                jobs.place,
+                jobs.backend.wall_ms(),
+                Compression::None,
+                &[&vec![7; 30_000]],
+            )
+            .await
+            .unwrap();
+            assert_eq!(jobs.take(1000).await, [(offset, 1)]);
+            jobs.settle(offset, Verdict::Accept).await;
+            jobs.sleep(3).await;
+        }
+    });
+}
