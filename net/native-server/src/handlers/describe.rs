@@ -6,7 +6,7 @@ use crate::forward::ShardAddress;
 use flumen_access::Resource;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
-use flumen_model::node::topic::CLEANUP_POLICY;
+use flumen_model::node::topic::{CLEANUP_POLICY, QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use flumen_model::node::transactions::Isolation;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
@@ -53,7 +53,9 @@ fn topic_metadata<B: IoBackend>(context: &RequestContext<B>, topic: &Topic) -> T
     let settings = context.shard.settings_of(topic);
     // Workers and consumers must be able to tell queues and compacted topics from others.
     let shows_all = context.access.allows(Operation::DescribeConfigs, Resource::Topic(topic.name.as_str()));
-    let settings = settings.pairs().filter(|(key, _)| shows_all || ["queue", CLEANUP_POLICY].contains(key));
+    let settings = settings.pairs().filter(|(key, _)| {
+        shows_all || ["queue", QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, CLEANUP_POLICY].contains(key)
+    });
     TopicMetadata {
         name: topic.name.as_str().to_string(),
         id: topic.id,
