@@ -7,7 +7,7 @@ use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::{
     Assignment, Command, LeaderPolicy, Metadata, MetadataView, Node, NodeState, Partition, ReplicationFactor,
-    ShardAddress, TopologyChange,
+    ShardAddress, Topic, TopologyChange,
 };
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, Target};
@@ -117,13 +117,8 @@ impl<B: IoBackend> ControllerService<B> {
             AdminOperation::Replicate(name, replicas) => {
                 let topic = self.controller()?.topic(&name)?;
                 let factor = ReplicationFactor::new(replicas, view.size())?;
-                // A rejected job blocks its key until its dead letter is written.
-                let dead_letters = view.topic(&format!("{DEAD_LETTER_PREFIX}{name}")).filter(|letters| {
-                    topic.settings.is_queue()
-                        && letters.replication.replicas(view.size()) < factor.replicas(view.size())
-                });
-                let topics = [&topic].into_iter().chain(dead_letters);
-                topics.map(|topic| TopologyChange::SetReplication(topic.id, factor).into()).collect()
+                let own = TopologyChange::SetReplication(topic.id, factor).into();
+                [own].into_iter().chain(grow_dead_letters(view, &topic, factor)).collect()
             }
         })
     }
@@ -182,14 +177,31 @@ impl<B: IoBackend> ControllerService<B> {
                 let before = self.controller()?.view();
                 let raft_groups: Vec<_> = assignments.iter().map(|(raft_group, _)| *raft_group).collect();
                 self.change_topology(&TopologyChange::Assign(assignments).into()).await?;
-                let (after, mut log) = (self.controller()?.view(), self.reassignment_log.borrow_mut());
-                raft_groups
-                    .into_iter()
-                    .for_each(|id| log.assigned((&before, &after), id, Initiator::Operator));
+                let (after, mut grown) = (self.controller()?.view(), BTreeMap::new());
+                for id in raft_groups {
+                    self.reassignment_log.borrow_mut().assigned((&before, &after), id, Initiator::Operator);
+                    if let Some(((old, _), (new, _))) = before.partition(id).zip(after.partition(id))
+                        && old.replication != new.replication
+                    {
+                        grown.insert(new.id, grow_dead_letters(&after, new, new.replication));
+                    }
+                }
+                for command in grown.into_values().flatten() {
+                    self.change_topology(&command).await?;
+                }
             }
         }
         Ok(results)
     }
+}
+
+/// The command that gives a queue's dead-letter topic as many replicas. A rejected job blocks its key until its dead
+/// letter is written.
+fn grow_dead_letters(view: &MetadataView, queue: &Topic, factor: ReplicationFactor) -> Option<Command> {
+    let letters =
+        view.topic(&format!("{DEAD_LETTER_PREFIX}{}", queue.name)).filter(|_| queue.settings.is_queue())?;
+    let has_fewer = letters.replication.replicas(view.size()) < factor.replicas(view.size());
+    has_fewer.then(|| TopologyChange::SetReplication(letters.id, factor).into())
 }
 
 /// Chooses shards for replicas of which the request names only the node.
