@@ -84,3 +84,25 @@ fn two_survivors_of_five_can_be_recovered() {
         assert!(nodes.count("t").await >= 4);
     });
 }
+
+#[test]
+fn a_dead_letter_topic_gains_replicas_with_its_queue() {
+    each(1, |nodes| async move {
+        nodes.grow_to_five_replicas().await;
+        for name in ["altered", "moved"] {
+            nodes.create(name, 1, 3).await;
+            let settings = vec![("queue".to_owned(), "true".to_owned())];
+            nodes
+                .call_with_retry(&flumen_wire::AlterTopicRequest { name: name.into(), settings })
+                .await
+                .unwrap();
+            nodes.create(&format!("dlq.{name}"), 1, 3).await;
+        }
+        let all = (1..=5).map(|node| (NodeId(node), None)).collect();
+        nodes.run_operation(AdminOperation::Move(nodes.partition_of("moved").await.group, all)).await;
+        nodes.run_operation(AdminOperation::Replicate("altered".to_owned(), 5)).await;
+        for name in ["dlq.altered", "dlq.moved"] {
+            assert_eq!(nodes.replica_nodes(name).await, [1, 2, 3, 4, 5], "{name}");
+        }
+    });
+}
