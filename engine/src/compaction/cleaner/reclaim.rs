@@ -72,7 +72,10 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         removable.remove(Offset(partition.last_stable_offset().0.saturating_sub(1))..Offset(u64::MAX));
         let finished = FinishedJobs { start: start.max(layout.start), removable };
         let estimate = state.space.estimate(layout, &finished);
-        partition.set_unfinished_bytes(UnfinishedBytes::Estimate(unfinished_bytes(&estimate)));
+        // During a backup, no rewrite can correct an estimate that is too high.
+        let unfinished =
+            if shard.has_backup_hold(partition.raft_group()) { 0 } else { unfinished_bytes(&estimate) };
+        partition.set_unfinished_bytes(UnfinishedBytes::Estimate(unfinished));
         let ranges = state.space.plan(
             &estimate,
             pressure,
