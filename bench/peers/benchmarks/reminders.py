@@ -15,12 +15,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from benchmarks.jobs import load_program, resident_mib, run
 from brokers import Flumen
 from lineup import cluster, parse
 from parts import Figures, Load
 from rounds import measure
 from table import FLUMEN, Figure, Results, text
+
+from benchmarks.jobs import load_program, resident_mib, run
 
 PARTITIONS, JOBS_PER_PARTITION, DUE_JOBS, WORKERS = 125, 80_000, 10_000, 4
 MEGABYTES, REMINDERS = 10_000, 1000
