@@ -37,7 +37,7 @@ pub(crate) use index_budget::IndexBudget;
 pub use mirror_log::MirrorLog;
 pub use offset_gap::gaps_of;
 pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
-pub(crate) use queue_size::UnfinishedBytes;
+pub(crate) use queue_size::{QueueSize, UnfinishedBytes};
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;
 pub(crate) use share_groups::{unknown_share_group, withdraw_jobs};
@@ -388,8 +388,8 @@ impl<B: IoBackend> Partition<B> {
             return Err(self.error(Code::InvalidRequest, mirror_log::READ_ONLY));
         }
         let settings = self.settings.borrow();
-        if self.is_full_queue() {
-            return Err(self.full_queue_error());
+        if QueueSize::of(self).is_full() {
+            return Err(QueueSize::of(self).error());
         }
         let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))
             .map_err(|error| self.named(error))?;

@@ -33,7 +33,7 @@ impl<B: IoBackend> Partition<B> {
             (is_disk_full, PartitionStatus::Full),
             (self.stalled.get() && self.in_flight_bytes.get() > 0, PartitionStatus::NotCommitting),
             (storing.max(1) < self.min_insync(), PartitionStatus::UnderMinIsr),
-            (self.is_full_queue(), PartitionStatus::QueueFull),
+            (super::QueueSize::of(self).is_full(), PartitionStatus::QueueFull),
             (isr.max(1) < replicas, PartitionStatus::UnderReplicated),
             (
                 self.lacks_remote_records.get() && self.settings.borrow().is_tiered(),

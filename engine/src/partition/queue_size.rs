@@ -11,7 +11,7 @@ const STORED_QUARTERS_MAX: u64 = 7;
 
 /// The last measurements.
 #[derive(Default)]
-pub(super) struct QueueSize {
+pub(super) struct Measurements {
     /// Where the log start was in the segments.
     deleted: Cell<DeletedPrefix>,
     /// With the bytes that had been appended until then.
@@ -31,16 +31,27 @@ pub(crate) enum UnfinishedBytes {
     Estimate(u64),
 }
 
-impl QueueSize {
+impl Measurements {
     pub(super) fn reset(&self) {
         self.deleted.take();
     }
 }
 
-impl<B: IoBackend> Partition<B> {
+/// A partition as a bounded queue.
+pub(crate) struct QueueSize<'a, B: IoBackend> {
+    partition: &'a Partition<B>,
+    measured: &'a Measurements,
+}
+
+impl<'a, B: IoBackend> QueueSize<'a, B> {
+    #[inline]
+    pub(crate) fn of(partition: &'a Partition<B>) -> Self {
+        QueueSize { partition, measured: &partition.shares.size }
+    }
+
     /// Whether this is a queue whose unfinished jobs have reached `retention.bytes`, or whose cleaner is far behind.
-    pub(super) fn is_full_queue(&self) -> bool {
-        let Some((segments, bytes_max)) = self.log.segments().zip(self.reached_queue_limit()) else {
+    pub(super) fn is_full(&self) -> bool {
+        let Some((segments, bytes_max)) = self.partition.log.segments().zip(self.reached_limit()) else {
             return false;
         };
         let stored_max = if self.has_space_to_reclaim() {
@@ -48,36 +59,39 @@ impl<B: IoBackend> Partition<B> {
         } else {
             bytes_max
         };
-        segments.retained_bytes(self.log_start(), self.shares.size.deleted.get())
+        segments.retained_bytes(self.partition.log_start(), self.measured.deleted.get())
             >= stored_max.saturating_add(self.finished_tail_bytes())
     }
 
     fn finished_tail_bytes(&self) -> u64 {
-        let (end, bytes) = self.shares.size.finished_tail.get();
-        if end == self.log_end() { bytes } else { 0 }
+        let (end, bytes) = self.measured.finished_tail.get();
+        if end == self.partition.log_end() { bytes } else { 0 }
     }
 
     /// The last offset, if it is finished and its batch is not measured yet.
     fn unmeasured_tail(&self) -> Option<Offset> {
-        let last = Offset(self.log_end().0.checked_sub(1)?);
+        let last = Offset(self.partition.log_end().0.checked_sub(1)?);
         let is_needed =
-            self.shares.size.unfinished.get().0 != UnfinishedBytes::All && self.finished_tail_bytes() == 0;
-        (is_needed && self.finished_jobs(|ledger| ledger.acknowledged().contains(last))?).then_some(last)
+            self.measured.unfinished.get().0 != UnfinishedBytes::All && self.finished_tail_bytes() == 0;
+        (is_needed && self.partition.finished_jobs(|ledger| ledger.acknowledged().contains(last))?)
+            .then_some(last)
     }
 
     fn has_space_to_reclaim(&self) -> bool {
-        let (UnfinishedBytes::Estimate(bytes), appended) = self.shares.size.unfinished.get() else {
+        let (UnfinishedBytes::Estimate(bytes), appended) = self.measured.unfinished.get() else {
             return false;
         };
-        Some(bytes + self.load.total().wrapping_sub(appended)) < self.reached_queue_limit()
+        Some(bytes + self.partition.load.total().wrapping_sub(appended)) < self.reached_limit()
     }
 
     /// Clients retry by themselves until the cleaner has found that the unfinished jobs fill the queue.
     #[cold]
-    pub(super) fn full_queue_error(&self) -> Error {
-        let has_finished = self.finished_jobs(|ledger| !ledger.acknowledged().is_empty()) == Some(true);
-        let unfinished = self.shares.size.unfinished.get().0;
-        let is_full = matches!(unfinished, UnfinishedBytes::Estimate(bytes) if Some(bytes) >= self.reached_queue_limit());
+    pub(super) fn error(&self) -> Error {
+        let has_finished =
+            self.partition.finished_jobs(|ledger| !ledger.acknowledged().is_empty()) == Some(true);
+        let unfinished = self.measured.unfinished.get().0;
+        let is_full =
+            matches!(unfinished, UnfinishedBytes::Estimate(bytes) if Some(bytes) >= self.reached_limit());
         let mut message = "the queue is full; its consumers must commit or acknowledge records, or raise its retention.bytes".to_owned();
         if has_finished
             && unfinished != UnfinishedBytes::All
@@ -85,45 +99,47 @@ impl<B: IoBackend> Partition<B> {
         {
             let message = "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise \
                            its retention.bytes";
-            return self.error(Code::Busy, message);
+            return self.partition.error(Code::Busy, message);
         } else if has_finished {
             message += &format!(
                 ". The unfinished job at offset {} keeps later records on disk; see `flumen queue jobs`",
-                self.log_start()
+                self.partition.log_start()
             );
         }
-        self.error(Code::DiskFull, &message)
+        self.partition.error(Code::DiskFull, &message)
     }
 
     pub(crate) fn set_unfinished_bytes(&self, bytes: UnfinishedBytes) {
-        self.shares.size.unfinished.set((bytes, self.load.total()));
+        self.measured.unfinished.set((bytes, self.partition.load.total()));
     }
 
     /// A queue's `retention.bytes`, if its segments are at least that large.
-    fn reached_queue_limit(&self) -> Option<u64> {
-        let settings = self.settings.borrow();
-        settings.retention_bytes().filter(|bytes_max| settings.is_queue() && self.bytes() >= *bytes_max)
+    fn reached_limit(&self) -> Option<u64> {
+        let settings = self.partition.settings.borrow();
+        settings
+            .retention_bytes()
+            .filter(|bytes_max| settings.is_queue() && self.partition.bytes() >= *bytes_max)
     }
 
-    /// Whether [`Partition::is_full_queue`] depends on [`Partition::measure_deleted`] being called regularly.
+    /// Whether [`QueueSize::is_full`] depends on [`QueueSize::measure`] being called regularly.
     pub(crate) fn needs_measuring(&self) -> bool {
-        self.reached_queue_limit().is_some() && self.is_serving()
+        self.reached_limit().is_some() && self.partition.is_serving()
     }
 
     /// Finds the log start and the last batch in the segments. After a failed read the previous result stays, which overstates
     /// the queue's size.
-    pub(crate) async fn measure_deleted(&self, backend: &B, budget: &ReadBudget) {
-        let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
-        let previous = self.shares.size.deleted.get();
+    pub(crate) async fn measure(&self, backend: &B, budget: &ReadBudget) {
+        let Some(segments) = self.partition.log.segments().filter(|_| self.needs_measuring()) else { return };
+        let previous = self.measured.deleted.get();
         if let Some(deleted) =
-            Box::pin(segments.deleted_prefix(backend, budget, self.log_start(), previous)).await
+            Box::pin(segments.deleted_prefix(backend, budget, self.partition.log_start(), previous)).await
         {
-            self.shares.size.deleted.set(deleted);
+            self.measured.deleted.set(deleted);
         }
         if let Some(last) = self.unmeasured_tail()
             && let Ok(runs) = Box::pin(segments.read(backend, budget, last, last.plus(1), 1)).await
         {
-            self.shares.size.finished_tail.set((last.plus(1), runs.iter().map(|run| run.len() as u64).sum()));
+            self.measured.finished_tail.set((last.plus(1), runs.iter().map(|run| run.len() as u64).sum()));
         }
     }
 }

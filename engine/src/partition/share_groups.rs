@@ -3,7 +3,7 @@
 
 use super::Partition;
 use super::index_budget::{IndexAccount, IndexBudget};
-use super::queue_size::QueueSize;
+use super::queue_size::Measurements;
 use super::schedule_limit::ScheduleLimit;
 use super::waiters::Requirement;
 use crate::ack::{Ack, AckSink, Appended};
@@ -19,7 +19,7 @@ use flumen_io::IoBackend;
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Index, Term};
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ pub(super) struct ShareState {
     terms: RefCell<BTreeMap<Box<str>, Terms>>,
     /// Groups with an uncommitted open or close command.
     changing: RefCell<BTreeSet<Box<str>>>,
-    pub(super) size: QueueSize,
+    pub(super) size: Measurements,
     pub(super) scheduled: ScheduleLimit,
     /// Set once this leader has begun to index jobs.
     account: RefCell<Option<IndexAccount>>,
@@ -186,14 +186,8 @@ impl<B: IoBackend> Partition<B> {
         shares.mirrored().or_else(|| Some(owners.next()?.1)).map(access)
     }
 
-    /// The offsets that the queue's owner has acknowledged, and its mirror's source has not.
-    pub(crate) fn finished_only_here(&self) -> u64 {
-        self.shares.ledgers.borrow().count_unmirrored(self.log_start())
-    }
-
-    /// Whether this is a promoted queue whose owner has yet to take over the jobs that its source had finished.
-    pub(crate) fn awaits_owner(&self) -> bool {
-        self.shares.ledgers.borrow().mirrored().is_some() && self.is_queue() && !self.is_mirrored()
+    pub(crate) fn ledgers(&self) -> Ref<'_, Shares> {
+        self.shares.ledgers.borrow()
     }
 
     /// Makes the job index count towards a budget, for as long as this replica leads.

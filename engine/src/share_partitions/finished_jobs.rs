@@ -10,6 +10,11 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+/// Whether this is a promoted queue whose owner has yet to take over the jobs that its source had finished.
+pub(super) fn awaits_owner<B: IoBackend>(partition: &Partition<B>) -> bool {
+    partition.ledgers().mirrored().is_some() && partition.is_queue() && !partition.is_mirrored()
+}
+
 /// Some of the finished jobs of a partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinishedPage {
@@ -84,7 +89,8 @@ impl FinishedPage {
                 Command::Acknowledge(Acknowledge { name, acquired_to: start, log_start: start, states });
             shares.await_applied(partition, partition.propose_awaited(command.encode())?).await?;
         }
-        FinishedPage::read(partition, Offset(0)).map(|own| (own.total, partition.finished_only_here()))
+        FinishedPage::read(partition, Offset(0))
+            .map(|own| (own.total, partition.ledgers().count_unmirrored(partition.log_start())))
     }
 
     /// The total, the start, and the distances between the following bounds.

@@ -2,6 +2,7 @@
 
 use super::SharePartitions;
 use super::acquire::RECORD_BYTES_ESTIMATE;
+use super::finished_jobs::awaits_owner;
 use super::job_reader::JobReader;
 use crate::partition::Partition;
 use crate::shard::event_summary::summarize;
@@ -71,7 +72,7 @@ impl<B: IoBackend> SharePartitions<B> {
     /// Starts a partition's indexer unless it is running; `None` if the partition needs no index.
     pub(super) fn start_indexer(self: &Rc<Self>, partition: &Rc<Partition<B>>) -> Option<Rc<Indexer>> {
         // The task also opens the share group.
-        if (JobOrder::of(&partition.settings()) == JobOrder::NONE && !partition.awaits_owner())
+        if (JobOrder::of(&partition.settings()) == JobOrder::NONE && !awaits_owner(partition))
             || !partition.is_serving()
             || partition.is_mirrored()
         {

@@ -2,9 +2,10 @@
 //! moving a queue's log start offset past acknowledged records, markers and aborted batches.
 
 use super::SharePartitions;
+use super::finished_jobs::awaits_owner;
 use crate::groups::Now;
 use crate::oneshot::Receiver;
-use crate::partition::{Partition, move_log_start_command};
+use crate::partition::{Partition, QueueSize, move_log_start_command};
 use crate::shard::shutting_down;
 use crate::shares::{DeadLetterReason, RecordState};
 use flumen_io::IoBackend;
@@ -82,12 +83,13 @@ impl<B: IoBackend> SharePartitions<B> {
                 let mut is_used = false;
                 if let Some(partition) = partition {
                     self.start_indexer(&partition);
-                    partition.measure_deleted(&self.shard.backend, self.shard.log.budget()).await;
-                    if partition.needs_measuring() {
+                    let size = QueueSize::of(&partition);
+                    size.measure(&self.shard.backend, self.shard.log.budget()).await;
+                    if size.needs_measuring() {
                         self.shard.check_finished_jobs(&partition);
                     }
                     let is_skipping = Box::pin(self.skip_to_first_job(&partition)).await;
-                    is_used = self.maintain(&partition) || partition.needs_measuring() || is_skipping;
+                    is_used = self.maintain(&partition) || size.needs_measuring() || is_skipping;
                 }
                 if !is_used {
                     self.raft_groups.borrow_mut().remove(&raft_group);
@@ -121,8 +123,8 @@ impl<B: IoBackend> SharePartitions<B> {
     pub(crate) fn schedule_if_needed(&self, partition: &Partition<B>) {
         if partition.is_serving()
             && (!partition.share_names().is_empty()
-                || partition.needs_measuring()
-                || partition.awaits_owner()
+                || QueueSize::of(partition).needs_measuring()
+                || awaits_owner(partition)
                 || partition.may_start_without_job()
                 || partition.settings().schedules_jobs())
         {
@@ -132,7 +134,7 @@ impl<B: IoBackend> SharePartitions<B> {
 
     /// Schedules the measurement of a queue's size, if an append needs it.
     pub(crate) fn prepare_append(&self, partition: &Partition<B>) {
-        if partition.needs_measuring() {
+        if QueueSize::of(partition).needs_measuring() {
             self.schedule(partition.raft_group());
         }
     }

@@ -7,7 +7,7 @@ use super::{CompactedReplica, POLL_INTERVAL, ReplicaState};
 use crate::compaction::layout::Layout;
 use crate::compaction::planner::{Plan, PlanInput};
 use crate::compaction::{CompactionHoldReason, CompactionMetrics, CompactionOrders};
-use crate::partition::{Partition, UnfinishedBytes};
+use crate::partition::{Partition, QueueSize, UnfinishedBytes};
 use flumen_io::IoBackend;
 use flumen_model::{Offset, UnixMillis};
 use std::rc::Rc;
@@ -40,7 +40,7 @@ impl<B: IoBackend> Cleaner<B> {
             for replica in slice {
                 self.look_up_first_dirty(replica).await;
                 if replica.partition.closed.get() || !self.applies_to(&replica.partition) {
-                    replica.partition.set_unfinished_bytes(UnfinishedBytes::All);
+                    QueueSize::of(&replica.partition).set_unfinished_bytes(UnfinishedBytes::All);
                     self.forget_compacted(replica);
                     continue;
                 }

@@ -7,7 +7,7 @@ use crate::compaction::CompactionOrder;
 use crate::compaction::layout::Layout;
 use crate::compaction::queue_space::{FinishedJobs, Pressure, unfinished_bytes};
 use crate::compaction::records::{BatchFilter, Filtered, FinishedRule};
-use crate::partition::{Partition, UnfinishedBytes};
+use crate::partition::{Partition, QueueSize, UnfinishedBytes};
 use crate::shard::ShardHandle;
 use crate::shares::JobOrder;
 use bytes::{Bytes, BytesMut};
@@ -60,7 +60,7 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
     ) -> Option<Self> {
         let (shard, partition) = (&*cleaner.shard, &*replica.partition);
         let pressure = pressure_on(shard, partition);
-        partition
+        QueueSize::of(partition)
             .set_unfinished_bytes(pressure.map_or(UnfinishedBytes::All, |_| UnfinishedBytes::Unmeasured));
         let pressure = pressure.filter(|pressure| pressure.affects(partition.bytes()))?;
         let (start, mut removable) =
@@ -75,7 +75,7 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         // During a backup, no rewrite can correct an estimate that is too high.
         let unfinished =
             if shard.has_backup_hold(partition.raft_group()) { 0 } else { unfinished_bytes(&estimate) };
-        partition.set_unfinished_bytes(UnfinishedBytes::Estimate(unfinished));
+        QueueSize::of(partition).set_unfinished_bytes(UnfinishedBytes::Estimate(unfinished));
         let ranges = state.space.plan(
             &estimate,
             pressure,
