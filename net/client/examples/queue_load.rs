@@ -19,8 +19,8 @@ use flumen_client::model::batch::{BatchBuilder, Compression};
 use flumen_client::model::{Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, Worker, WorkerSettings};
 use flumen_wire::{
-    Acks, CreateTopicRequest, CreditRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement,
-    SubscribeRequest, TakeRequest, Verdict,
+    Acks, CreateTopicRequest, CreditRequest, MetadataRequest, SettleRequest, Settlement, SubscribeRequest,
+    TakeRequest, Verdict,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -156,8 +156,9 @@ fn schedule_distant(addr: &str, queue: &str, jobs: u32) -> Result<()> {
         &connection.call(&MetadataRequest { topics: vec![queue.to_owned()] })?.topics[0].partitions
     {
         let mut writer = RawConnection::connect(addr, Some(partition.shard))?;
-        for batch in batches.iter().cloned() {
-            writer.call(&ProduceRequest { group: partition.group, acks: Acks::Quorum, batch })?;
+        for batch in &batches {
+            writer.send_batch(partition.group, Acks::Quorum, batch)?;
+            writer.recv()?;
         }
     }
     Ok(())
