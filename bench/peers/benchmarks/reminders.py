@@ -1,7 +1,7 @@
 """What distant jobs cost a queue: memory, the lateness of due jobs, and disk space.
 
 memory: 10 million jobs of 16 bytes in 125 partitions, each with its own key, are due 1 to 30 days ahead. The memory is what a
-node needs more than for the same jobs in a plain queue. 10,000 further jobs are due within 5 s. On three nodes, one node then
+node needs more than for the same jobs in a plain queue. 2,500 further jobs are due within 5 s. On three nodes, one node then
 hands its leaders over while they are due.
 space: 10 GB of jobs pass through one partition with retention.bytes=256MiB, which keeps 1,000 reminders from among them.
 
@@ -23,7 +23,7 @@ from table import FLUMEN, Figure, Results, text
 
 from benchmarks.jobs import load_program, resident_mib, run
 
-PARTITIONS, JOBS_PER_PARTITION, DUE_JOBS, WORKERS = 125, 80_000, 10_000, 4
+PARTITIONS, JOBS_PER_PARTITION, DUE_JOBS, WORKERS = 125, 80_000, 2500, 8
 MEGABYTES, REMINDERS = 10_000, 1000
 SCHEDULED, ORDERED = "--set=queue.schedule.enable=true", "--set=queue.order=key"
 

@@ -15,6 +15,7 @@
 
 use bytes::Bytes;
 use flumen_client::blocking::RawConnection;
+use flumen_client::core::connection::Event;
 use flumen_client::model::batch::{BatchBuilder, Compression};
 use flumen_client::model::{Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, Worker, WorkerSettings};
@@ -158,7 +159,9 @@ fn schedule_distant(addr: &str, queue: &str, jobs: u32) -> Result<()> {
         let mut writer = RawConnection::connect(addr, Some(partition.shard))?;
         for batch in &batches {
             writer.send_batch(partition.group, Acks::Quorum, batch)?;
-            writer.recv()?;
+            if let Event::Appended { result, .. } = writer.recv()? {
+                result?;
+            }
         }
     }
     Ok(())
