@@ -69,7 +69,7 @@ def finished_jobs_return_neither_on_a_standby_nor_from_a_backup(*_):
         return sorted(site.flumen("queue", "consume", "jobs", "--idle", "2").split())
 
     with stopping(Node()) as east, stopping(Node()) as west:
-        settings = "--set=queue.schedule.enable=true", "--set=retention.bytes=1MiB"
+        settings = "--set=queue.schedule.enable=true", "--set=queue.order=key", "--set=retention.bytes=1MiB"
         east.flumen("topic", "create", "jobs", "--queue", "--partitions", "1", *settings)
         mirror(west, "create", "east", "--from", east.kafka, "--topics", ".*", "--groups", ".*")
         producer, tomorrow = Clients(east.kafka).producer(), {"flumen-due-ms": str(int(time.time() + 86_400) * 1000)}

@@ -15,8 +15,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 const NEWEST: Offset = Offset(u64::MAX);
-/// The pages of one partition in a round in the background, and in a complete one.
+/// The pages of one partition in a round in the background, and in one that needs all.
 const PAGES_MAX: (usize, usize) = (4, 400);
+/// Their requests share a pipeline. It bounds the pages that wait in memory.
+const PARTITIONS_AT_ONCE: usize = 16;
+
+/// The pages of an ordered partition that are read and not stored yet. They are stored oldest first, or a failover could
+/// repeat a job without the later ones of its key.
+type Unstored = Vec<FinishedPage>;
 
 /// The finished offsets of a partition on both sides.
 #[derive(Clone, Copy)]
@@ -43,11 +49,25 @@ impl FinishedJobSync {
         queue: &Topic,
         partitions: &[&Partition],
     ) -> Result<BTreeMap<RaftGroupId, Totals>> {
+        let mut totals = BTreeMap::new();
+        for some in partitions.chunks(PARTITIONS_AT_ONCE) {
+            totals.extend(self.copy(round, queue, some).await?);
+        }
+        Ok(totals)
+    }
+
+    async fn copy<B: IoBackend>(
+        &self,
+        round: &Round<'_, B>,
+        queue: &Topic,
+        partitions: &[&Partition],
+    ) -> Result<BTreeMap<RaftGroupId, Totals>> {
+        let (is_ordered, mut unstored) = (queue.settings.names_key_order(), BTreeMap::<_, Unstored>::new());
         let id = queue.active_link().map(|link| link.source_topic).unwrap_or_default();
         // The first request is only for the total, which is all that an idle queue needs.
         let (mut totals, mut pending) =
             (BTreeMap::new(), Vec::from_iter(partitions.iter().map(|one| (*one, Offset(0)))));
-        for _ in 0..=if round.is_exhaustive { PAGES_MAX.1 } else { PAGES_MAX.0 } {
+        for _ in 0..=if round.is_exhaustive || is_ordered { PAGES_MAX.1 } else { PAGES_MAX.0 } {
             let keys = Vec::from_iter(
                 pending.iter().map(|(one, before)| format!("{MIRROR_FINISHED}{id}.{}.{before}", one.number)),
             );
@@ -64,7 +84,9 @@ impl FinishedJobSync {
                     };
                     let page = FinishedPage::from_text(&entry.value)
                         .ok_or_else(|| refusal("the source's list of finished jobs is malformed"))?;
-                    Box::pin(self.add(round, partition.raft_group, page, before)).await
+                    let unstored =
+                        Some(unstored.entry(partition.raft_group).or_default()).filter(|_| is_ordered);
+                    Box::pin(self.add(round, partition.raft_group, page, before, unstored)).await
                 };
                 match step.await {
                     Ok(Some((both, before))) => {
@@ -78,6 +100,9 @@ impl FinishedJobSync {
             round.client.call_each(None, &requests, handle).await?;
             result?;
             pending = next;
+            if pending.is_empty() {
+                break;
+            }
         }
         Ok(totals)
     }
@@ -89,6 +114,7 @@ impl FinishedJobSync {
         raft_group: RaftGroupId,
         page: FinishedPage,
         before: Offset,
+        unstored: Option<&mut Unstored>,
     ) -> Result<Option<(Totals, Option<Offset>)>> {
         let (context, source) = (round.context, page.total);
         let known =
@@ -112,7 +138,19 @@ impl FinishedJobSync {
             .first()
             .map(|(from, _)| *from)
             .filter(|_| page.ranges.len() == FinishedPage::RANGES_MAX);
-        let (copied, _) = store(round, raft_group, page).await?;
+        let mut copied = known.copied;
+        match unstored {
+            Some(unstored) if older.is_some() => {
+                unstored.push(page);
+                return Ok(Some((Totals { source, copied }, older)));
+            }
+            unstored => {
+                for page in [page].into_iter().chain(unstored.map(std::mem::take).into_iter().flatten().rev())
+                {
+                    (copied, _) = store(round, raft_group, page).await?;
+                }
+            }
+        }
         let next =
             older.filter(|_| copied < source).map(|older| older.min(known.resume_before.unwrap_or(NEWEST)));
         self.0.borrow_mut().insert(raft_group, Progress { copied, resume_before: next });
