@@ -89,7 +89,9 @@ impl<B: IoBackend> RecordSource<B> {
             }
         };
         // A pass maps keys only from the log start offset, so the cleaned offsets say nothing about earlier records.
-        if from < to && from < partition.log_start() && partition.has_compacted_keys() {
+        // A pass that removes finished jobs maps no keys.
+        let removes_only_jobs = partition.compaction_order().is_some() && !partition.has_compacted_keys();
+        if from < to && from < partition.log_start() && !removes_only_jobs {
             let message = format!("offset {from} has been deleted; continue at the log start offset");
             return Err(partition.error(Code::OffsetOutOfRange, &message));
         }
