@@ -13,7 +13,7 @@ use super::reader::{EARLIEST, LATEST, offset_of};
 use super::{RECOVERY_TIMEOUT, verify};
 use crate::oracle::{Invariant, Violation};
 use crate::rng;
-use flumen_io::IoBackend;
+use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse};
@@ -41,6 +41,8 @@ pub(super) struct Queue {
     id: TopicId,
     acquisitions: RefCell<Acquisitions>,
     history: RefCell<OrderHistory>,
+    /// The jobs with a dead letter. They are known once the queue is drained.
+    dead_letters: RefCell<BTreeSet<u64>>,
     has_keys: bool,
     has_due_times: bool,
     /// The number of workers and producers that are still running.
@@ -119,6 +121,7 @@ impl Queue {
             id,
             acquisitions,
             history: RefCell::default(),
+            dead_letters: RefCell::default(),
             has_keys,
             has_due_times,
             busy: Cell::new(workers + 1),
@@ -219,7 +222,16 @@ impl Queue {
             self.check(self.acquisitions.borrow().emptied(&dead_letters));
             let has_true_clocks = context.plan.faults.iter().all(|fault| fault.kind != FaultKind::WallClock);
             self.check(self.history.borrow().check(&dead_letters, has_true_clocks));
+            self.dead_letters.replace(dead_letters);
         }
+    }
+
+    /// Whether a record is a finished job that a replica was allowed to remove by that time.
+    pub(super) fn was_removable(&self, topic: &str, offset: u64, time: Mono) -> bool {
+        topic == QUEUE
+            && (self.has_keys || self.has_due_times)
+            && (self.history.borrow().was_finishing(offset, time)
+                || self.dead_letters.borrow().contains(&offset))
     }
 
     /// Describes the queue's files on all disks.

@@ -197,7 +197,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let transactional = TransactionalTopic::begin(context).await;
     let native_queue = NativeQueue::begin(context).await;
     let sequenced = SequencedTopic::begin(context).await;
-    let standby = super::standby::Standby::begin(context).await;
+    let standby = super::standby::Standby::begin(context, queue.clone()).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }
@@ -235,7 +235,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     verify::all_clients_served(context, &clients).await;
     context.end();
     verify::all_requests_resolved(context, &clients).await;
-    if let Some(queue) = queue {
+    if let Some(queue) = &queue {
         queue.finish().await;
     }
     if let Some(topic) = compacted {

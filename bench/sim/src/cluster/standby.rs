@@ -6,6 +6,7 @@ pub(super) mod reader;
 
 use super::context::ClusterContext;
 use super::plan::ClusterScenario;
+use super::queue::Queue;
 use super::targeted::targeted;
 use super::{Feature, NODES, combined, sim_node, topology};
 use crate::oracle::Invariant;
@@ -22,7 +23,7 @@ use flumen_kafka::messages::{ProduceRequest, ProduceResponse};
 use flumen_kafka::{Api, Header};
 use flumen_mirror::api::{NewMirror, Operation, Response, to_json};
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::{ShardId, UnixMillis};
+use flumen_model::{Mono, ShardId, UnixMillis};
 use flumen_wire::node::MirrorRequest;
 use reader::{SeenLog, SiteReader, TOPICS, exchange};
 use std::cell::{Cell, RefCell};
@@ -50,12 +51,14 @@ const GAP: u64 = 1_000_000_000_000;
 
 pub(super) struct Standby {
     context: Rc<ClusterContext>,
+    queue: Option<Rc<Queue>>,
     machines: Vec<ClusterMachine>,
     processes: RefCell<Vec<MemProcess>>,
     calls: Cell<usize>,
     /// The operator has let partitions skip what the source had deleted.
     has_skipped: Cell<bool>,
     is_forced: Cell<bool>,
+    promoted_at: Cell<Option<Mono>>,
     /// Those of the promotion and of its dry run.
     warnings: RefCell<Vec<String>>,
     /// What was read from the source and from the standby during the workload.
@@ -71,7 +74,7 @@ fn main_end(site: &SiteReader) -> u64 {
 }
 
 impl Standby {
-    pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<Standby>> {
+    pub(super) async fn begin(context: &Rc<ClusterContext>, queue: Option<Rc<Queue>>) -> Option<Rc<Standby>> {
         if !context.plan.has_standby {
             return None;
         }
@@ -83,11 +86,13 @@ impl Standby {
         let (processes, calls, has_skipped, is_forced) = Default::default();
         let this = Rc::new(Standby {
             context: context.clone(),
+            queue,
             machines,
             processes,
             calls,
             has_skipped,
             is_forced,
+            promoted_at: Cell::default(),
             warnings: RefCell::default(),
             readers: LocalQueue::unbounded(),
         });
@@ -218,6 +223,7 @@ impl Standby {
         {
             Ok(response) => {
                 self.warnings.borrow_mut().extend(response.warnings);
+                self.promoted_at.update(|first| first.or(Some(self.context.backend.now())));
                 return Ok(());
             }
             Err(why) => why,
@@ -347,6 +353,8 @@ impl Standby {
     ) -> Result<(), String> {
         let has = |feature| self.context.plan.features.contains(&feature);
         let is_compacted = has(Feature::Compaction) && topic != TOPICS[0];
+        let was_removable =
+            |offset, time| self.queue.as_ref().is_some_and(|queue| queue.was_removable(topic, offset, time));
         for offset in source
             .records
             .keys()
@@ -359,9 +367,16 @@ impl Standby {
                     theirs == ours || (theirs.content == ours.content && ours.is_aborted && is_torn(*offset))
                 }
                 (Some(theirs), None) => {
-                    theirs.is_aborted || is_compacted || self.has_skipped.get() || is_torn(*offset)
+                    // The standby must keep a job that the source has finished only after the promotion.
+                    let missing_at =
+                        self.promoted_at.get().into_iter().fold(copy.read_at(*offset), Mono::min);
+                    theirs.is_aborted
+                        || is_compacted
+                        || self.has_skipped.get()
+                        || is_torn(*offset)
+                        || was_removable(*offset, missing_at)
                 }
-                (None, _) => is_compacted,
+                (None, _) => is_compacted || was_removable(*offset, source.read_at(*offset)),
             };
             if !is_valid {
                 return Err(format!("at offset {offset}, the source and the standby have {pair:?}"));

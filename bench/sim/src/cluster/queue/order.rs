@@ -46,6 +46,11 @@ impl OrderHistory {
         self.0.entry(offset).or_default().first_finished.get_or_insert(now);
     }
 
+    /// Whether a worker had tried to accept or reject a job by that time.
+    pub(super) fn was_finishing(&self, offset: u64, time: Mono) -> bool {
+        self.0.get(&offset).and_then(|history| history.first_finished).is_some_and(|at| at <= time)
+    }
+
     pub(super) fn check(&self, dead_letters: &BTreeSet<u64>, has_true_clocks: bool) -> Result<(), Violation> {
         let mut last_of_key = BTreeMap::new();
         for (offset, history) in &self.0 {

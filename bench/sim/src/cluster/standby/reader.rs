@@ -10,6 +10,7 @@ use flumen_kafka::source::{
     Fetch, FetchPosition, FetchedPartition, LogStart, Metadata, SourceRequest, decode, encode,
 };
 use flumen_model::Code;
+use flumen_model::Mono;
 use flumen_model::batch::{Batches, Sequence};
 use flumen_model::records;
 use rangemap::RangeSet;
@@ -36,6 +37,8 @@ pub(in crate::cluster) struct SeenLog {
     pub(in crate::cluster) records: BTreeMap<u64, Seen>,
     /// The offsets that were read, including those without a record.
     pub(in crate::cluster) covered: RangeSet<u64>,
+    /// When the reader first had everything below each offset.
+    reached_at: BTreeMap<u64, Mono>,
     pub(in crate::cluster) start: u64,
     pub(in crate::cluster) next: u64,
     /// The producer, sequence and record count of the last idempotent batch.
@@ -87,6 +90,11 @@ impl SeenLog {
         if from < self.next {
             self.covered.insert(from..self.next);
         }
+    }
+
+    /// When a covered offset was read.
+    pub(super) fn read_at(&self, offset: u64) -> Mono {
+        *self.reached_at.range(offset + 1..).next().expect("the offset is covered").1
     }
 
     /// The newest committed value of each key.
@@ -177,6 +185,7 @@ impl SiteReader {
                 let (end, is_at_end) =
                     (part.last_stable as u64, part.records.is_empty() && part.log_start >= part.last_stable);
                 (part.error == 0).then(|| log.add(part, &frame))?;
+                log.reached_at.entry(log.next).or_insert(backend.now());
                 log.next = if is_at_end { end } else { log.next };
                 Some(log.next >= end)
             };
