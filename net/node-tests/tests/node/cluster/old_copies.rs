@@ -136,6 +136,26 @@ fn a_copy_from_just_before_a_crash_of_all_nodes_warns_until_the_operator_accepts
 }
 
 #[test]
+fn a_copy_from_the_last_moment_before_a_crash_of_all_nodes_gets_its_replicated_records_back() {
+    for old in 0..3 {
+        each(1, move |nodes| async move {
+            nodes.create("t", 1, 3).await;
+            nodes.produce("t", 0, "v").await;
+            let copy = nodes.machine(old).world().copy();
+            nodes.produce("t", 0, "v").await;
+            nodes.backend.sleep(ms(50)).await;
+            (0..3).for_each(|node| nodes.lose_power(node));
+            nodes.machine(old).world().copy_disk_from(&copy);
+            (0..3).for_each(|node| nodes.start(node));
+            nodes.backend.sleep(ms(8_000)).await;
+            for node in 0..3 {
+                assert_eq!(Vec::from_iter(nodes.ends(node).await.into_values().map(|end| end.0)), [2]);
+            }
+        });
+    }
+}
+
+#[test]
 fn snapshots_of_all_nodes_from_the_same_minute_start() {
     each(1, |nodes| async move {
         nodes.create("t", 1, 3).await;

@@ -102,6 +102,34 @@ fn a_detached_copy_reads_the_store_and_leaves_it_to_an_original_that_starts_late
 }
 
 #[test]
+fn a_stopped_original_loses_only_what_its_copy_is_told_to_delete_and_reports_the_copy() {
+    for is_trimmed in [false, true] {
+        with_store_on(1, 1, move |t| async move {
+            t.write(0..60).await;
+            let disk = t.snapshot(ORIGINAL);
+            t.write(60..100).await;
+            t.wait(PROBATION).await;
+            t.nodes.kill(ORIGINAL);
+            let stored = t.stored_records();
+            t.start_on(COPY, &disk).await;
+            if is_trimmed {
+                t.trim(30).await;
+            }
+            t.wait(3).await;
+            assert_eq!(t.stored_records(), stored, "the operator has time to detach the copy");
+            t.wait(3 * PROBATION).await;
+            t.start_on(ORIGINAL, &t.snapshot(ORIGINAL)).await;
+            t.write(100..120).await;
+            t.wait(2 * PROBATION).await;
+            assert!(t.notice().await.contains("attach --accept-loss"), "{}", t.notice().await);
+            let first = if is_trimmed { 30 } else { 0 };
+            t.trim(first).await;
+            assert_eq!(t.read().await, all(first..120));
+        });
+    }
+}
+
+#[test]
 fn a_cluster_on_old_snapshots_keeps_both_histories_until_the_operator_decides() {
     for has_restarted in [false, true] {
         with_store(1, move |t| async move {
