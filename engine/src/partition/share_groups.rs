@@ -257,7 +257,8 @@ impl<B: IoBackend> Partition<B> {
         }
         let mut by_group = self.shares.acquisitions.borrow_mut();
         let acquisitions = by_group.get_mut(share).ok_or_else(|| self.named(unknown_share_group(share)))?;
-        let (acquired_to, log_start) = (acquisitions.acquired_to(), self.log_start());
+        let acquired_to = acquisitions.acquired_to();
+        let log_start = acquisitions.forgettable_to(self.log_start());
         let acknowledge = Acknowledge { name: share.into(), acquired_to, log_start, states };
         let command = Command::Acknowledge(acknowledge);
         let receiver = self.propose_awaited(command.encode())?;

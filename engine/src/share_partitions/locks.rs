@@ -29,10 +29,7 @@ impl<B: IoBackend> PendingLocks<B> {
         holder: Holder,
         acquired: &[Acquired],
     ) -> Result<Option<Self>> {
-        let is_replicated = partition.settings().orders_by_key()
-            && shares.is_owner(partition, share)
-            && shares.shard.with_view(|view| Feature::QueueLocks.is_in(view.features()));
-        if !is_replicated || acquired.is_empty() {
+        if acquired.is_empty() || !replicates_locks(shares, partition, share) {
             return Ok(None);
         }
         let states = partition.with_acquisitions(share, shares.delivery_time(), |acquisitions, _, _| {
@@ -71,6 +68,37 @@ impl<B: IoBackend> PendingLocks<B> {
             Err(_) => Ok(()),
         }
     }
+}
+
+fn replicates_locks<B: IoBackend>(
+    shares: &SharePartitions<B>,
+    partition: &Partition<B>,
+    share: &str,
+) -> bool {
+    partition.settings().orders_by_key()
+        && shares.is_owner(partition, share)
+        && shares.shard.with_view(|view| Feature::QueueLocks.is_in(view.features()))
+}
+
+/// Proposes the locks of the jobs that were running when a queue got its order. The caller must flush.
+pub(super) fn propose_earlier_locks<B: IoBackend>(
+    shares: &SharePartitions<B>,
+    partition: &Partition<B>,
+    share: &str,
+) -> Result<()> {
+    if !replicates_locks(shares, partition, share) {
+        return Ok(());
+    }
+    let now = shares.delivery_time();
+    let states =
+        partition.with_acquisitions(share, now, |acquisitions, _, _| acquisitions.resolve_earlier_locks())?;
+    let Some(states) = states.flatten() else { return Ok(()) };
+    if !states.is_empty() {
+        partition.propose_states(share, states)?;
+    }
+    partition
+        .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.mark_locks_replicated())
+        .map(drop)
 }
 
 /// A lock has expired during a slow write, or its job was deleted. The worker only has to send its request again.

@@ -3,6 +3,7 @@
 
 use super::SharePartitions;
 use super::finished_jobs::awaits_owner;
+use super::locks::propose_earlier_locks;
 use crate::groups::Now;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, QueueSize, move_log_start_command};
@@ -143,10 +144,12 @@ impl<B: IoBackend> SharePartitions<B> {
     fn maintain(&self, partition: &Partition<B>) -> bool {
         let mut is_used = false;
         for share in partition.share_names() {
-            let released = self.release_expired(partition, &share, None);
+            let released = self
+                .release_expired(partition, &share, None)
+                .and_then(|_| propose_earlier_locks(self, partition, &share));
             let state =
                 partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, bounds, _| {
-                    let is_trimmed = bounds.start < bounds.log_start;
+                    let is_trimmed = bounds.start < acquisitions.forgettable_to(bounds.log_start);
                     (!acquisitions.is_idle(), acquisitions.dead(bounds.log_start).is_some(), is_trimmed)
                 });
             let (Ok(_), Ok(Some((has_acquired, has_dead, is_trimmed)))) = (released, state) else {

@@ -156,6 +156,8 @@ pub struct Acquisitions {
     /// The unfinished offsets below `next` that the index has yet to read, and that have no slot. None has a delivery count.
     unread: OffsetRanges,
     inherited: InheritedLocks,
+    /// False while workers may hold jobs from before the queue replicated its locks.
+    has_replicated_locks: bool,
 }
 
 impl Acquisitions {
@@ -182,6 +184,7 @@ impl Acquisitions {
             index: None,
             unread,
             inherited,
+            has_replicated_locks: false,
         };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions

@@ -296,26 +296,37 @@ impl JobIndex {
         });
     }
 
-    /// Follows the clock and the log start offset.
-    pub(super) fn advance(&mut self, now: UnixMillis, log_start: Offset) {
-        self.now = now;
-        if self
-            .active()
-            .keys()
-            .next()
-            .copied()
-            .into_iter()
-            .chain(self.packed.first())
-            .any(|first| first < log_start)
-        {
-            match log_start >= self.indexed_to {
-                true => (self.active, self.packed, self.by_key) = Default::default(),
-                false => self.remove(&(Offset(0)..log_start)),
+    /// Removes the jobs below the log start offset, except the `running` ones, which still block their keys.
+    pub(super) fn trim(&mut self, log_start: Offset, running: impl Iterator<Item = Range<Offset>>) {
+        let firsts = [self.active().keys().next().copied(), self.packed.first()];
+        if firsts.into_iter().flatten().any(|first| first < log_start) {
+            if log_start >= self.indexed_to {
+                self.clear_except(running);
+            } else {
+                let mut from = Offset(0);
+                for kept in running.chain(std::iter::once(log_start..log_start)) {
+                    self.remove(&(from..kept.start));
+                    from = kept.end.min(log_start);
+                }
             }
         }
         if log_start > self.indexed_to {
             self.pass(log_start);
         }
+    }
+
+    fn clear_except(&mut self, running: impl Iterator<Item = Range<Offset>>) {
+        let old = std::mem::take(&mut self.active);
+        (self.packed, self.by_key) = Default::default();
+        for (&offset, &job) in running.flat_map(|range| old.jobs().range(range)) {
+            self.by_key.extend(job.key.map(|key| (key, offset)));
+            self.active.insert(offset, job);
+        }
+    }
+
+    /// Follows the clock.
+    pub(super) fn advance(&mut self, now: UnixMillis) {
+        self.now = now;
         let due = |timer: Option<(UnixMillis, Offset)>| {
             timer.filter(|(time, _)| *time <= now).map(|(_, at)| only(at))
         };

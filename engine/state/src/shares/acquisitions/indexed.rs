@@ -3,6 +3,7 @@
 //! A job in the index has a slot only while it is in flight. So a free slot below the end of the index is an offset without
 //! a job, which the leader acknowledges itself. A free slot beyond that end is a job that this leader has yet to read.
 
+use super::locks::running_below;
 use super::{
     ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
     not_acquired,
@@ -40,7 +41,8 @@ impl Acquisitions {
             self.replace_index(rules.order);
         }
         if let Some(index) = &mut self.index {
-            index.advance(bounds.now.wall, bounds.log_start);
+            index.trim(bounds.log_start, running_below(&self.slots, bounds.log_start));
+            index.advance(bounds.now.wall);
             if self.unread.first().is_some_and(|first| first.start < bounds.log_start) {
                 self.unread.remove(Offset(0)..bounds.log_start);
             }
@@ -50,6 +52,7 @@ impl Acquisitions {
     #[cold]
     fn replace_index(&mut self, order: JobOrder) {
         let new = (order != JobOrder::NONE).then(|| Box::new(JobIndex::new(order, self.next)));
+        self.has_replicated_locks = false;
         let Some(old) = std::mem::replace(&mut self.index, new) else { return };
         for (offset, job) in old.active().iter().filter(|(_, job)| job.phase != Phase::InFlight) {
             self.slots.insert(
@@ -301,13 +304,25 @@ impl IndexedJobs<'_> {
     }
 
     fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
-        self.inherited.of_earlier_session(member).filter(|offset| self.index.active().contains_key(offset))
+        self.inherited
+            .of_earlier_session(member)
+            .filter(|offset| *offset >= self.bounds.log_start && self.index.active().contains_key(offset))
+    }
+
+    /// Whether a running job was deleted before this leader could read its key. Any job may be its successor.
+    fn has_unknown_key(&self) -> bool {
+        self.index.order.by_key
+            && running_below(self.slots, self.bounds.log_start).any(|range| {
+                let last = Offset(range.end.min(self.bounds.log_start).0 - 1);
+                !self.index.active().contains_key(&last)
+            })
     }
 
     /// The jobs from `from` on that the worker can acquire now.
     pub fn ready(&self, from: Offset) -> impl Iterator<Item = Offset> {
         let capacity = match self.resumed {
             Some(_) => 0,
+            None if self.has_unknown_key() => 0,
             None => (self.rules.window as usize).saturating_sub(self.index.count(Phase::InFlight)),
         };
         let inherited = self.resumed.into_iter().flat_map(|member| self.inherited_by(member));
@@ -366,7 +381,7 @@ impl IndexedJobs<'_> {
         let first = self
             .index
             .active()
-            .iter()
+            .range(self.bounds.log_start..)
             .find(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked));
         first.map_or_else(
             || (self.unfinished(self.index.indexed_to).start, AT_ONCE),

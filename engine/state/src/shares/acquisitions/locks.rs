@@ -49,7 +49,46 @@ impl InheritedLocks {
     }
 }
 
+/// The acquired ranges that begin below an offset.
+pub(super) fn running_below(
+    slots: &RangeMap<Offset, Slot>,
+    end: Offset,
+) -> impl Iterator<Item = Range<Offset>> {
+    let below = slots.iter().take_while(move |(range, _)| range.start < end);
+    below.filter(|(_, slot)| matches!(slot, Slot::Acquired { .. })).map(|(range, _)| range.clone())
+}
+
+fn locked(holder: Holder, lock: Duration, deliveries: u8) -> RecordState {
+    RecordState::Locked { deliveries, holder, lock_ms: u32::try_from(lock.as_millis()).unwrap_or(u32::MAX) }
+}
+
 impl Acquisitions {
+    /// The offset below which the ledger can forget deleted jobs. An ordered queue keeps the lock of one that still runs.
+    pub fn forgettable_to(&self, log_start: Offset) -> Offset {
+        match &self.index {
+            Some(index) if index.order.by_key => {
+                running_below(&self.slots, log_start).next().map_or(log_start, |range| range.start)
+            }
+            _ => log_start,
+        }
+    }
+
+    /// The states that replicate the locks from before the queue had its order; `None` once they are proposed.
+    pub fn resolve_earlier_locks(&self) -> Option<Vec<(Range<Offset>, RecordState)>> {
+        let resolve = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
+            Slot::Acquired { holder, lock, deliveries, .. } if !self.inherited.contains(range.start) => {
+                Some((range.clone(), locked(holder, lock, deliveries)))
+            }
+            _ => None,
+        };
+        (!self.has_replicated_locks).then(|| self.slots.iter().filter_map(resolve).collect())
+    }
+
+    /// Notes that the states of [`Acquisitions::resolve_earlier_locks`] are proposed.
+    pub fn mark_locks_replicated(&mut self) {
+        self.has_replicated_locks = true;
+    }
+
     /// The states that replicate a worker's new locks.
     ///
     /// # Errors
@@ -63,8 +102,7 @@ impl Acquisitions {
             Some((held, &Slot::Acquired { holder, lock, deliveries, .. }))
                 if holder == owner && end <= held.end =>
             {
-                let lock_ms = u32::try_from(lock.as_millis()).unwrap_or(u32::MAX);
-                Ok((first..end, RecordState::Locked { deliveries, holder, lock_ms }))
+                Ok((first..end, locked(holder, lock, deliveries)))
             }
             _ => Err(not_acquired(&(first..end))),
         };

@@ -75,7 +75,8 @@ proptest! {
             finished.iter().for_each(|range| index.mark_in_flight(range.clone()));
             finished.iter().for_each(|range| index.remove(range));
             model.retain(|job| job.offset >= start && !finished.iter().any(|range| range.contains(&job.offset)));
-            (0..3).for_each(|_| index.advance(now, start));
+            index.trim(start, std::iter::empty());
+            (0..3).for_each(|_| index.advance(now));
             check(&index, &model, now);
         }
     }
@@ -88,7 +89,7 @@ fn jobs_that_become_due_together_stay_packed_until_workers_need_them() {
         (0..10_000).map(|offset| (JobInfo { offset: Offset(offset), key: None, due: UnixMillis(5) }, NEW));
     index.add(jobs, Offset(10_000));
     let bytes = index.bytes();
-    (0..100).for_each(|_| index.advance(UnixMillis(5), Offset(0)));
+    (0..100).for_each(|_| index.advance(UnixMillis(5)));
     assert_eq!((index.count(Phase::Ready), index.ready().len()), (10_000, READY_WANTED.0));
     assert!(index.bytes() < bytes * 11 / 10);
 }

@@ -213,6 +213,68 @@ fn the_order_can_be_turned_on_and_off_while_workers_hold_jobs() {
 }
 
 #[test]
+fn a_purged_job_blocks_its_key_while_it_runs() {
+    for verdict in [Some(Verdict::Accept), Some(Verdict::Release(None)), Some(Verdict::Reject), None] {
+        with_jobs(&MemWorld::new(), &[ORDERED, ("queue.lock.ms", "5000")], async move |jobs| {
+            jobs.produce("c a a b b").await;
+            assert_eq!(jobs.take(0).await.len(), 3);
+            jobs.settle(3, Verdict::Release(Some(600_000))).await;
+            jobs.trim(5).await;
+            jobs.produce("a b").await;
+            assert_eq!(jobs.take(1000).await, [(6, 1)]);
+            jobs.settle(6, Verdict::Accept).await;
+            assert_eq!((jobs.take(1000).await, jobs.counts().await), (vec![], [0, 1, 0]));
+            match verdict {
+                Some(verdict) => jobs.settle(1, verdict).await,
+                None => jobs.sleep(4).await,
+            }
+            assert_eq!(jobs.take(1000).await, [(5, 1)]);
+            jobs.settle(5, Verdict::Accept).await;
+            jobs.sleep(6).await;
+            assert_eq!(left(&jobs.backend, jobs.place).await, [0; 0]);
+        });
+    }
+}
+
+/// Returns the disk of a node that has crashed after these steps.
+fn crash_after(
+    settings: &'static [(&str, &str)],
+    steps: impl AsyncFnOnce(&Jobs) + Send + 'static,
+) -> MemWorld {
+    let crashed = MemWorld::new();
+    let world = MemWorld::new();
+    let (from, to) = (world.clone(), crashed.clone());
+    with_jobs(&world, settings, async move |jobs| {
+        steps(&jobs).await;
+        jobs.sleep(2).await;
+        to.copy_disk_from(&from);
+    });
+    crashed
+}
+
+#[test]
+fn a_new_leader_waits_for_a_running_job_that_is_purged_or_older_than_the_order() {
+    let purged = crash_after(&[ORDERED], async |jobs| {
+        jobs.produce("a").await;
+        assert_eq!(jobs.take(0).await, [(0, 1)]);
+        jobs.trim(1).await;
+    });
+    let older = crash_after(&[("queue.retry.ms", "0")], async |jobs| {
+        jobs.produce("a").await;
+        assert_eq!(jobs.take(0).await, [(0, 1)]);
+        jobs.set(ORDERED).await;
+    });
+    for world in [older, purged] {
+        with_jobs(&world, &[], async |jobs| {
+            jobs.produce("a").await;
+            assert_eq!(jobs.take(3000).await, []);
+            jobs.settle(0, Verdict::Accept).await;
+            assert_eq!(jobs.take(1000).await, [(1, 1)]);
+        });
+    }
+}
+
+#[test]
 fn the_delay_of_the_queue_still_applies() {
     with_jobs(&MemWorld::new(), &[ORDERED, ("queue.delay.ms", "3000")], async |jobs| {
         jobs.produce("a a").await;
