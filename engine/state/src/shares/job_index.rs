@@ -3,6 +3,7 @@
 //! before it knows the job.
 
 mod active;
+mod lone_keys;
 mod packed;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ use active::ActiveJobs;
 use flumen_model::node::limits::{BLOCKED_JOBS_MAX, INDEXED_JOBS_MAX};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, UnixMillis};
+use lone_keys::LoneKeys;
 use packed::PackedJobs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -25,6 +27,8 @@ const READY_WANTED: (usize, usize) = if cfg!(test) { (16, 4) } else { (1_000, 64
 const BLOCKED_JOBS_USUAL: usize = 50_000;
 /// An entry in the tree of keys.
 const KEY_BYTES: usize = 32;
+/// Below this many scheduled jobs, the tree of keys is smaller than the table of lone keys.
+const LONE_KEYS_FROM: usize = if cfg!(test) { 1 } else { 2_048 };
 
 /// The memory that an index may use.
 #[derive(Clone, Copy, Debug)]
@@ -152,7 +156,9 @@ pub(super) struct JobIndex {
     packed: PackedJobs,
     /// The scheduled jobs beyond the index.
     counted: PackedJobs,
+    /// Each job with a key is either here or in `lone_keys`.
     by_key: BTreeSet<(NonZeroU64, Offset)>,
+    lone_keys: LoneKeys,
     now: UnixMillis,
 }
 
@@ -188,16 +194,11 @@ impl JobIndex {
         deliveries: Deliveries,
         unstored: &packed::Jobs,
     ) -> Job {
-        let previous = key.and_then(|key| self.last_of_key(key));
-        self.by_key.extend(key.map(|key| (key, offset)));
+        let previous = key.and_then(|key| self.add_to_key(key, offset, due, unstored));
         let mut job =
             Job { key, has_predecessor: previous.is_some(), due, lives_from: due, ..Job::default() };
         if self.order.by_due_time && key.is_some() {
-            let previous =
-                previous.and_then(|at| match unstored.binary_search_by_key(&at, |(offset, _)| *offset) {
-                    Ok(found) => Some(unstored[found].1),
-                    Err(_) => self.get(at),
-                });
+            let previous = previous.and_then(|at| self.get_with(unstored, at));
             // Under an earlier leader, it may have waited for a scheduled job that is gone by now.
             let inherited = (offset < self.inherited_to).then_some(self.now);
             job.lives_from =
@@ -208,6 +209,27 @@ impl JobIndex {
             job.classify(self.now);
         }
         job
+    }
+
+    /// Makes a job the last one with its key, and returns the previous last one.
+    fn add_to_key(
+        &mut self,
+        key: NonZeroU64,
+        offset: Offset,
+        due: UnixMillis,
+        unstored: &packed::Jobs,
+    ) -> Option<Offset> {
+        let lone = self.lone_job_of(key, unstored);
+        if let Some(lone) = lone {
+            self.lone_keys.remove(key, lone);
+            self.by_key.insert((key, lone));
+        }
+        let previous = lone.or_else(|| self.last_in_tree(key));
+        let is_lone = previous.is_none() && due > self.now && self.count(Phase::Scheduled) >= LONE_KEYS_FROM;
+        if !(is_lone && self.lone_keys.insert(key, offset)) {
+            self.by_key.insert((key, offset));
+        }
+        previous
     }
 
     fn pass(&mut self, end: Offset) {
@@ -246,7 +268,9 @@ impl JobIndex {
     /// Takes a job off its key. The jobs after it up to `removed_to` are being removed too.
     fn unlink(&mut self, offset: Offset, job: Job, removed_to: Offset) {
         let Some(key) = job.key else { return };
-        self.by_key.remove(&(key, offset));
+        if !self.by_key.remove(&(key, offset)) {
+            return self.lone_keys.remove(key, offset);
+        }
         let first = self.by_key.range((key, Offset(0))..).next().filter(|(other, _)| *other == key);
         let Some(&(_, next)) = first.filter(|(_, next)| *next >= removed_to) else { return };
         let now = self.now;
@@ -317,7 +341,7 @@ impl JobIndex {
 
     fn clear_except(&mut self, running: impl Iterator<Item = Range<Offset>>) {
         let old = std::mem::take(&mut self.active);
-        (self.packed, self.by_key) = Default::default();
+        (self.packed, self.by_key, self.lone_keys) = Default::default();
         for (&offset, &job) in running.flat_map(|range| old.jobs().range(range)) {
             self.by_key.extend(job.key.map(|key| (key, offset)));
             self.active.insert(offset, job);
@@ -356,13 +380,24 @@ impl JobIndex {
 
 /// Queries.
 impl JobIndex {
-    fn last_of_key(&self, key: NonZeroU64) -> Option<Offset> {
+    fn last_in_tree(&self, key: NonZeroU64) -> Option<Offset> {
         let last = self.by_key.range(..=(key, Offset(u64::MAX))).next_back();
         last.filter(|(other, _)| *other == key).map(|(_, offset)| *offset)
     }
 
     pub(super) fn has_key(&self, key: Option<NonZeroU64>) -> bool {
-        key.and_then(|key| self.last_of_key(key)).is_some()
+        key.and_then(|key| self.last_in_tree(key).or_else(|| self.lone_job_of(key, &[]))).is_some()
+    }
+
+    fn lone_job_of(&self, key: NonZeroU64, unstored: &[(Offset, Job)]) -> Option<Offset> {
+        self.lone_keys.find(key, |at| self.get_with(unstored, at).is_some_and(|job| job.key == Some(key)))
+    }
+
+    fn get_with(&self, unstored: &[(Offset, Job)], offset: Offset) -> Option<Job> {
+        match unstored.binary_search_by_key(&offset, |(offset, _)| *offset) {
+            Ok(found) => Some(unstored[found].1),
+            Err(_) => self.get(offset),
+        }
     }
 
     pub(super) fn get(&self, offset: Offset) -> Option<Job> {
@@ -414,7 +449,11 @@ impl JobIndex {
 
     /// An estimate of its memory.
     pub(super) fn bytes(&self) -> usize {
-        self.active.bytes() + self.packed.bytes() + self.counted.bytes() + self.by_key.len() * KEY_BYTES
+        self.active.bytes()
+            + self.packed.bytes()
+            + self.counted.bytes()
+            + self.by_key.len() * KEY_BYTES
+            + self.lone_keys.bytes()
     }
 
     /// Whether it can take no further job. The counted ones must not keep it from reaching them.

@@ -18,7 +18,7 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let job = (0..2_u64, 0..6_u64, prop_oneof![3 => Just(0), 1 => 1..300_i64]);
+    let job = (0..2_u64, prop_oneof![0..6_u64, 6..60_u64], prop_oneof![3 => Just(0), 1 => 1..300_i64]);
     prop_oneof![
         4 => prop::collection::vec(job, 1..60).prop_map(Step::Add),
         8 => (1..20_usize).prop_map(Step::Finish),
@@ -92,4 +92,23 @@ fn jobs_that_become_due_together_stay_packed_until_workers_need_them() {
     (0..100).for_each(|_| index.advance(UnixMillis(5)));
     assert_eq!((index.count(Phase::Ready), index.ready().len()), (10_000, READY_WANTED.0));
     assert!(index.bytes() < bytes * 11 / 10);
+}
+
+#[test]
+fn a_reminder_blocks_its_key_on_both_sides_of_a_large_gap() {
+    let mut index = JobIndex::new(BOTH, Offset(0));
+    let jobs = [(0, 1, 5), (1, 2, 5), (1 << 40, 3, 5), (2 << 40, 2, 0), (3 << 40, 3, 0)].map(
+        |(offset, key, due)| JobInfo {
+            offset: Offset(offset),
+            key: NonZeroU64::new(key),
+            due: UnixMillis(due),
+        },
+    );
+    for job in jobs {
+        index.add([(job, NEW)].into_iter(), job.offset.plus(1));
+    }
+    check(&index, &jobs, UnixMillis(0));
+    index.remove(&(Offset(0)..Offset(2 << 40)));
+    index.advance(UnixMillis(0));
+    check(&index, &jobs[3..], UnixMillis(0));
 }
