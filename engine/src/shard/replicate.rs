@@ -374,6 +374,15 @@ impl<B: IoBackend> Shard<B> {
         let (old, _) = replica.announced().replace((leader, term));
         self.log_leader_change(replica, old, (leader, term), place.map(|(node, _)| node));
         self.leadership_updates.add(Leadership { raft_group, leader: place, epoch: term.0 });
+        if leader == own
+            && self
+                .view
+                .borrow()
+                .partition(raft_group)
+                .is_some_and(|(topic, _)| topic.settings.schedules_jobs())
+        {
+            self.jobs.shares.index_after_election(raft_group);
+        }
     }
 
     /// Waits for leader changes in this shard's Raft groups, and returns those since the last call. Empty at

@@ -77,6 +77,9 @@ impl<B: IoBackend> SharePartitions<B> {
             || self.with_index(partition, &share.name, |jobs| has_job_for(jobs, member)) == Ok(Some(true));
         let (wants_scan, nothing) = self.poll_index(partition, share, member)?;
         match (wants_scan.then(|| self.start_indexer(partition)).flatten(), nothing) {
+            (Some(indexer), Some(nothing)) if indexer.is_far_behind(self.shard.backend.now()) => {
+                return Ok(nothing);
+            }
             (Some(indexer), Some(_)) => indexer.wait(&self.shard.backend, has_ready).await?,
             (None, Some(nothing)) => return Ok(nothing),
             (_, None) => {}

@@ -10,7 +10,7 @@ use crate::shares::{IndexedJobs, JobInfo, JobOrder, Scan, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
-use flumen_model::{Code, Offset, RaftGroupId, Result, UnixMillis};
+use flumen_model::{Code, Mono, Offset, RaftGroupId, Result, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,6 +19,9 @@ use std::time::Duration;
 const READ_BYTES_MAX: usize = 256 << 10;
 /// The longest that a request waits for one partition's indexer.
 const WAIT_MAX: Duration = Duration::from_millis(100);
+/// A new leader needs about this long for its first commit and its lease.
+const ELECTION_PAUSE: Duration = Duration::from_millis(10);
+const ELECTION_PAUSES_MAX: u32 = 50;
 
 pub(super) type Indexers = RefCell<BTreeMap<RaftGroupId, Rc<Indexer>>>;
 
@@ -27,6 +30,8 @@ pub(super) type Indexers = RefCell<BTreeMap<RaftGroupId, Rc<Indexer>>>;
 pub(super) struct Indexer {
     expiry: Cell<Option<Expiry>>,
     progress: Notify,
+    /// When it started, or last saw a ready job.
+    searching_since: Cell<Mono>,
     result: RefCell<Option<Result<()>>>,
 }
 
@@ -39,6 +44,12 @@ struct Expiry {
 }
 
 impl Indexer {
+    /// Whether it is in a long run of scheduled or blocked jobs. A worker must not wait for that, because other
+    /// partitions may have jobs.
+    pub(super) fn is_far_behind(&self, now: Mono) -> bool {
+        now.since(self.searching_since.get()) >= WAIT_MAX
+    }
+
     /// Waits briefly until `is_enough` or the task's end, and returns the task's error.
     pub(super) async fn wait(&self, backend: &impl IoBackend, is_enough: impl Fn() -> bool) -> Result<()> {
         let wait = async {
@@ -85,6 +96,7 @@ impl<B: IoBackend> SharePartitions<B> {
         }
         let indexer = indexers.entry(partition.raft_group()).or_default().clone();
         drop(indexers);
+        indexer.searching_since.set(self.shard.backend.now());
         let (this, partition, task) = (self.clone(), partition.clone(), indexer.clone());
         self.shard.spawn(async move {
             let result = this.index(&partition, &task).await;
@@ -93,6 +105,24 @@ impl<B: IoBackend> SharePartitions<B> {
             task.progress.notify_all();
         });
         Some(indexer)
+    }
+
+    /// Starts the indexer as soon as a new leader serves, so that it reads while the workers find that leader.
+    pub(crate) fn index_after_election(self: &Rc<Self>, raft_group: RaftGroupId) {
+        let this = self.clone();
+        self.shard.spawn(async move {
+            for _ in 0..ELECTION_PAUSES_MAX {
+                this.shard.backend.sleep(ELECTION_PAUSE).await;
+                if this.shard.is_closing() {
+                    return;
+                }
+                let Ok(partition) = this.shard.partition(raft_group) else { return };
+                if partition.readable_end().is_ok() {
+                    this.start_indexer(&partition);
+                    return;
+                }
+            }
+        });
     }
 
     /// Discards the jobs below `to` that were due before `cutoff`. Moving the log start would delete scheduled and running jobs too.
@@ -176,12 +206,15 @@ impl<B: IoBackend> SharePartitions<B> {
             self.sample_keys(partition, &jobs);
             scan.offsets.end = reader.end.max(gap_end);
             let added = self.with_index(partition, &share.name, |index| {
-                let was_empty = index.ready(Offset(0)).next().is_none();
-                (index.add(&scan, &jobs), was_empty)
+                let before = index.next_delivery_time();
+                (index.add(&scan, &jobs), before, index.next_delivery_time())
             })?;
-            let (may_continue, was_empty) = added.unwrap_or_default();
+            let (may_continue, before, after) = added.unwrap_or_default();
             scan.offsets.start = scan.offsets.end;
-            if was_empty {
+            if after == Some(UnixMillis(0)) {
+                task.searching_since.set(self.shard.backend.now());
+            }
+            if after != before {
                 // A waiting worker must learn of a ready job, and of an earlier due time.
                 partition.wake_watchers();
             }

@@ -389,6 +389,11 @@ impl IndexedJobs<'_> {
         )
     }
 
+    /// When a worker may get a job: 0 if one is ready, and otherwise the earliest due time or retry time.
+    pub fn next_delivery_time(&self) -> Option<UnixMillis> {
+        self.ready(Offset(0)).next().map(|_| AT_ONCE).or_else(|| self.index.next_timer())
+    }
+
     /// Whether more jobs have become due than one [`Acquisitions::refresh`] handles.
     pub fn is_behind_clock(&self) -> bool {
         self.index.next_timer().is_some_and(|time| time <= self.bounds.now.wall)
