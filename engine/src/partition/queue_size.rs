@@ -6,7 +6,8 @@ use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::{Code, Error, Offset};
 use std::cell::Cell;
 
-/// With its finished jobs, a queue takes producers up to this many quarters of its bound. A rewrite needs the rest of twice it.
+/// A queue refuses producers once its finished and unfinished jobs take this many quarters of `retention.bytes`. That leaves
+/// a quarter for a rewrite, within twice the bound.
 const STORED_QUARTERS_MAX: u64 = 7;
 
 /// The last measurements.
