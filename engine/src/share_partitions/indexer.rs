@@ -207,15 +207,17 @@ impl<B: IoBackend> SharePartitions<B> {
             scan.offsets.end = reader.end.max(gap_end);
             let added = self.with_index(partition, &share.name, |index| {
                 let before = index.next_delivery_time();
-                (index.add(&scan, &jobs), before, index.next_delivery_time())
+                let may_continue = index.add(&scan, &jobs);
+                let after = index.next_delivery_time();
+                if after == Some(UnixMillis(0)) {
+                    task.searching_since.set(self.shard.backend.now());
+                }
+                (may_continue, after != before || index.has_inherited_locks())
             })?;
-            let (may_continue, before, after) = added.unwrap_or_default();
+            let (may_continue, concerns_workers) = added.unwrap_or_default();
             scan.offsets.start = scan.offsets.end;
-            if after == Some(UnixMillis(0)) {
-                task.searching_since.set(self.shard.backend.now());
-            }
-            if after != before {
-                // A waiting worker must learn of a ready job, and of an earlier due time.
+            if concerns_workers {
+                // A waiting worker must learn of a ready job, an earlier due time, and a job that it can resume.
                 partition.wake_watchers();
             }
             task.progress.notify_all();

@@ -303,6 +303,11 @@ impl IndexedJobs<'_> {
         self.resumed = member.filter(|member| self.inherited_by(*member).next().is_some());
     }
 
+    /// Whether a worker still holds a job from an earlier leader.
+    pub fn has_inherited_locks(&self) -> bool {
+        !self.inherited.is_empty()
+    }
+
     fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
         self.inherited
             .of_earlier_session(member)

@@ -31,6 +31,10 @@ impl InheritedLocks {
         InheritedLocks(holders)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn contains(&self, offset: Offset) -> bool {
         self.0.contains_key(&offset)
     }
