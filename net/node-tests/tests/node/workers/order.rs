@@ -236,30 +236,31 @@ fn a_purged_job_blocks_its_key_while_it_runs() {
     }
 }
 
-/// Returns the disk of a node that has crashed after these steps.
-fn crash_after(
+/// Returns the disk of a node that has stopped after these steps, with the worker still connected.
+fn stop_after(
     settings: &'static [(&str, &str)],
     steps: impl AsyncFnOnce(&Jobs) + Send + 'static,
 ) -> MemWorld {
-    let crashed = MemWorld::new();
     let world = MemWorld::new();
-    let (from, to) = (world.clone(), crashed.clone());
     with_jobs(&world, settings, async move |jobs| {
         steps(&jobs).await;
         jobs.sleep(2).await;
-        to.copy_disk_from(&from);
+        drop(jobs.backend.clone().spawn(async move {
+            jobs.backend.sleep(Duration::from_secs(60)).await;
+            drop(jobs)
+        }));
     });
-    crashed
+    world
 }
 
 #[test]
 fn a_new_leader_waits_for_a_running_job_that_is_purged_or_older_than_the_order() {
-    let purged = crash_after(&[ORDERED], async |jobs| {
+    let purged = stop_after(&[ORDERED], async |jobs| {
         jobs.produce("a").await;
         assert_eq!(jobs.take(0).await, [(0, 1)]);
         jobs.trim(1).await;
     });
-    let older = crash_after(&[("queue.retry.ms", "0")], async |jobs| {
+    let older = stop_after(&[("queue.retry.ms", "0")], async |jobs| {
         jobs.produce("a").await;
         assert_eq!(jobs.take(0).await, [(0, 1)]);
         jobs.set(ORDERED).await;

@@ -123,7 +123,7 @@ fn a_stopped_original_loses_only_what_its_copy_is_told_to_delete_and_reports_the
             t.wait(2 * PROBATION).await;
             assert!(t.notice().await.contains("attach --accept-loss"), "{}", t.notice().await);
             let first = if is_trimmed { 30 } else { 0 };
-            t.trim(first).await;
+            t.trim(first as i64).await;
             assert_eq!(t.read().await, all(first..120));
         });
     }
