@@ -190,6 +190,7 @@ fn an_index_at_its_memory_limit_refuses_no_job_and_continues_when_jobs_are_gone(
             jobs.produce("b").await;
             assert_eq!([jobs.take(1000).await, jobs.take(1000).await], [vec![(0, 1)], vec![]]);
             assert!((1000..6000).contains(&jobs.counts().await[1]));
+            jobs.settle(0, Verdict::Return).await;
             jobs.trim(9000).await;
             assert_eq!(jobs.counts().await, [2, 999, 0]);
         },
