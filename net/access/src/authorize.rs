@@ -18,7 +18,7 @@ const VERDICTS_MAX: usize = 1024;
 pub(crate) type Verdicts = BTreeSet<(TopicId, Operation)>;
 
 impl Session {
-    /// Whether the ACLs allow an operation, whatever the mode. They apply only to clients that have logged in.
+    /// Whether the ACLs allow an operation, whatever the mode. They apply only to clients that their listener accepts.
     fn has_right(&self, tables: &SecurityTables, operation: Operation, resource: Resource<'_>) -> bool {
         let (resource_type, name) = (resource.resource_type(), resource.name());
         self.has_local_token()
@@ -32,7 +32,10 @@ impl Session {
     }
 
     fn is_super_user(&self, tables: &SecurityTables) -> bool {
-        self.has_local_token() || (self.is_authenticated(tables) && tables.is_super_user(self.principal()))
+        self.has_local_token()
+            || (self.has_logged_in()
+                && self.is_authenticated(tables)
+                && tables.is_super_user(self.principal()))
     }
 }
 
@@ -144,13 +147,16 @@ impl<B: IoBackend> Access<B> {
     /// `ClusterAuthorizationFailed`, or `SecurityDisabled` on a node without security.
     pub fn authorize_security_admin(&self, operation: Operation) -> Result<()> {
         let check = |session: &mut Session, tables: &SecurityTables| {
-            if !session.has_probe_token() && session.has_right(tables, operation, Resource::Cluster) {
+            if session.has_logged_in()
+                && !session.has_probe_token()
+                && session.has_right(tables, operation, Resource::Cluster)
+            {
                 return Ok(());
             }
             session.audit_denial(operation, Resource::Cluster, self.now());
-            Err(match session.identity() {
-                Some(_) => Resource::Cluster.denied(operation),
-                None => Error::new(
+            Err(match session.has_logged_in() {
+                true => Resource::Cluster.denied(operation),
+                false => Error::new(
                     Code::ClusterAuthorizationFailed,
                     "administering security needs a login in every mode; use the admin's credentials",
                 ),

@@ -9,6 +9,7 @@ mod queue;
 mod tokens;
 
 use crate::access::Access;
+use crate::listener::{ListenerPolicy, SecurityProtocol};
 use crate::node::NodeSecurity;
 use crate::observed::Refusal;
 use crate::session::{Identity, Session, not_admitted};
@@ -46,6 +47,8 @@ pub struct LoginConfig {
     pub session_lifetime: Option<Duration>,
     /// The restrictions on logins.
     pub policy: policy::LoginPolicy,
+    /// The further restrictions of each Kafka listener, by position.
+    pub kafka_listeners: Vec<ListenerPolicy>,
 }
 
 /// The node's response to one SASL message.
@@ -107,9 +110,15 @@ enum Progress {
 impl<B: IoBackend> Access<B> {
     /// The mechanisms that are advertised to clients, which excludes LOCAL-TOKEN.
     pub fn mechanisms(&self) -> Vec<Mechanism> {
-        let Some(node) = self.node() else { return Vec::new() };
+        let session = self.session.borrow();
+        let Some(session) = session.as_ref() else { return Vec::new() };
+        let node = &session.node;
         let is_advertised = |mechanism: &Mechanism| match mechanism {
-            _ if !node.login.policy.allows(mechanism.name()) => false,
+            _ if !node.login.policy.allows(mechanism.name())
+                || !session.listener().allows(mechanism.name()) =>
+            {
+                false
+            }
             Mechanism::Plain | Mechanism::Scram(_) => true,
             Mechanism::OAuthBearer => node.login.oauth.is_some(),
             Mechanism::LocalToken => false,
@@ -120,7 +129,11 @@ impl<B: IoBackend> Access<B> {
     /// The error for a mechanism that is not among [`Access::mechanisms`].
     pub fn unsupported_mechanism(&self) -> Error {
         let names: Vec<_> = self.mechanisms().into_iter().map(Mechanism::name).collect();
+        let protocol = self.with_session(|session, _| session.listener().protocol);
         match names[..] {
+            [] if protocol == Some(SecurityProtocol::Plaintext) => failed(
+                "this listener has no logins; set security.protocol=PLAINTEXT, or use another listener",
+            ),
             [] => failed("no SASL mechanism is enabled; use a client certificate"),
             _ => failed(&format!("the SASL mechanism is not enabled; use one of {}", names.join(", "))),
         }
@@ -144,7 +157,7 @@ impl<B: IoBackend> Access<B> {
         self.with_login(|session, tables| {
             let mechanism = mechanism?;
             let is_enforcing = session.node.mode(tables) == SecurityMode::Enforce;
-            if is_enforcing && !session.is_tls && mechanism != Mechanism::LocalToken {
+            if is_enforcing && session.lacks_tls() && mechanism != Mechanism::LocalToken {
                 return Err(not_admitted(&Refusal::Plaintext));
             }
             if session.login.exchange.is_some() {
@@ -171,8 +184,9 @@ impl<B: IoBackend> Access<B> {
             self.sleep_until(last.plus(REAUTHENTICATION_INTERVAL_MIN)).await;
         }
         let started = self.now();
-        let certified = self.with_login(|session, _| {
-            session.node.login.policy.check_certificate(session.certificate.is_some())
+        let certified = self.with_login(|session, _| match session.listener().protocol.has_tls() {
+            true => session.node.login.policy.check_certificate(session.certificate.is_some()),
+            false => Ok(()),
         })?;
         let progress = match (expected, mechanism) {
             (Expected::Acknowledgement(error), _) => return Err(error),

@@ -1,6 +1,7 @@
 //! The security state of one connection, and the rules for whether the connection may be used at all. No I/O.
 
 use crate::authorize::Verdicts;
+use crate::listener::{ANONYMOUS_LOGIN, ListenerPolicy};
 use crate::login::LoginState;
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::node::NodeSecurity;
@@ -23,6 +24,8 @@ const GRACE_MAX: Duration = Duration::from_secs(600);
 /// How a client has proven its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Proof {
+    /// None, on a listener that accepts anonymous clients.
+    Anonymous,
     /// A TLS client certificate.
     Certificate,
     /// The password of the user with this id. A later user of the same name has another id.
@@ -48,6 +51,8 @@ pub(crate) struct Identity {
 pub struct Session {
     pub(crate) node: Arc<NodeSecurity>,
     pub(crate) peer: SocketAddr,
+    /// The position of its Kafka listener; `None` on the native port.
+    pub(crate) kafka_listener: Option<usize>,
     pub(crate) is_tls: bool,
     pub(crate) certificate: Option<Arc<ClientCertificate>>,
     pub(crate) opened: Mono,
@@ -79,18 +84,32 @@ impl Session {
     /// The session of a new connection. If its certificate names no user, the client can still log in with SASL.
     pub fn open(
         node: &Arc<NodeSecurity>,
+        kafka_listener: Option<usize>,
         peer: SocketAddr,
         is_tls: bool,
         certificate: Option<Arc<ClientCertificate>>,
         now: Mono,
     ) -> Box<Session> {
-        let principal =
-            certificate.as_ref().and_then(|certificate| node.certificate_principal(certificate, peer, now));
-        let identity =
-            principal.map(|principals| Identity { principals, proof: Proof::Certificate, expires: None });
+        let listener = node.listener(kafka_listener);
+        let (method, proof, principal) = match certificate
+            .as_ref()
+            .filter(|_| listener.allows(CERTIFICATE_LOGIN))
+        {
+            Some(certificate) => {
+                (CERTIFICATE_LOGIN, Proof::Certificate, node.certificate_principal(certificate, peer, now))
+            }
+            None => {
+                let is_accepted = listener.allows(ANONYMOUS_LOGIN)
+                    && (!listener.protocol.has_tls()
+                        || node.login.policy.check_certificate(certificate.is_some()).is_ok());
+                (ANONYMOUS_LOGIN, Proof::Anonymous, is_accepted.then(|| ANONYMOUS.to_owned()))
+            }
+        };
+        let identity = principal.map(|principals| Identity { principals, proof, expires: None });
         let session = Box::new(Session {
             node: node.clone(),
             peer,
+            kafka_listener,
             is_tls: is_tls || node.tls().is_none(),
             certificate,
             opened: now,
@@ -105,9 +124,22 @@ impl Session {
             observations: Vec::new(),
         });
         if session.identity.is_some() {
-            session.audit_login(CERTIFICATE_LOGIN, now);
+            session.audit_login(method, now);
         }
         session
+    }
+
+    pub(crate) fn listener(&self) -> &ListenerPolicy {
+        self.node.listener(self.kafka_listener)
+    }
+
+    /// Whether its listener requires TLS, and the client does not use it.
+    pub(crate) fn lacks_tls(&self) -> bool {
+        !self.is_tls && self.listener().protocol.has_tls()
+    }
+
+    pub(crate) fn has_logged_in(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.proof != Proof::Anonymous)
     }
 
     pub(crate) fn check_certificate(&self) -> Result<()> {
@@ -170,13 +202,17 @@ impl Session {
                 tables.version() >= user_id
                     && tables.user(name_of(&identity.principals)).is_none_or(|user| user.id != user_id)
             }
-            Proof::Certificate | Proof::BearerToken | Proof::LocalToken | Proof::ProbeToken => false,
+            Proof::Anonymous
+            | Proof::Certificate
+            | Proof::BearerToken
+            | Proof::LocalToken
+            | Proof::ProbeToken => false,
         })
     }
 
     /// What this connection lacks to be served by an enforcing node.
     pub(crate) fn missing_requirement(&self) -> Option<Refusal> {
-        if !self.is_tls && !self.has_local_token() {
+        if self.lacks_tls() && !self.has_local_token() {
             Some(Refusal::Plaintext)
         } else if self.identity.is_none() {
             Some(Refusal::NotLoggedIn)

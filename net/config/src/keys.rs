@@ -3,6 +3,7 @@
 //! [`Config::default`].
 
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
+use super::listener_security::ByListener;
 use super::security::{LocationOrOff, LoginMethods, MappingRules, PathOrOff, Text};
 use super::units::{
     Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directories,
@@ -258,6 +259,13 @@ fn security() -> Vec<Key> {
         key!("" "login_methods", LoginMethods, login.methods,
             "The accepted logins, of certificate, SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. HTTP \
              accepts passwords if any password mechanism is listed."),
+        key!("" "kafka_security", ByListener, kafka_security,
+            "The protocol of each address in kafka, in the same order: PLAINTEXT, SSL, SASL_PLAINTEXT, \
+             SASL_SSL or auto. With security, auto accepts both SSL and SASL_SSL. ACLs apply on all."),
+        key!("" "kafka_login_methods", ByListener, kafka_login_methods,
+            "The logins of each address in kafka, joined by +, as in [\"auto\", \"PLAIN+SCRAM-SHA-512\"]. \
+             auto accepts those of login_methods, except PLAIN and OAUTHBEARER without TLS. An SSL \
+             listener accepts clients without a certificate if it lists anonymous."),
         key!("" "tls_client_certificates", OneOf, login.client_certificates,
             "Whether clients present a certificate (Kafka's ssl.client.auth). With required, a password or a \
              token is accepted only together with one."),

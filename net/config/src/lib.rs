@@ -10,6 +10,7 @@ mod file;
 #[cfg(test)]
 mod golden;
 mod keys;
+mod listener_security;
 mod live;
 pub mod log_targets;
 #[cfg(test)]
@@ -30,7 +31,7 @@ pub use live::{documented_key, with_unit};
 pub use security::OAuthSettings;
 pub use show::{KeyNames, differences, effective_json, effective_text, sample};
 
-use flumen_access::LoginPolicy;
+use flumen_access::{LoginPolicy, SecurityProtocol};
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, JOURNAL_BYTES_MAX, JOURNAL_BYTES_MIN, Limits,
     SEGMENT_BYTES_MIN, TOPIC_PARTITIONS_MAX,
@@ -179,6 +180,10 @@ pub struct Config {
     pub session_lifetime_ms: u64,
     /// The restrictions on logins.
     pub login: LoginPolicy,
+    /// The protocol of each Kafka listener; empty if all have the default.
+    pub kafka_security: Vec<SecurityProtocol>,
+    /// The login methods of each Kafka listener; empty if all have the default.
+    pub kafka_login_methods: Vec<Option<Vec<&'static str>>>,
     /// The CAs of client certificates; `None` means those of the nodes.
     pub tls_client_ca: Option<PathBuf>,
     /// The certificate revocation lists.
@@ -252,6 +257,8 @@ impl Default for Config {
             security: None,
             session_lifetime_ms: 0,
             login: LoginPolicy::default(),
+            kafka_security: Vec::new(),
+            kafka_login_methods: Vec::new(),
             tls_client_ca: None,
             tls_crl: None,
             oauth_jwks: None,
@@ -376,7 +383,9 @@ impl Config {
         let rules = self.listener_rules().into_iter().chain(self.limit_rules()).chain(self.cluster_rules());
         match rules.chain(self.security_rules()).find(|(holds, _)| !holds) {
             Some((_, message)) => Err(Error::new(Code::InvalidSetting, message)),
-            None => Ok(()),
+            None => {
+                self.check_listener_security().map_err(|message| Error::new(Code::InvalidSetting, message))
+            }
         }
     }
 

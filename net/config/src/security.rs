@@ -13,6 +13,9 @@ use std::path::PathBuf;
 
 /// Clients renew a session at most once a second, shortly before it ends.
 const SESSION_LIFETIME_MS_MIN: u64 = 2_000;
+/// The settings that turn login methods on.
+pub(super) const METHOD_SETTINGS: &str =
+    "certificate needs tls_client_certificates, and OAUTHBEARER needs oauth_jwks";
 
 /// A path, or `off`.
 pub(super) struct PathOrOff;
@@ -150,7 +153,7 @@ impl Config {
     /// The settings for logins that all nodes should share. Of a path, only its use counts.
     pub fn login_settings(&self) -> BTreeMap<&'static str, String> {
         let methods = Vec::from_iter(LoginPolicy::all_methods().filter(|method| self.login.allows(method)));
-        BTreeMap::from([
+        let mut settings = BTreeMap::from([
             ("login_methods", methods.join(",")),
             ("tls_client_certificates", format!("{:?}", self.login.client_certificates).to_lowercase()),
             ("tls_client_ca", self.tls_client_ca.is_some().to_string()),
@@ -162,7 +165,9 @@ impl Config {
             ("oauth_principal_claim", self.oauth_principal_claim.clone()),
             ("oauth_principal_prefix", self.oauth_principal_prefix.clone()),
             ("oauth_groups_claim", self.oauth_groups_claim.clone()),
-        ])
+        ]);
+        settings.extend(self.listener_settings());
+        settings
     }
 
     /// The hosts that clients are told to connect to, and therefore expect in the node's certificate.
@@ -170,8 +175,12 @@ impl Config {
         let host = |advertised: Option<Advertised>, listen: SocketAddr| {
             advertised.map_or_else(|| listen.ip().to_string(), |advertised| advertised.host)
         };
-        let kafka =
-            self.kafka_listeners().into_iter().map(|listener| host(listener.advertised, listener.listen));
+        let kafka = self
+            .kafka_listeners()
+            .into_iter()
+            .zip(self.listener_policies())
+            .filter(|(_, policy)| self.security.is_none() || policy.protocol.has_tls())
+            .map(|(listener, _)| host(listener.advertised, listener.listen));
         let native = self.peer.map(|_| host(self.native_advertised.clone(), self.native));
         let mut hosts: Vec<String> = kafka.chain(native).collect();
         hosts.sort_unstable();
@@ -179,15 +188,20 @@ impl Config {
         hosts
     }
 
+    /// Whether a login method has the settings that it needs.
+    pub(super) fn is_usable(&self, method: &str) -> bool {
+        match Mechanism::from_name(method) {
+            _ if method == CERTIFICATE_LOGIN => self.login.client_certificates != ClientCertificates::Off,
+            Some(Mechanism::OAuthBearer) => self.oauth_jwks.is_some(),
+            _ => true,
+        }
+    }
+
     /// The constraints on the security settings: for each, whether it holds and the error message if not.
     pub(super) fn security_rules(&self) -> [(bool, String); 5] {
         let required = [&self.oauth_issuer, &self.oauth_audience, &self.oauth_principal_claim];
         let is_restricted =
             self.login != LoginPolicy::default() || self.tls_client_ca.is_some() || self.tls_crl.is_some();
-        let is_usable = |method: &&str| match *method {
-            CERTIFICATE_LOGIN => self.login.client_certificates != ClientCertificates::Off,
-            method => method != Mechanism::OAuthBearer.name() || self.oauth_jwks.is_some(),
-        };
         [
             (
                 self.security.is_some() || !is_restricted,
@@ -196,12 +210,10 @@ impl Config {
                     .to_owned(),
             ),
             (
-                self.login.methods.iter().flatten().all(is_usable),
-                "login_methods lists a method that is off: certificate needs tls_client_certificates, and \
-                 OAUTHBEARER needs oauth_jwks"
-                    .to_owned(),
+                self.login.methods.iter().flatten().all(|method| self.is_usable(method)),
+                format!("login_methods lists a method that is off: {METHOD_SETTINGS}"),
             ),
-                    (
+            (
                 self.security.is_some() || (self.oauth_jwks.is_none() && self.session_lifetime_ms == 0),
                 "oauth_jwks and session_lifetime_ms have no effect without security; set security (--security \
                  FOLDER), or remove them"

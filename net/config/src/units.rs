@@ -242,11 +242,11 @@ impl ValueType<Option<SocketAddr>> for AddressOrOff {
 }
 
 /// Parses a comma-separated list.
-fn list<T, K: ValueType<T>>(text: &str) -> Result<Vec<T>, String> {
+pub(super) fn list<T, K: ValueType<T>>(text: &str) -> Result<Vec<T>, String> {
     text.split(',').map(|part| K::parse(part.trim())).collect()
 }
 
-fn list_literal<T, K: ValueType<T>>(values: &[T]) -> String {
+pub(super) fn list_literal<T, K: ValueType<T>>(values: &[T]) -> String {
     match values {
         [value] => K::literal(value),
         values => format!("[{}]", values.iter().map(K::literal).collect::<Vec<_>>().join(", ")),

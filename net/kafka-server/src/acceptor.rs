@@ -79,7 +79,10 @@ impl<B: IoBackend> Acceptor<B> {
         send: SendArrival<B::Parts>,
     ) -> Acceptor<B> {
         let limit = Duration::from_millis(shard.limits().handshake_ms_max);
-        let tls = security.as_ref().and_then(|security| security.tls());
+        let tls = security
+            .as_ref()
+            .filter(|security| security.listener(Some(setup.position)).protocol.has_tls())
+            .and_then(|security| security.tls());
         let tls = tls.map(|tls| TlsAcceptor::new(shard.backend().clone(), tls.clone(), limit));
         Acceptor { shard, setup, security, tls, plaintext_log: LogLimit::default(), send, sent: Cell::new(0) }
     }
@@ -129,7 +132,7 @@ impl<B: IoBackend> Acceptor<B> {
                 %peer,
                 suppressed = (suppressed > 0).then_some(suppressed),
                 "rejected a plaintext Kafka client, because this node requires TLS; set security.protocol to \
-                 SASL_SSL or SSL in the client"
+                 SASL_SSL or SSL in the client, or see the setting kafka_security"
             );
         }
     }
@@ -137,7 +140,14 @@ impl<B: IoBackend> Acceptor<B> {
     fn hand_off(&self, link: Link<B>, permit: Permit, unread: BytesMut) {
         let session = self.security.as_ref().map(|security| {
             let now = self.shard.backend().now();
-            Session::open(security, link.peer_addr(), link.is_tls(), link.client_certificate(), now)
+            Session::open(
+                security,
+                Some(self.setup.position),
+                link.peer_addr(),
+                link.is_tls(),
+                link.client_certificate(),
+                now,
+            )
         });
         let state = ClientState::new(self.setup.clone(), session);
         (self.send)(self.sent.replace(self.sent.get() + 1), Arrival::new(link, permit, unread, state));

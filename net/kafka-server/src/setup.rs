@@ -56,6 +56,8 @@ pub struct Setup {
     /// The index of this listener. Clients receive the other nodes' addresses at the same index. `None` on a
     /// standalone node.
     pub listener: Option<usize>,
+    /// The position of this listener in the configuration, also on a standalone node.
+    pub position: usize,
     /// This node's brokers: one, or one per core in core order.
     pub brokers: Vec<Broker>,
     /// The index in `brokers` of the broker that the client connected to.

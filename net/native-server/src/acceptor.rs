@@ -198,7 +198,7 @@ impl<B: IoBackend> Acceptor<B> {
 
     fn open_session(&self, link: &Link<B>) -> Option<Box<Session>> {
         let (security, now) = (self.security.as_ref()?, self.shard.backend().now());
-        Some(Session::open(security, link.peer_addr(), link.is_tls(), link.client_certificate(), now))
+        Some(Session::open(security, None, link.peer_addr(), link.is_tls(), link.client_certificate(), now))
     }
 
     fn log_unexpected_tls(&self, peer: SocketAddr) {

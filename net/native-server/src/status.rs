@@ -50,10 +50,11 @@ pub(crate) fn status_json<B: IoBackend>(
     }
     if let Some(security) = security.filter(|_| shard.id().0 == 0) {
         let health = security.health.load();
+        let anonymous = security.anonymous_warning(shard.view().security());
         status["security"] = serde_json::json!({
             "problems": health.problems,
             "restart_blockers": health.restart_blockers,
-            "warnings": health.warnings,
+            "warnings": Vec::from_iter(health.warnings.iter().map(String::as_str).chain(anonymous)),
             "secret_rotation": health.secret_rotation,
             "issuer": security.tls().map(|tls| tls.certificate().issuer.clone()),
             "trusted_cas": security.tls().map(|tls| tls.ca_count()),

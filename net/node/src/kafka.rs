@@ -88,6 +88,7 @@ impl<B: IoBackend> KafkaListeners<B> {
                 config: config.clone(),
                 node: member.map_or(NodeId::FIRST, |member| member.node),
                 listener: member.map(|_| index),
+                position: index,
                 brokers,
                 broker: 0,
                 cluster: cluster_id(superblock).to_string(),

@@ -66,6 +66,7 @@ impl Security {
             local_token: Some(local_token.clone()),
             probe_tokens: Default::default(),
             policy: config.login.clone(),
+            kafka_listeners: config.listener_policies(),
             local_addresses: vec![config.native.ip()],
             oauth: oauth.as_ref().map(|keys| keys.verifier.clone()),
             session_lifetime: Some(config.session_lifetime_ms)
