@@ -1,8 +1,9 @@
 //! The parts that belong to the node and change with each release: limits, topic settings and features. The client
 //! crate does not re-export this module, and its compatibility promise does not cover it.
 
-pub mod checksum;
 #[cfg(feature = "compression")]
+pub mod address_limits;
+pub mod checksum;
 pub mod codec;
 pub mod compaction_report;
 // Only the validation of compressed batches uses its incremental header check.

@@ -6,8 +6,8 @@ use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
 use super::listener_security::ByListener;
 use super::security::{LocationOrOff, LoginMethods, MappingRules, PathOrOff, Text};
 use super::units::{
-    Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directories,
-    Duration, Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
+    Address, AddressCounts, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count,
+    Directories, Duration, Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::Config;
 use flumen_model::node::racks::LEADER_RACKS;
@@ -405,6 +405,11 @@ fn client_limits() -> Vec<Key> {
         key!("limits" "connections_max", Count, limits.connections_max,
             "Maximum number of client connections; further ones are refused. If unset, it is lowered \
              to fit the open file limit (ulimit -n)."),
+        key!("limits" "connections_per_address_max", Count, limits.connections_per_address_max,
+            "Maximum number of client connections from one IP address (Kafka's max.connections.per.ip). \
+             The default is no limit, because clients behind NAT share an address."),
+        key!("limits" "connections_per_address_overrides", AddressCounts, limits.connections_per_address_overrides,
+            "The IP addresses that have another limit, such as \"10.0.0.7:200,[::1]:50\"."),
         key!("limits" "requests_in_flight_per_connection_max", Count, limits.requests_in_flight_per_connection_max,
             "Maximum number of in-flight requests per connection. At the limit, the node stops reading \
              from the connection."),

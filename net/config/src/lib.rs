@@ -390,7 +390,7 @@ impl Config {
     }
 
     /// The constraints on the listen addresses: for each, whether it holds and the error message if not.
-    fn listener_rules(&self) -> [(bool, String); 6] {
+    fn listener_rules(&self) -> [(bool, String); 7] {
         let open = |key: &str, address: SocketAddr| {
             let message = format!(
                 "{key} = {address} is reachable from other machines, and security is not set up; run \
@@ -401,6 +401,13 @@ impl Config {
         };
         [
             open("native", self.native),
+            (
+                self.limits.connections_per_address_max > 0
+                    || !self.limits.connections_per_address_overrides.is_empty(),
+                "limits.connections_per_address_max = 0 would refuse every client; remove it, or list the \
+                 permitted addresses in limits.connections_per_address_overrides"
+                    .to_owned(),
+            ),
             self.kafka
                 .iter()
                 .map(|address| open("kafka", *address))

@@ -4,6 +4,7 @@
 use super::ConsoleChoice;
 use crate::StoreCredentials;
 use crate::{BackendChoice, Cores, CpuProfile, DurableChoice, LogFormat};
+use flumen_model::node::address_limits::AddressLimits;
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
 use flumen_node::{Advertised, DataPaths};
 use std::net::SocketAddr;
@@ -129,6 +130,19 @@ impl ValueType<usize> for Count {
     }
     fn literal(value: &usize) -> String {
         value.to_string()
+    }
+}
+
+/// Addresses, each with a count.
+pub(super) struct AddressCounts;
+
+impl ValueType<AddressLimits> for AddressCounts {
+    const NAME: &'static str = "list";
+    fn parse(text: &str) -> Result<AddressLimits, String> {
+        text.parse().map_err(|expected: String| invalid_value(text, &expected))
+    }
+    fn literal(value: &AddressLimits) -> String {
+        quoted(&value.to_string())
     }
 }
 

@@ -18,7 +18,18 @@ pub struct ConnectionLimit<'a> {
 
 /// One connection's share of a [`ConnectionLimit`]. It moves between cores with the connection and is released on drop.
 #[derive(Debug)]
-pub struct Permit(Arc<AtomicUsize>);
+pub struct Permit {
+    open: Arc<AtomicUsize>,
+    /// Its reference count is the number of connections from the client's address.
+    of_address: Option<Arc<()>>,
+}
+
+impl Permit {
+    pub(crate) fn counted_in(mut self, count: Arc<()>) -> Permit {
+        self.of_address = Some(count);
+        self
+    }
+}
 
 impl ConnectionLimit<'_> {
     /// Admits connections while `open` is below the current `max` for the client's address. All listeners that share
@@ -33,13 +44,13 @@ impl ConnectionLimit<'_> {
             return None;
         }
         self.open.fetch_add(1, Ordering::Relaxed);
-        Some(Permit(self.open.clone()))
+        Some(Permit { open: self.open.clone(), of_address: None })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod accept;
+mod addresses;
 mod audit;
 mod close;
 mod link;
@@ -32,6 +33,7 @@ mod transport;
 mod writer;
 
 pub use accept::{ConnectionLimit, Permit, accept};
+pub use addresses::ClientAddresses;
 pub use audit::{TopicChange, log_topic_change};
 pub use close::{close, reject};
 pub use link::{Link, LinkParts};

@@ -6,7 +6,8 @@ use crate::setup::Setup;
 use bytes::BytesMut;
 use flumen_access::{NodeSecurity, Session};
 use flumen_connection::{
-    ConnectionLimit, Handoff, Link, LogLimit, Permit, TlsAcceptor, read_first_bytes, starts_tls,
+    ClientAddresses, ConnectionLimit, Handoff, Link, LogLimit, Permit, TlsAcceptor, read_first_bytes,
+    starts_tls,
 };
 use flumen_engine::Shard;
 use flumen_io::local::timeout;
@@ -29,7 +30,7 @@ pub async fn accept<B: IoBackend>(
     listener: Rc<B::Listener>,
     setup: Arc<Setup>,
     security: Option<Arc<NodeSecurity>>,
-    open: Arc<AtomicUsize>,
+    (open, addresses): (Arc<AtomicUsize>, Rc<ClientAddresses>),
     send: impl Fn(usize, Arrival<B::Parts>) + 'static,
     is_closing: impl Fn() -> bool,
 ) {
@@ -39,7 +40,15 @@ pub async fn accept<B: IoBackend>(
     let on_accept = |socket: B::Stream, permit| match permit {
         Some(permit) => {
             is_at_limit = false;
-            acceptor.start(socket, permit);
+            match addresses.admit(
+                permit,
+                socket.peer_addr().ip(),
+                &shard.live().limits,
+                shard.backend().now(),
+            ) {
+                Ok(permit) => acceptor.start(socket, permit),
+                Err(_) => shard.metrics().kafka.connection_refused(),
+            }
         }
         // Kafka has no error for this, so the connection is just closed.
         None => {

@@ -28,6 +28,7 @@ use flumen_model::Error;
 
 pub use acceptor::{Arrival, accept};
 pub use connection::ClientState;
+pub use flumen_connection::ClientAddresses;
 pub use server::Server;
 pub use setup::{Advertised, Broker, KafkaConfig, KafkaListener, Setup};
 

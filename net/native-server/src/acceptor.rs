@@ -5,8 +5,8 @@
 use bytes::{Buf, BytesMut};
 use flumen_access::{NodeSecurity, Session};
 use flumen_connection::{
-    ConnectionLimit, Link, LogLimit, Permit, TlsAcceptor, UNEXPECTED_TLS, accept, read_first_bytes, reject,
-    starts_tls,
+    ClientAddresses, ConnectionLimit, Link, LogLimit, Permit, TlsAcceptor, UNEXPECTED_TLS, accept,
+    read_first_bytes, reject, starts_tls,
 };
 use flumen_engine::Shard;
 use flumen_io::Listener;
@@ -46,6 +46,8 @@ pub struct Acceptor<B: IoBackend> {
     tls: Option<TlsAcceptor<B>>,
     unexpected_tls_log: LogLimit,
     open: Arc<AtomicUsize>,
+    /// The Kafka listeners share it.
+    pub addresses: Rc<ClientAddresses>,
     /// The clients that are being sent a connection limit error. They do not count towards that limit.
     rejections: Cell<usize>,
     /// The node is still waiting for a majority of its cluster.
@@ -73,6 +75,7 @@ impl<B: IoBackend> Acceptor<B> {
             tls,
             unexpected_tls_log: LogLimit::default(),
             open,
+            addresses: Rc::default(),
             rejections: Cell::new(0),
             is_waiting: Cell::new(false),
             send: Box::new(send),
@@ -82,15 +85,29 @@ impl<B: IoBackend> Acceptor<B> {
     /// Accepts connections until `is_closing`.
     pub async fn run(self: Rc<Self>, listener: Rc<B::Listener>, is_closing: impl Fn() -> bool) {
         // An override that is too low survives a restart, so an operator on this machine must still get in to undo it.
-        let connections_max = |client: std::net::IpAddr| {
-            let is_local = client.is_loopback() || client == listener.local_addr().ip();
-            let configured = if is_local { self.shard.configured().limits.connections_max } else { 0 };
+        let is_local =
+            |client: std::net::IpAddr| client.is_loopback() || client == listener.local_addr().ip();
+        let connections_max = |client| {
+            let configured =
+                if is_local(client) { self.shard.configured().limits.connections_max } else { 0 };
             self.shard.live().limits.connections_max.max(configured)
         };
         let limit = ConnectionLimit::new(self.open.clone(), &connections_max);
-        let on_accept = |socket, permit| match permit {
-            Some(permit) => self.spawn_handshake(socket, permit),
-            None => self.spawn_rejection(socket),
+        let on_accept = |socket: B::Stream, permit| {
+            let client = socket.peer_addr().ip().to_canonical();
+            let limits = &self.shard.live().limits;
+            match permit {
+                None => self.spawn_rejection(socket, limit_reached(limits.connections_max)),
+                Some(permit) if is_local(client) => self.spawn_handshake(socket, permit),
+                Some(permit) => {
+                    match self.addresses.admit(permit, client, limits, self.shard.backend().now()) {
+                        Ok(permit) => self.spawn_handshake(socket, permit),
+                        // The error would cost a TLS handshake.
+                        Err(_) if self.tls.is_some() => self.shard.metrics().native.connection_refused(),
+                        Err(error) => self.spawn_rejection(socket, error),
+                    }
+                }
+            }
         };
         let on_error = |error: &_| tracing::warn!(%error, "failed to accept a connection; retrying");
         accept(self.shard.backend(), &listener, limit, is_closing, on_accept, on_error).await;
@@ -132,8 +149,8 @@ impl<B: IoBackend> Acceptor<B> {
         }));
     }
 
-    /// Rejects a client because the connection limit is reached.
-    fn spawn_rejection(self: &Rc<Self>, socket: B::Stream) {
+    /// Rejects a client because a connection limit is reached.
+    fn spawn_rejection(self: &Rc<Self>, socket: B::Stream, error: Error) {
         if self.rejections.get() >= REJECTIONS_MAX {
             return self.shard.metrics().native.connection_refused();
         }
@@ -141,7 +158,7 @@ impl<B: IoBackend> Acceptor<B> {
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             if let Some((stream, _)) = this.establish(socket).await {
-                this.reject(&stream, &limit_reached(this.shard.live().limits.connections_max)).await;
+                this.reject(&stream, &error).await;
             }
             this.rejections.set(this.rejections.get() - 1);
         }));

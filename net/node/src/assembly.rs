@@ -22,6 +22,7 @@ use flumen_engine::compaction::CleanerSlots;
 use flumen_engine::controller::MetadataUpdate;
 use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{IoBackend, Listener, Machine};
+use flumen_kafka_server::ClientAddresses;
 use flumen_log::DeviceLoad;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
@@ -182,7 +183,9 @@ async fn serve<B: IoBackend>(
         first_shard.clone(),
         context.handle.clone(),
     )));
-    let listeners = open_kafka_listeners(backend, context, &superblock, &first_shard, channels).await?;
+    let listeners =
+        open_kafka_listeners(backend, context, &superblock, &first_shard, channels, &acceptor.addresses)
+            .await?;
     let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, context, &first_shard, &listening).await;
@@ -291,6 +294,7 @@ async fn open_kafka_listeners<B: IoBackend>(
     superblock: &Superblock,
     first_shard: &Rc<Shard<B>>,
     channels: &Channels<B>,
+    addresses: &Rc<ClientAddresses>,
 ) -> Result<Option<KafkaListeners<B>>> {
     let Some(config) = &context.config.kafka else { return Ok(None) };
     let data = context.config.data.texts();
@@ -298,7 +302,7 @@ async fn open_kafka_listeners<B: IoBackend>(
     let listeners = KafkaListeners::open(backend, config, context.cores, superblock, data).await;
     let listeners = listeners.map_err(|error| Error::new(Code::Busy, error.message))?;
     let handle = context.handle.clone();
-    listeners.accept(first_shard, context, channels, move || handle.is_stopped());
+    listeners.accept(first_shard, context, channels, addresses, move || handle.is_stopped());
     Ok(Some(listeners))
 }
 

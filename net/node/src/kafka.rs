@@ -8,7 +8,9 @@ use crate::ports;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{IoBackend, Listener};
-use flumen_kafka_server::{Arrival, Broker, KafkaConfig, KafkaListener, Server, Setup, accept};
+use flumen_kafka_server::{
+    Arrival, Broker, ClientAddresses, KafkaConfig, KafkaListener, Server, Setup, accept,
+};
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, Result};
 use flumen_rpc::Router;
@@ -120,6 +122,7 @@ impl<B: IoBackend> KafkaListeners<B> {
         shard: &Rc<Shard<B>>,
         context: &NodeContext,
         channels: &Channels<B>,
+        addresses: &Rc<ClientAddresses>,
         closing: impl Fn() -> bool + Clone + 'static,
     ) {
         let cores = context.cores;
@@ -135,7 +138,7 @@ impl<B: IoBackend> KafkaListeners<B> {
                 listener,
                 setup,
                 context.config.node_security(),
-                context.open_connections.clone(),
+                (context.open_connections.clone(), addresses.clone()),
                 send,
                 closing.clone(),
             )));

@@ -116,6 +116,10 @@ pub struct Limits {
     pub producer_id_retention_ms: u64,
     /// The most client connections to a node.
     pub connections_max: usize,
+    /// The maximum number of client connections from one address.
+    pub connections_per_address_max: usize,
+    /// The addresses that have another maximum.
+    pub connections_per_address_overrides: super::address_limits::AddressLimits,
     /// The most requests in flight on one connection. Above it, the node stops reading from the connection.
     pub requests_in_flight_per_connection_max: usize,
     /// The most response bytes queued on one connection. Above it, the node stops reading from the
@@ -242,6 +246,8 @@ impl Limits {
             producers_per_shard_max: 100_000,
             producer_id_retention_ms: 24 * 3_600_000,
             connections_max: 20_000,
+            connections_per_address_max: super::address_limits::UNLIMITED,
+            connections_per_address_overrides: Default::default(),
             requests_in_flight_per_connection_max: 4096,
             reply_bytes_per_connection_max: 4 << 20,
             credit_bytes_max: 64 << 20,

@@ -1,6 +1,7 @@
 //! Live settings: the node settings that can change without a restart. A value for one node overrides a value for the
 //! cluster, which overrides the node's own configuration.
 
+use super::address_limits::AddressLimits;
 use super::features::Feature;
 use super::limits::{FAILOVER_REPLICAS, Limits};
 use super::racks;
@@ -74,6 +75,8 @@ pub enum LiveType {
     Switch,
     /// A list of racks.
     Racks,
+    /// Addresses, each with a count.
+    AddressLimits,
     /// 3 or 5.
     Voters,
     /// Bytes.
@@ -126,7 +129,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 20] = [
+pub static LIVE_SETTINGS: [LiveSetting; 22] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -141,6 +144,9 @@ pub static LIVE_SETTINGS: [LiveSetting; 20] = [
     live!(scrub_interval_ms, LiveType::Millis(1_000)).or_off(),
     live!(stall_threshold_ms, LiveType::Millis(1)).or_off(),
     live!(connections_max, LiveType::Count(10)).in_kafka("max.connections"),
+    live!(connections_per_address_max, LiveType::Count(0)).in_kafka("max.connections.per.ip"),
+    live!(connections_per_address_overrides, LiveType::AddressLimits)
+        .in_kafka("max.connections.per.ip.overrides"),
     live!(idle_ms_max, LiveType::Millis(10_000)).in_kafka("connections.max.idle.ms"),
     live!(transaction_timeout_ms_max, LiveType::Millis(1_000)).in_kafka("transaction.max.timeout.ms"),
     live!(mirror_bytes_per_second_max, RATE).or_off(),
@@ -209,6 +215,7 @@ impl LiveSetting {
             })
         };
         let value = match self.value_type {
+            LiveType::AddressLimits => text.parse().map(|limits: AddressLimits| limits.to_string()),
             _ if text.len() > VALUE_BYTES_MAX => Err(format!("at most {} characters long", VALUE_BYTES_MAX)),
             LiveType::Level => log_filter(text).ok_or_else(|| {
                 "error, warn, info, debug or trace, or a list such as info,flumen_log=debug".into()

@@ -46,6 +46,14 @@ impl SettingsChange {
                 ));
             }
         }
+        let value = |key: &str| values.get(key).and_then(Option::as_deref).unwrap_or_default();
+        if value("limits.connections_per_address_max") == "0"
+            && value("limits.connections_per_address_overrides").is_empty()
+        {
+            let message = "a limit of 0 connections per address would refuse every client; set the overrides in \
+                           the same request, or unset the limit";
+            return Err(Error::new(Code::InvalidSetting, message));
+        }
         Ok(SettingsChange { node, values: values.into_iter().collect() })
     }
 
