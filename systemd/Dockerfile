@@ -8,7 +8,7 @@ RUN cargo install --locked --profile packaged --path net/flumen --root /built
 
 FROM debian:bookworm-slim
 # For object stores and OAuth servers with TLS.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libgssapi-krb5-2 && rm -rf /var/lib/apt/lists
 COPY --from=build /built/bin/flumen /usr/bin/flumen
 RUN useradd --system --user-group flumen && install -d -m 0750 -o flumen -g flumen /var/lib/flumen
 USER flumen

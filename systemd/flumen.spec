@@ -12,6 +12,7 @@ Release: 1
 Summary: A Kafka-compatible message broker
 License: Apache-2.0
 Requires: ca-certificates
+Suggests: krb5-libs
 Requires(post): systemd
 
 %description

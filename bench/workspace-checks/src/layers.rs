@@ -32,6 +32,7 @@ pub const CRATES: &[CrateEntry] = &[
     entry("flumen-secrets", 5, 1, "security files"),
     entry("flumen-store", 5, 1, "object stores"),
     entry("flumen-config", 5, 0, "configuration"),
+    entry("flumen-kerberos", 5, 0, "the GSSAPI binding"),
     entry("flumen-real-node", 5, 0, "the node on the real backends"),
     entry("flumen-workspace-checks", 4, 3, "these checks"),
     entry("flumen-fuzz", 4, 3, "fuzzer"),

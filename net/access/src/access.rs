@@ -3,7 +3,7 @@
 use crate::node::NodeSecurity;
 use crate::observed::Refusal;
 use crate::quota::{ClientQuotas, QuotaBuckets};
-use crate::session::{Session, not_admitted, user_deleted};
+use crate::session::{Session, not_admitted};
 use flumen_engine::Shard;
 use flumen_engine::security::SecurityTables;
 use flumen_io::{IoBackend, Mono};
@@ -115,7 +115,7 @@ impl<B: IoBackend> Access<B> {
         let check = |session: &mut Session, tables: &SecurityTables| {
             let (now, mode) = (self.now(), session.refresh(tables));
             if session.is_revoked(tables) {
-                return Err(user_deleted());
+                return Err(session.revocation());
             }
             session.check_certificate()?;
             let login_timeout = Duration::from_millis(self.shard.limits().handshake_ms_max);

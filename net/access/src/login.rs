@@ -2,6 +2,7 @@
 
 mod backoff;
 mod catch_up;
+pub(crate) mod kerberos;
 mod passwords;
 mod pending;
 pub(crate) mod policy;
@@ -21,7 +22,7 @@ use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, Result};
 use flumen_rpc::Router;
 use flumen_sasl::scram::ServerExchange;
-use flumen_sasl::{Mechanism, OAuthVerifier, bearer};
+use flumen_sasl::{Mechanism, OAuthVerifier, bearer, gssapi};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ pub struct LoginConfig {
     pub probe_tokens: ArcSwap<Vec<String>>,
     /// Enables OAUTHBEARER.
     pub oauth: Option<Arc<OAuthVerifier>>,
+    /// Enables GSSAPI.
+    pub kerberos: Option<Arc<kerberos::KerberosLogin>>,
     /// The time after which a client must re-authenticate.
     pub session_lifetime: Option<Duration>,
     /// The restrictions on logins.
@@ -97,6 +100,7 @@ pub(crate) struct LoginState {
 enum Expected {
     First,
     ScramProof(Box<ServerExchange>),
+    Kerberos(Box<gssapi::Exchange>),
     /// The acknowledgement of a rejected bearer token, after which the client gets this error.
     Acknowledgement(Error),
 }
@@ -121,6 +125,7 @@ impl<B: IoBackend> Access<B> {
             }
             Mechanism::Plain | Mechanism::Scram(_) => true,
             Mechanism::OAuthBearer => node.login.oauth.is_some(),
+            Mechanism::Gssapi => node.login.kerberos.is_some() && session.kafka_listener.is_some(),
             Mechanism::LocalToken => false,
         };
         Mechanism::ALL.into_iter().filter(is_advertised).collect()
@@ -196,10 +201,15 @@ impl<B: IoBackend> Access<B> {
             (Expected::First, Mechanism::Scram(scram)) => self.start_scram(router, scram, message).await,
             (Expected::First, Mechanism::Plain) => self.check_plain(router, message).await,
             (Expected::First, Mechanism::OAuthBearer) => self.check_bearer_token(message).await,
+            (Expected::First, Mechanism::Gssapi) => kerberos::start(self, message).await,
+            (Expected::Kerberos(exchange), _) => kerberos::step(self, exchange, message).await,
         };
         let error = match progress.and_then(|progress| self.apply(mechanism, progress)) {
             Err(error) if error.code == Code::AuthenticationFailed => error,
-            Err(error) if error.code == Code::NotReady && mechanism == Mechanism::OAuthBearer => {
+            Err(error)
+                if error.code == Code::NotReady
+                    && matches!(mechanism, Mechanism::OAuthBearer | Mechanism::Gssapi) =>
+            {
                 return self.record_failure(mechanism, &error).and(Err(error));
             }
             result => return result,

@@ -1,11 +1,10 @@
 //! The rules that turn a certificate's name into a user name, in the syntax of Kafka's `ssl.principal.mapping.rules`.
 
-use regex::bytes::{Captures, Regex, RegexBuilder};
+use crate::substitution::{Substitution, anchored};
+use regex::bytes::Regex;
 use std::fmt;
 use std::str::FromStr;
 
-/// The limit on a compiled pattern.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 const DEFAULT: &str = "DEFAULT";
 
 /// A list of `RULE:pattern/replacement/[LU]` and `DEFAULT`. The first rule whose pattern matches the whole name applies.
@@ -18,16 +17,9 @@ pub struct PrincipalRules {
 
 #[derive(Clone, Debug)]
 struct Rule {
-    pattern: Regex,
     anchored: Regex,
-    replacement: Vec<Piece>,
+    substitution: Substitution,
     change_case: fn(&str) -> String,
-}
-
-#[derive(Clone, Debug)]
-enum Piece {
-    Literal(char),
-    Group(usize),
 }
 
 impl PrincipalRules {
@@ -36,7 +28,7 @@ impl PrincipalRules {
         let matches =
             |rule: &&Option<Rule>| rule.as_ref().is_none_or(|rule| rule.anchored.is_match(name.as_bytes()));
         let user = match self.rules.iter().find(matches)? {
-            Some(rule) => rule.replace_all(name.as_bytes())?,
+            Some(rule) => (rule.change_case)(&rule.substitution.apply(name)?),
             None => name.to_owned(),
         };
         (!matches!(user.as_str(), "" | "*") && !user.contains('\0')).then_some(user)
@@ -97,77 +89,12 @@ impl Rule {
             "U" => str::to_uppercase,
             _ => return Err(SYNTAX.to_owned()),
         };
-        let (pattern, anchored) = (compile(pattern)?, compile(&format!(r"\A(?:{pattern})\z"))?);
         Ok(Some(Rule {
-            replacement: parse_replacement(replacement, &pattern)?,
-            pattern,
-            anchored,
+            anchored: anchored(pattern)?,
+            substitution: Substitution::new(pattern, replacement, true)?,
             change_case,
         }))
     }
-
-    /// As Java's `replaceAll`, which also replaces an empty match right after another match.
-    fn replace_all(&self, name: &[u8]) -> Option<String> {
-        let (mut user, mut copied, mut from) = (Vec::new(), 0, 0);
-        while from <= name.len()
-            && let Some(groups) = self.pattern.captures_at(name, from)
-        {
-            let whole = groups.get_match();
-            user.extend(&name[copied..whole.start()]);
-            self.expand(&groups, &mut user);
-            (copied, from) = (whole.end(), whole.end() + usize::from(whole.is_empty()));
-        }
-        user.extend(&name[copied..]);
-        str::from_utf8(&user).ok().map(self.change_case)
-    }
-
-    fn expand(&self, groups: &Captures<'_>, user: &mut Vec<u8>) {
-        for piece in &self.replacement {
-            match piece {
-                Piece::Literal(char) => user.extend(char.encode_utf8(&mut [0; 4]).bytes()),
-                Piece::Group(number) => {
-                    user.extend(groups.get(*number).map_or(&[][..], |group| group.as_bytes()))
-                }
-            }
-        }
-    }
-}
-
-/// Classes such as `\w` cover only ASCII, as in Java.
-fn compile(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(pattern).unicode(false).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
-        error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
-    })
-}
-
-fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
-    let (mut chars, mut pieces) = (text.chars().peekable(), Vec::new());
-    let unknown =
-        || "its replacement refers to a group that the pattern lacks; write a dollar sign as \\$".to_owned();
-    while let Some(char) = chars.next() {
-        pieces.push(match char {
-            '\\' => Piece::Literal(chars.next().unwrap_or(char)),
-            '$' if chars.next_if_eq(&'{').is_some() => {
-                let name: String = chars.by_ref().take_while(|char| *char != '}').collect();
-                Piece::Group(
-                    pattern.capture_names().position(|known| known == Some(&name)).ok_or_else(unknown)?,
-                )
-            }
-            '$' => {
-                // Digits count for as long as they name a group.
-                let mut number = None;
-                while let Some(digit) = chars.peek().and_then(|char| char.to_digit(10))
-                    && let longer = number.unwrap_or(0) * 10 + digit as usize
-                    && longer < pattern.captures_len()
-                {
-                    number = chars.next().map(|_| longer);
-                }
-                Piece::Group(number.ok_or_else(unknown)?)
-            }
-            _ => Piece::Literal(char),
-        });
-    }
-    Ok(pieces)
 }
 
 fn split_at_slash(text: &str) -> Option<(&str, &str)> {

@@ -32,6 +32,8 @@ pub(crate) enum Proof {
     Password { user_id: u64 },
     /// An OAuth bearer token.
     BearerToken,
+    /// A Kerberos ticket.
+    Kerberos { may_be_super_user: bool },
     /// The token in the node's data directory.
     LocalToken,
     /// The token with which the nodes of a cluster read each other's status. It allows only Describe on the cluster.
@@ -194,7 +196,7 @@ impl Session {
         mode
     }
 
-    /// Whether the user that logged in has been deleted since.
+    /// Whether the user that logged in has been deleted since, or has become a super user that it may not be.
     pub(crate) fn is_revoked(&self, tables: &SecurityTables) -> bool {
         self.identity.as_ref().is_some_and(|identity| match identity.proof {
             // After a migration, this core's tables may be older than those that the login used.
@@ -202,12 +204,24 @@ impl Session {
                 tables.version() >= user_id
                     && tables.user(name_of(&identity.principals)).is_none_or(|user| user.id != user_id)
             }
+            Proof::Kerberos { may_be_super_user } => {
+                !may_be_super_user && tables.is_super_user(&identity.principals)
+            }
             Proof::Anonymous
             | Proof::Certificate
             | Proof::BearerToken
             | Proof::LocalToken
             | Proof::ProbeToken => false,
         })
+    }
+
+    /// The error for [`Session::is_revoked`].
+    pub(crate) fn revocation(&self) -> Error {
+        let message = match self.identity.as_ref().map(|identity| identity.proof) {
+            Some(Proof::Kerberos { .. }) => "the user is a super user now; see kerberos_super_users",
+            _ => "the user has been deleted; log in as another user",
+        };
+        Error::new(Code::AuthenticationFailed, message)
     }
 
     /// What this connection lacks to be served by an enforcing node.
@@ -241,7 +255,7 @@ impl Session {
             return Ok(());
         }
         if self.is_revoked(tables) {
-            return Err(user_deleted());
+            return Err(self.revocation());
         }
         match (self.missing_requirement(), mode) {
             (Some(refusal), SecurityMode::Enforce) => return Err(not_admitted(&refusal)),
@@ -255,10 +269,6 @@ impl Session {
 
 fn session_expired() -> Error {
     Error::new(Code::AuthenticationFailed, "the session has expired; re-authenticate in time, or reconnect")
-}
-
-pub(crate) fn user_deleted() -> Error {
-    Error::new(Code::AuthenticationFailed, "the user has been deleted; log in as another user")
 }
 
 pub(crate) fn not_admitted(refusal: &Refusal) -> Error {

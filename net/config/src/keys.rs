@@ -257,8 +257,8 @@ fn security() -> Vec<Key> {
             "Whether the console samples the cluster even without a visitor, so that its plots cover the 15 \
              minutes before the first visit. It then takes a sample every 5 to 60 seconds."),
         key!("" "login_methods", LoginMethods, login.methods,
-            "The accepted logins, of certificate, SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. HTTP \
-             accepts passwords if any password mechanism is listed."),
+            "The accepted logins, of certificate, SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER and \
+             GSSAPI. HTTP accepts passwords if any password mechanism is listed."),
         key!("" "kafka_security", ByListener, kafka_security,
             "The protocol of each address in kafka, in the same order: PLAINTEXT, SSL, SASL_PLAINTEXT, \
              SASL_SSL or auto. With security, auto accepts both SSL and SASL_SSL. ACLs apply on all."),
@@ -300,6 +300,16 @@ fn security() -> Vec<Key> {
              parts of a nested claim."),
         key!("" "oauth_ca", PathOrAuto, oauth_ca,
             "A PEM file with the CA of the server at oauth_jwks. auto trusts the system's CAs."),
+        key!("" "kerberos_keytab", PathOrOff, kerberos_keytab,
+            "The node's Kerberos keytab, which enables the SASL mechanism GSSAPI for Kafka clients. A \
+             replaced file is in use at once."),
+        key!("" "kerberos_service", Text, kerberos.service,
+            "The service in the node's Kerberos principals (Kafka's sasl.kerberos.service.name)."),
+        key!("" "kerberos_principal_rules", MappingRules, kerberos.rules,
+            "How a Kerberos principal becomes a user name (Kafka's sasl.kerberos.principal.to.local.rules)."),
+        key!("" "kerberos_super_users", Text, kerberos.super_users,
+            "The Kerberos principals, with their realms and separated by commas, that may log in if their \
+             user is a super user. This promotes no user."),
     ]
 }
 

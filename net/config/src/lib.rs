@@ -31,7 +31,7 @@ pub use live::{documented_key, with_unit};
 pub use security::OAuthSettings;
 pub use show::{KeyNames, differences, effective_json, effective_text, sample};
 
-use flumen_access::{LoginPolicy, SecurityProtocol};
+use flumen_access::{KerberosPolicy, LoginPolicy, SecurityProtocol};
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, JOURNAL_BYTES_MAX, JOURNAL_BYTES_MIN, Limits,
     SEGMENT_BYTES_MIN, TOPIC_PARTITIONS_MAX,
@@ -202,6 +202,10 @@ pub struct Config {
     pub oauth_groups_claim: String,
     /// The CA of the server at `oauth_jwks`; `None` trusts the system's.
     pub oauth_ca: Option<PathBuf>,
+    /// The file with the node's Kerberos keys; `None` accepts no tickets.
+    pub kerberos_keytab: Option<PathBuf>,
+    /// Which tickets log in, and as whom.
+    pub kerberos: KerberosPolicy,
     /// The CPUs that run the shards.
     pub cores: Cores,
     /// Number of shards in a new data directory; `None` means one per core.
@@ -268,6 +272,8 @@ impl Default for Config {
             oauth_principal_prefix: String::new(),
             oauth_groups_claim: String::new(),
             oauth_ca: None,
+            kerberos_keytab: None,
+            kerberos: KerberosPolicy::default(),
             cores: Cores::Auto,
             shards: None,
             spin_us: 50,

@@ -4,18 +4,21 @@
 use super::Config;
 use super::units::{Directory, Enumerated, ValueType, invalid_value, quoted};
 
-use flumen_access::{CERTIFICATE_LOGIN, ClientCertificates, LoginPolicy, PrincipalRules, PrincipalSource};
+use flumen_access::{
+    CERTIFICATE_LOGIN, ClientCertificates, KerberosPolicy, ListenerPolicy, LoginPolicy, PrincipalSource,
+};
 use flumen_node::Advertised;
 use flumen_sasl::Mechanism;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 /// Clients renew a session at most once a second, shortly before it ends.
 const SESSION_LIFETIME_MS_MIN: u64 = 2_000;
 /// The settings that turn login methods on.
-pub(super) const METHOD_SETTINGS: &str =
-    "certificate needs tls_client_certificates, and OAUTHBEARER needs oauth_jwks";
+pub(super) const METHOD_SETTINGS: &str = "certificate needs tls_client_certificates, OAUTHBEARER needs oauth_jwks, and GSSAPI needs kerberos_keytab";
 
 /// A path, or `off`.
 pub(super) struct PathOrOff;
@@ -90,12 +93,12 @@ impl ValueType<Option<Vec<&'static str>>> for LoginMethods {
 /// Principal mapping rules.
 pub(super) struct MappingRules;
 
-impl ValueType<PrincipalRules> for MappingRules {
+impl<Rules: FromStr<Err = String> + Display> ValueType<Rules> for MappingRules {
     const NAME: &'static str = "rules";
-    fn parse(text: &str) -> Result<PrincipalRules, String> {
+    fn parse(text: &str) -> Result<Rules, String> {
         text.parse()
     }
-    fn literal(value: &PrincipalRules) -> String {
+    fn literal(value: &Rules) -> String {
         quoted(&value.to_string())
     }
 }
@@ -152,7 +155,11 @@ impl Config {
 
     /// The settings for logins that all nodes should share. Of a path, only its use counts.
     pub fn login_settings(&self) -> BTreeMap<&'static str, String> {
-        let methods = Vec::from_iter(LoginPolicy::all_methods().filter(|method| self.login.allows(method)));
+        // Release 0.1.2 does not list GSSAPI.
+        let is_listed = |method: &&str| {
+            self.login.allows(method) && (*method != Mechanism::Gssapi.name() || self.is_usable(method))
+        };
+        let methods = Vec::from_iter(LoginPolicy::all_methods().filter(is_listed));
         let mut settings = BTreeMap::from([
             ("login_methods", methods.join(",")),
             ("tls_client_certificates", format!("{:?}", self.login.client_certificates).to_lowercase()),
@@ -165,13 +172,31 @@ impl Config {
             ("oauth_principal_claim", self.oauth_principal_claim.clone()),
             ("oauth_principal_prefix", self.oauth_principal_prefix.clone()),
             ("oauth_groups_claim", self.oauth_groups_claim.clone()),
+            ("kerberos_keytab", self.kerberos_keytab.is_some().to_string()),
+            ("kerberos_service", self.kerberos.service.clone()),
+            ("kerberos_principal_rules", self.kerberos.rules.to_string()),
+            ("kerberos_super_users", self.kerberos.super_users.clone()),
         ]);
         settings.extend(self.listener_settings());
         settings
     }
 
-    /// The hosts that clients are told to connect to, and therefore expect in the node's certificate.
+    /// The hosts that clients are told to connect to.
     pub fn advertised_hosts(&self) -> Vec<String> {
+        self.hosts(true, |_| true)
+    }
+
+    /// Those that clients expect in the node's certificate.
+    pub fn tls_hosts(&self) -> Vec<String> {
+        self.hosts(true, |listener| listener.protocol.has_tls())
+    }
+
+    /// Those for which clients request Kerberos tickets.
+    pub fn kerberos_hosts(&self) -> Vec<String> {
+        self.hosts(false, |listener| listener.allows(Mechanism::Gssapi.name()))
+    }
+
+    fn hosts(&self, has_native: bool, is_selected: impl Fn(&ListenerPolicy) -> bool) -> Vec<String> {
         let host = |advertised: Option<Advertised>, listen: SocketAddr| {
             advertised.map_or_else(|| listen.ip().to_string(), |advertised| advertised.host)
         };
@@ -179,9 +204,10 @@ impl Config {
             .kafka_listeners()
             .into_iter()
             .zip(self.listener_policies())
-            .filter(|(_, policy)| self.security.is_none() || policy.protocol.has_tls())
+            .filter(|(_, policy)| is_selected(policy))
             .map(|(listener, _)| host(listener.advertised, listener.listen));
-        let native = self.peer.map(|_| host(self.native_advertised.clone(), self.native));
+        let native =
+            self.peer.filter(|_| has_native).map(|_| host(self.native_advertised.clone(), self.native));
         let mut hosts: Vec<String> = kafka.chain(native).collect();
         hosts.sort_unstable();
         hosts.dedup();
@@ -193,12 +219,13 @@ impl Config {
         match Mechanism::from_name(method) {
             _ if method == CERTIFICATE_LOGIN => self.login.client_certificates != ClientCertificates::Off,
             Some(Mechanism::OAuthBearer) => self.oauth_jwks.is_some(),
+            Some(Mechanism::Gssapi) => self.kerberos_keytab.is_some(),
             _ => true,
         }
     }
 
     /// The constraints on the security settings: for each, whether it holds and the error message if not.
-    pub(super) fn security_rules(&self) -> [(bool, String); 5] {
+    pub(super) fn security_rules(&self) -> [(bool, String); 7] {
         let required = [&self.oauth_issuer, &self.oauth_audience, &self.oauth_principal_claim];
         let is_restricted =
             self.login != LoginPolicy::default() || self.tls_client_ca.is_some() || self.tls_crl.is_some();
@@ -225,6 +252,8 @@ impl Config {
                  for any other service could log in"
                     .to_owned(),
             ),
+(self.security.is_some() || self.kerberos_keytab.is_none(), "kerberos_keytab needs security; run `flumen security init` and pass --security".to_owned()),
+(self.kerberos_keytab.is_some() || self.kerberos == KerberosPolicy::default(), "the kerberos_ settings have no effect without kerberos_keytab; set it, or remove them".to_owned()),
             (
                 self.session_lifetime_ms == 0 || self.session_lifetime_ms >= SESSION_LIFETIME_MS_MIN,
                 format!("session_lifetime_ms must be 0, or at least {} s", SESSION_LIFETIME_MS_MIN / 1000),

@@ -1,5 +1,5 @@
 //! The SASL mechanisms, for clients and servers: PLAIN (RFC 4616), SCRAM (RFC 5802), OAUTHBEARER (RFC 7628) and
-//! Flumen's LOCAL-TOKEN. No I/O: time and randomness are arguments.
+//! Flumen's LOCAL-TOKEN. Servers also have GSSAPI (RFC 4752). No I/O: time and randomness are arguments.
 //!
 //! As in Kafka, there is no channel binding and no SASLprep: a password is its UTF-8 bytes. The feature `jwt` adds
 //! the verification of bearer tokens, which only a server needs.
@@ -11,6 +11,7 @@ mod client;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod gs2;
+pub mod gssapi;
 #[cfg(feature = "jwt")]
 mod jwt;
 mod mechanism;

@@ -11,17 +11,20 @@ pub enum Mechanism {
     Scram(ScramMechanism),
     /// The client sends a token from an identity provider.
     OAuthBearer,
+    /// The client sends a Kerberos ticket. Only in Kafka's protocol.
+    Gssapi,
     /// The client sends a token that the node wrote to its data directory. Only in the native protocol.
     LocalToken,
 }
 
 impl Mechanism {
     /// All mechanisms.
-    pub const ALL: [Mechanism; 5] = [
+    pub const ALL: [Mechanism; 6] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramMechanism::Sha256),
         Mechanism::Scram(ScramMechanism::Sha512),
         Mechanism::OAuthBearer,
+        Mechanism::Gssapi,
         Mechanism::LocalToken,
     ];
 
@@ -31,6 +34,7 @@ impl Mechanism {
             Mechanism::Plain => "PLAIN",
             Mechanism::Scram(mechanism) => mechanism.name(),
             Mechanism::OAuthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => "GSSAPI",
             Mechanism::LocalToken => "LOCAL-TOKEN",
         }
     }

@@ -45,7 +45,7 @@ impl Source {
     pub(super) fn new(config: &Config, folder: &Path) -> Source {
         Source {
             folder: folder.to_owned(),
-            advertised_hosts: config.advertised_hosts(),
+            advertised_hosts: config.tls_hosts(),
             client_certificates: config.login.client_certificates,
             client_ca: config.tls_client_ca.clone(),
             crl: config.tls_crl.clone(),

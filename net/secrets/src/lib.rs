@@ -4,6 +4,7 @@
 
 mod certificates;
 pub mod file_names;
+mod kerberos;
 mod local_admin;
 pub mod oauth;
 mod peer_secrets;
@@ -38,6 +39,7 @@ pub struct Security {
     pub oauth: Option<Arc<ProviderKeys>>,
     /// A super user on this node, for as long as the process runs.
     pub local_token: String,
+    keytab: Option<kerberos::KeytabFile>,
     folder: PathBuf,
     settings: BTreeMap<&'static str, String>,
 }
@@ -61,6 +63,7 @@ impl Security {
         }
         let local_token = hex::encode(&random_bytes::<32>());
         let oauth = config.oauth().as_ref().map(ProviderKeys::start).transpose()?;
+        let keytab = kerberos::KeytabFile::open(config)?;
         let settings = config.login_settings();
         let login = LoginConfig {
             local_token: Some(local_token.clone()),
@@ -69,6 +72,7 @@ impl Security {
             kafka_listeners: config.listener_policies(),
             local_addresses: vec![config.native.ip()],
             oauth: oauth.as_ref().map(|keys| keys.verifier.clone()),
+            kerberos: keytab.as_ref().map(|file| file.login.clone()),
             session_lifetime: Some(config.session_lifetime_ms)
                 .filter(|ms| *ms > 0)
                 .map(Duration::from_millis),
@@ -81,7 +85,7 @@ impl Security {
             initial_secret: random_bytes(),
         };
         secrets.apply(&config);
-        Ok(Security { config, certificates, oauth, local_token, folder: folder.to_owned(), settings })
+        Ok(Security { config, certificates, oauth, local_token, keytab, folder: folder.to_owned(), settings })
     }
 
     /// Writes `DATA/local-admin` and the identity provider's keys. The node must hold the directory's lock, or this

@@ -96,6 +96,7 @@ impl Watcher {
             )
         }));
         self.security.oauth.iter().for_each(|keys| judge_keys(&mut health, &keys.status(), now));
+        self.security.keytab.iter().for_each(|keytab| keytab.judge(&mut health));
         health
     }
 }

@@ -139,11 +139,14 @@ profile.invalid(format!(
 
     fn mechanism(&self) -> Result<Option<Mechanism>> {
         let Some(name) = self.text("mechanism")? else { return Ok(None) };
-        Mechanism::from_name(&name.to_ascii_uppercase()).map(Some).ok_or_else(|| {
-            self.invalid(format!(
-                "unknown mechanism {name:.40?}; use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER"
-            ))
-        })
+        Mechanism::from_name(&name.to_ascii_uppercase())
+            .filter(|known| *known != Mechanism::Gssapi)
+            .map(Some)
+            .ok_or_else(|| {
+                self.invalid(format!(
+                    "unknown mechanism {name:.40?}; use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER"
+                ))
+            })
     }
 
     fn add_login(&self, security: Security) -> Result<Security> {
