@@ -13,7 +13,7 @@ use flumen_connection::{
 use flumen_engine::metrics::Stage;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::request::{LENGTH_BYTES, ParsedHeader, parse_header};
-use flumen_kafka::{Api, Header};
+use flumen_kafka::{Api, Header, OldVersion};
 use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, Result};
 use std::rc::Rc;
@@ -250,7 +250,15 @@ impl<B: IoBackend> Connection<B> {
         let _reservation = reservation.filter(|_| header.api != Api::JoinGroup);
         let slot = self.reserve_response();
         count_coordinator_request(&self.context, header.api, frame.len());
-        let response = dispatch(&self.context, &self.sessions, header, frame.freeze()).await?;
+        let old = OldVersion::of(header.api, header.version);
+        let (header, body) = match old {
+            Some(old) => old.upgrade(header, &std::mem::take(&mut frame))?,
+            None => (header, frame.freeze()),
+        };
+        let mut response = dispatch(&self.context, &self.sessions, header, body).await?;
+        if let Some(old) = old {
+            response = old.downgrade(response)?;
+        }
         self.respond(slot, response);
         self.close_if_isolated(header.api);
         Ok(())

@@ -2,6 +2,7 @@
 //! Dispatch, `ApiVersions` and the documentation all derive from it; an API that is not listed is
 //! unsupported.
 
+use crate::OldVersion;
 use crate::shape::Field;
 use crate::shapes;
 use flumen_model::node::limits::{KAFKA_CONTROL_REQUEST_BYTES_MAX, KAFKA_FRAME_BYTES_MAX};
@@ -15,7 +16,7 @@ pub struct ApiRow {
     pub key: i16,
     /// Kafka's name for the API.
     pub name: &'static str,
-    /// The supported versions.
+    /// The versions that the handlers know. An [`OldVersion`] is rewritten into the first.
     pub versions: RangeInclusive<i16>,
     /// The newest version in Kafka 4.4.
     pub kafka_last: i16,
@@ -205,10 +206,15 @@ impl Api {
 }
 
 impl ApiRow {
+    /// The lowest supported version.
+    pub fn first(&self) -> i16 {
+        if OldVersion::of(self.api, 0).is_some() { 0 } else { *self.versions.start() }
+    }
+
     /// The lowest version to advertise. Older librdkafka releases disable features unless Produce starts at
     /// version 0, although they never send a version below 3 (KAFKA-18659).
     pub fn advertised_first(&self) -> i16 {
-        if self.api == Api::Produce { 0 } else { *self.versions.start() }
+        if self.api == Api::Produce { 0 } else { self.first() }
     }
 }
 

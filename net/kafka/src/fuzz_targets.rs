@@ -33,12 +33,17 @@ pub fn kafka_request(data: &[u8]) {
     let row = &APIS[usize::from(*api) % APIS.len()];
     let versions = row.versions.end() - row.versions.start() + 1;
     let version = row.versions.start() + i16::from(*version) % versions;
-    let _ = read_any(Header { api: row.api, version, correlation: 0 }, body);
+    for version in (row.first()..*row.versions.start()).chain([version]) {
+        let _ = read_any(Header { api: row.api, version, correlation: 0 }, body);
+    }
 }
 
 /// Decodes any request as its handler would.
 pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
-    let body = Bytes::copy_from_slice(body);
+    let (header, body) = match crate::OldVersion::of(header.api, header.version) {
+        Some(old) => old.upgrade(header, body)?,
+        None => (header, Bytes::copy_from_slice(body)),
+    };
     match header.api {
         Api::Produce => drop(ProduceRequest::read(header, BytesMut::from(&body[..]))?),
         Api::Fetch => drop(FetchRequest::read(header, &body)?),

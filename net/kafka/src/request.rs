@@ -3,7 +3,7 @@
 
 use crate::api::{Api, ApiRow};
 use crate::reader::{Reader, malformed};
-use crate::shape;
+use crate::{OldVersion, shape};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::limits::KAFKA_CONTROL_REQUEST_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
@@ -99,13 +99,13 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
         return Err(Error::new(Code::Unsupported, format!("API {key} version {version} is not supported")));
     };
     let ApiRow { name, versions, .. } = api.row();
-    if !versions.contains(&version) {
+    if !versions.contains(&version) && OldVersion::of(api, version).is_none() {
         if api == Api::ApiVersions {
             return Ok(ParsedHeader::VersionsOnly { correlation });
         }
         let message = format!(
             "{name} is supported in versions {} to {}, not {version}",
-            versions.start(),
+            api.row().first(),
             versions.end()
         );
         return Err(Error::new(Code::Unsupported, message));
@@ -120,6 +120,11 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
         }
     };
     Ok(ParsedHeader::Request { header: Header { api, version, correlation }, client, body_at })
+}
+
+/// The client id of a request that [`parse_header`] has refused, if it is readable.
+pub fn client_id_of(frame: &[u8]) -> Option<&str> {
+    Reader::new(frame.get(HEADER_BYTES_MIN..)?, false).text().ok()?
 }
 
 /// Decodes a request body.
