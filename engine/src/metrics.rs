@@ -1,6 +1,10 @@
 //! Connection metrics of one shard, in counters that are local to its core. Only the metrics endpoint reads
 //! them. They use no clock, and memory for client names is bounded.
 
+mod refused_clients;
+
+pub use refused_clients::{RefusedClient, RefusedClients};
+
 use crate::offset_gaps::OffsetGaps;
 use flumen_model::node::latency::LatencyHistogram;
 use flumen_model::node::limits::CLOSED_NAMES_MAX;
@@ -133,6 +137,8 @@ pub struct ConnectionMetrics {
     pub native: Counters,
     /// Kafka protocol connections.
     pub kafka: Counters,
+    /// The Kafka clients whose requests are not supported.
+    pub refused_clients: RefusedClients,
 }
 
 #[cfg(test)]

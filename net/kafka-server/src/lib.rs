@@ -22,6 +22,7 @@ mod setup;
 mod share_session;
 mod spares;
 mod throttle;
+mod unsupported;
 
 use flumen_kafka::Api;
 use flumen_model::Error;

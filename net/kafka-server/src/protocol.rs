@@ -6,6 +6,7 @@ use crate::connection::{ClientState, Connection};
 use crate::framing::KafkaFraming;
 use crate::handlers::{count_coordinator_request, dispatch, end_share_session, versions_unsupported};
 use crate::login::next_bare_frame;
+use crate::unsupported::refuse;
 use bytes::{Buf, BytesMut};
 use flumen_connection::{
     AfterError, Frame, Framing, Protocol, RECEIVE_BYTES, RECEIVE_BYTES_MIN, ReadPlan, Transport,
@@ -215,21 +216,22 @@ impl<B: IoBackend> Connection<B> {
             state.expects_bare_message = Box::pin(self.bare_sasl_message(&frame)).await?;
             return Ok(());
         }
-        let (header, body_at) = match parse_header(&frame)? {
-            ParsedHeader::Request { header, client, body_at } => {
-                if *self.context.client_id.borrow() != client {
-                    client.clone_into(&mut self.context.client_id.borrow_mut());
-                    self.context.access.set_client_id(client);
+        let (header, body_at) =
+            match parse_header(&frame).map_err(|error| refuse(&self.context, &frame, error))? {
+                ParsedHeader::Request { header, client, body_at } => {
+                    if *self.context.client_id.borrow() != client {
+                        client.clone_into(&mut self.context.client_id.borrow_mut());
+                        self.context.access.set_client_id(client);
+                    }
+                    (header, body_at)
                 }
-                (header, body_at)
-            }
-            ParsedHeader::VersionsOnly { correlation } => {
-                let slot = self.reserve_response();
-                let header = Header { api: Api::ApiVersions, version: 0, correlation };
-                self.respond(slot, vec![versions_unsupported(&self.context, header)?]);
-                return Ok(());
-            }
-        };
+                ParsedHeader::VersionsOnly { correlation } => {
+                    let slot = self.reserve_response();
+                    let header = Header { api: Api::ApiVersions, version: 0, correlation };
+                    self.respond(slot, vec![versions_unsupported(&self.context, header)?]);
+                    return Ok(());
+                }
+            };
         frame.advance(body_at);
         match header.api {
             Api::SaslHandshake if self.context.access.is_enabled() => {

@@ -55,6 +55,12 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         });
     }
     status["queue_risks"] = queue_risks(shard, &view);
+    if let refused @ [_, ..] = &shard.metrics().refused_clients.recent(shard.backend().now())[..] {
+        status["refused_clients"] = refused
+            .iter()
+            .map(|one| json!({ "client_id": one.client_id, "address": one.address, "message": one.message }))
+            .collect();
+    }
     if let failing @ [_, ..] = &shard.jobs().mirrors.failing.borrow()[..] {
         status["failing_mirrors"] = failing.into();
     }

@@ -7,8 +7,10 @@ use flumen_engine::HoldReason;
 use flumen_engine::compaction::CompactionHoldReason;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+const REFUSED_CLIENTS_MAX: usize = 10;
 
 impl Cluster {
     /// The warnings about the whole cluster.
@@ -70,6 +72,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(hardware::lost_writes(shards()))
         .chain(super::tiering::warnings(&Vec::from_iter(shards())))
         .chain(mirrors)
+        .chain(refused_clients(shards()))
         .chain(super::queues::warnings(&Vec::from_iter(shards())))
         .chain(clocks)
         .chain(held)
@@ -77,6 +80,20 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(future)
         .chain(capped)
         .collect()
+}
+
+/// A client retries on every core and node, and is listed once.
+fn refused_clients<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<String> {
+    let all = shards.filter_map(|shard| shard["refused_clients"].as_array()).flatten();
+    let clients = BTreeMap::from_iter(all.filter_map(|one| {
+        Some(((one["client_id"].as_str()?, one["message"].as_str()?), one["address"].as_str()?))
+    }));
+    let named = clients.iter().take(REFUSED_CLIENTS_MAX).map(|((id, message), address)| {
+        format!("refused the Kafka client {id:?} at {address} within the last hour: {message}")
+    });
+    let others = (clients.len() > REFUSED_CLIENTS_MAX)
+        .then(|| "refused further Kafka clients; see the nodes' logs".to_owned());
+    named.chain(others).collect()
 }
 
 fn clock_skew(shard: &Value) -> Option<String> {

@@ -1,0 +1,48 @@
+//! The recent clients of a shard whose requests are not supported.
+
+use flumen_model::Mono;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::time::Duration;
+
+const CLIENTS_MAX: usize = 16;
+const CLIENT_ID_CHARS_MAX: usize = 100;
+const KEPT_FOR: Duration = Duration::from_secs(3600);
+
+/// The latest refusal of one client id for one cause.
+#[derive(Clone, Debug)]
+pub struct RefusedClient {
+    /// It is untrusted.
+    pub client_id: String,
+    /// The client's address.
+    pub address: IpAddr,
+    /// The cause and the remedy.
+    pub message: String,
+    time: Mono,
+}
+
+/// A bounded list, in which a new client displaces the oldest.
+#[derive(Debug, Default)]
+pub struct RefusedClients(RefCell<VecDeque<RefusedClient>>);
+
+impl RefusedClients {
+    /// Records a refusal.
+    pub fn add(&self, client_id: &str, address: IpAddr, message: &str, time: Mono) {
+        let client_id = String::from_iter(client_id.chars().take(CLIENT_ID_CHARS_MAX));
+        let mut all = self.0.borrow_mut();
+        all.retain(|known| known.client_id != client_id || known.message != message);
+        all.push_front(RefusedClient {
+            client_id,
+            address: address.to_canonical(),
+            message: message.to_owned(),
+            time,
+        });
+        all.truncate(CLIENTS_MAX);
+    }
+
+    /// Those of the last hour.
+    pub fn recent(&self, now: Mono) -> Vec<RefusedClient> {
+        self.0.borrow().iter().filter(|client| now.since(client.time) < KEPT_FOR).cloned().collect()
+    }
+}
