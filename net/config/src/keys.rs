@@ -537,9 +537,28 @@ fn disk_limits() -> Vec<Key> {
     ]
 }
 
+/// The advice for an unknown key.
+pub(crate) fn hint_for(keys: &[Key], path: &str) -> String {
+    let in_table = path.split_once('.').filter(|(table, _)| keys.iter().any(|key| key.table == *table));
+    if let Some((_, equivalent)) = crate::kafka_names::lookup(in_table.map_or(path, |(_, name)| name)) {
+        return format!("this is Kafka's name; {}; see `flumen config import`", equivalent.advice());
+    }
+    // Any other dotted name is probably Kafka's too, and a similar key would mean something else.
+    let key = match path.split_once('.') {
+        Some((_, name)) if in_table.is_none() => {
+            keys.iter().find(|key| [path, name, &path.replace('.', "_")].contains(&key.name))
+        }
+        _ => nearest(keys, path),
+    };
+    key.map_or_else(
+        || "`flumen config` lists all keys".to_owned(),
+        |key| format!("did you mean {}?", key.path()),
+    )
+}
+
 /// The key whose name is most similar to `path`. The last component is also compared alone, to find a key
 /// placed in the wrong table.
-pub(crate) fn nearest<'a>(keys: &'a [Key], path: &str) -> Option<&'a Key> {
+fn nearest<'a>(keys: &'a [Key], path: &str) -> Option<&'a Key> {
     let similarity = |key: &Key| {
         let whole_path = strsim::jaro_winkler(&key.path(), path);
         let last = path.rsplit_once('.').map_or(path, |(_, last)| last);

@@ -9,6 +9,8 @@ pub mod display;
 mod file;
 #[cfg(test)]
 mod golden;
+pub mod import;
+mod kafka_names;
 mod keys;
 mod listener_security;
 mod live;
@@ -40,7 +42,7 @@ use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result};
 use flumen_node::{Advertised, KafkaListener};
 use flumen_tuning::DurableWrite;
-use keys::{Key, keys, nearest};
+use keys::{Key, hint_for, keys};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -354,10 +356,7 @@ impl LoadedConfig {
         let invalid = |message: String| Error::new(Code::InvalidSetting, format!("{location}: {message}"));
         let Some(key) = keys.iter().find(|key| key.path() == path || key.released_path() == path) else {
             let shown: String = path.chars().take(64).collect();
-            let hint = match nearest(keys, path) {
-                Some(key) => format!("did you mean {}?", key.path()),
-                None => "`flumen config` lists all keys".to_owned(),
-            };
+            let hint = hint_for(keys, path);
             return Err(invalid(format!("unknown key {shown:?}; {hint}")));
         };
         key.set(&mut self.config, &file::unquoted_for(path, text))

@@ -11,9 +11,12 @@ mod tune;
 
 use flumen_cli::args::Command;
 use flumen_cli::args::node::{ConfigArgs, ShowConfigArgs};
+use flumen_cli::args::operations::ConfigCommand;
 use flumen_cli::exit::Exit;
 use flumen_cli::print;
+use flumen_config::import::{Import, NoteKind};
 use flumen_config::{KeyNames, LoadedConfig};
+use std::path::Path;
 use std::process::ExitCode;
 
 /// Runs the subcommand that the arguments of this process name.
@@ -32,6 +35,9 @@ pub fn run() -> ExitCode {
     let exit = match &cli.command {
         Command::Tune(args) => tune::run(args.clone(), cli.json),
         Command::Config(args) if args.command.is_none() => show_config(args, cli.json).into(),
+        Command::Config(ShowConfigArgs { command: Some(ConfigCommand::Import { file }), .. }) => {
+            import_config(file, cli.json).into()
+        }
         Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
         Command::Start(args) => return start_node(&args.config).into(),
@@ -66,6 +72,27 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
         }
     }
     Exit::Ok
+}
+
+/// `flumen config import`
+fn import_config(file: &Path, json: bool) -> Exit {
+    let import = match Import::read(file) {
+        Ok(import) => import,
+        Err(error) => {
+            print::report_error(&error.message);
+            return Exit::Config;
+        }
+    };
+    print::OutputFormat::of(json).print(&import, |import| import.toml.clone());
+    if import.notes.iter().any(|note| note.kind != NoteKind::Unnecessary) {
+        print::note("note: the comments at the end list what is left to do, and what has no equivalent");
+    }
+    let mut exit = Exit::Ok;
+    for note in import.notes.iter().filter(|note| note.kind == NoteKind::Security) {
+        print::report_error(&format!("failed to carry over {}: {}", note.setting, note.text));
+        exit = Exit::Config;
+    }
+    exit
 }
 
 /// `flumen start`

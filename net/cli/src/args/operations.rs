@@ -44,6 +44,17 @@ pub enum ClientCommand {
 /// `flumen config …`
 #[derive(Subcommand, Clone, Debug)]
 pub enum ConfigCommand {
+    /// Translate a Kafka broker's server.properties into a configuration file.
+    #[command(after_help = "\
+Comments list the settings that are unnecessary or have no equivalent. No password is printed.
+The exit code is 78 if authentication or authorization cannot be carried over.
+
+Example:
+  flumen config import server.properties > flumen.toml")]
+    Import {
+        /// The file.
+        file: std::path::PathBuf,
+    },
     /// Show the live settings that are in effect on each running node.
     #[command(alias = "list")]
     Get {

@@ -16,6 +16,7 @@ use serde_json::json;
 
 pub(super) fn run(command: &ConfigCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let (node, set, unset) = match command {
+        ConfigCommand::Import { .. } => unreachable!("the flumen crate dispatches it"),
         ConfigCommand::Get { key } => return get(key.as_deref(), servers, output),
         ConfigCommand::Set { values, node } => match &values[..] {
             [key, value] if !key.contains('=') => (node, vec![parse(&format!("{key}={value}"))?], Vec::new()),
