@@ -18,13 +18,13 @@ FRANZ_GO_WITHOUT = [
 ]
 
 KAFKA_GO_SECURED = "Test.*(ACLs|ClientQuotas)"
+KAFKA_GO_WITH_SASL = ["TestUnsupportedSASLMechanism", "TestWriter/writing_a_message_with_SASL_Plain_authentication"]
 KAFKA_GO_WITHOUT = [
+    *KAFKA_GO_WITH_SASL,
     KAFKA_GO_SECURED,
     # They store a salted password of the wrong length, with which no client could log in.
     "Test.*UserScramCredentials",
-    # SASL without TLS, partitions that move between brokers, and a compacted topic with segments of 200 bytes.
-    "TestUnsupportedSASLMechanism",
-    "TestWriter/writing_a_message_with_SASL_Plain_authentication",
+    # Partitions that move between brokers, and a compacted topic with segments of 200 bytes.
     "Test.*(PartitionReassignments.*|ElectLeaders|CompactedMessage)",
     # Kafka 3.9.1 fails the rest too. This one wants a topic that its own question brings into being to have no partitions.
     "TestConn/test_delete_topics.*",
@@ -72,4 +72,20 @@ def kafka_go_manages_a_secured_node(client, node):
                 own.stop()
 
 
+def kafka_go_logs_in_without_tls(client, node):
+    with tempfile.TemporaryDirectory() as folder:
+        subprocess.run([FLUMEN, "security", "init", folder, "--hosts", "127.0.0.1"], check=True, stdout=subprocess.DEVNULL)
+        settings = ["kafka_security=PLAINTEXT,SASL_PLAINTEXT", "kafka_login_methods=auto,PLAIN", f"security={folder}/127.0.0.1"]
+        own = Node("127.0.0.1:9092,127.0.0.1:9093", *settings, native="127.0.0.1:0")
+        try:
+            admin, password = ["--credentials", f"{folder}/admin"], Path(folder, "password")
+            password.write_text("admin-secret")
+            own.flumen("user", "add", "adminplain", "--password-file", password, "--produce", "*", *admin)
+            own.flumen("acl", "add", "--user", "ANONYMOUS", "--topic", "*", "--operation", "All", *admin)
+            passes("github.com/segmentio/kafka-go", [], "|".join(f"^{name}$".replace("/", "$/") for name in KAFKA_GO_WITH_SASL))
+        finally:
+            own.stop()
+
+
 SCENARIOS = [franz_go_passes_its_own_tests, kafka_go_passes_its_own_tests, kafka_go_manages_a_secured_node]
+SCENARIOS += [kafka_go_logs_in_without_tls]
