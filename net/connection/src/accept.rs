@@ -88,6 +88,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_address_at_its_limit_keeps_no_other_out() {
+        let mut limits = flumen_model::node::limits::Limits::production();
+        limits.connections_per_address_max = 1;
+        limits.connections_per_address_overrides = "10.0.0.2:2".parse().unwrap();
+        let (all, addresses) =
+            (ConnectionLimit::new(Arc::default(), &|_| 5), crate::ClientAddresses::default());
+        let permits = [1, 1, 1, 2, 2, 2, 3].map(|host| {
+            let client = IpAddr::from([10, 0, 0, host]);
+            addresses.admit(all.try_acquire(client).unwrap(), client, &limits, flumen_io::Mono(0))
+        });
+        assert_eq!(permits.map(|permit| permit.is_ok()), [true, false, false, true, true, false, true]);
+    }
+
+    #[test]
     fn listeners_share_a_limit_and_a_dropped_permit_frees_its_place() {
         let open = Arc::new(AtomicUsize::new(0));
         let [native, kafka] = [(); 2].map(|()| ConnectionLimit::new(open.clone(), &|_| 2));

@@ -1,6 +1,8 @@
 //! Tests of SASL logins on both protocols: mechanisms, refusals, the limits before a login, and the end of sessions.
 
+mod kerberos;
 mod limits;
+mod listeners;
 mod sessions;
 
 use super::fixture::*;
