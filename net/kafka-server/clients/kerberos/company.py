@@ -5,10 +5,9 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
+from kerberos.realm import HOME, Realm
 from node import FLUMEN, Cluster, Node, free_addresses, soon
 from security.secured import Secured, SecurityFiles, read_properties
-
-from kerberos.realm import HOME, Realm
 
 CLIENTS = Path(os.environ["CLIENTS"])
 PROTOCOLS = ["SASL_SSL", "SSL", "SASL_PLAINTEXT", "PLAINTEXT"]

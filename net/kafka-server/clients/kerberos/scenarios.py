@@ -3,12 +3,11 @@
 import subprocess
 import time
 
+from kerberos.company import APP, CLIENTS, SERVICE, Company
+from kerberos.realm import FOREIGN, HOME
 from lines import PATIENCE_SECONDS
 from node import soon
 from security.secured import read_properties
-
-from kerberos.company import APP, CLIENTS, SERVICE, Company
-from kerberos.realm import FOREIGN, HOME
 
 
 def login_of(folder):

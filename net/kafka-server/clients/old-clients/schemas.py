@@ -37,7 +37,8 @@ def decode(schema, version, body):
     """Fails at any error code."""
 
     def number(size):
-        assert len(data := body.read(size)) == size, "the response is truncated"
+        data = body.read(size)
+        assert len(data) == size, "the response is truncated"
         return int.from_bytes(data, signed=True)
 
     kind = schema["type"]
