@@ -12,6 +12,8 @@ pub struct QueueRisks {
     pub other_groups: BTreeSet<Box<str>>,
     /// The partitions that deliver no new job, because too many are blocked or scheduled.
     pub stalled: Vec<u32>,
+    /// The partitions that deliver no job until a deleted one has ended.
+    pub awaiting_deleted: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
     pub keys: Vec<(u32, u32)>,
 }
@@ -26,6 +28,9 @@ impl QueueRisks {
             queue.partitions.iter().filter_map(|placed| shares.shard.partition(placed.raft_group).ok());
         for partition in here.filter(|partition| partition.is_serving()) {
             risks.other_groups.extend(partition.share_names().into_iter().filter(|name| **name != *owner));
+            if shares.with_index(&partition, owner, |jobs| jobs.has_unknown_key()) == Ok(Some(true)) {
+                risks.awaiting_deleted.push(partition.number().0);
+            }
             if shares.with_index(&partition, owner, |jobs| jobs.is_stalled()) == Ok(Some(true)) {
                 risks.stalled.push(partition.number().0);
             }

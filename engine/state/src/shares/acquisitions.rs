@@ -525,7 +525,10 @@ impl Acquisitions {
                 Slot::Acquired { .. } | Slot::Committing(_) => &mut counts.acquired,
                 Slot::Dead { .. } => &mut counts.dead,
             };
-            *place += gaps.count(range.start.max(bounds.log_start)..range.end);
+            // A deleted job counts for as long as it blocks its key.
+            let blocks_key = rules.order.by_key && matches!(slot, Slot::Acquired { .. });
+            let first = if blocks_key { range.start } else { range.start.max(bounds.log_start) };
+            *place += gaps.count(first..range.end);
         }
         self.count_index(&mut counts, gaps);
         counts

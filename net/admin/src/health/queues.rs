@@ -22,6 +22,12 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
                  see `flumen queue jobs {queue}`. If it has far fewer than 200,000, raise limits.job_index_bytes"
             )
         }));
+        warnings.extend(list("awaiting_deleted").next().map(|partition| {
+            format!(
+                "{queue}/{partition} delivers no job while a purged one is still running, because its new leader \
+                 cannot read that job's key; wait for the job, or stop its worker"
+            )
+        }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
             if partition_of_key.insert((queue, hash), partition).is_some_and(|other| other != partition) {
                 warnings.insert(format!(

@@ -315,7 +315,7 @@ impl IndexedJobs<'_> {
     }
 
     /// Whether a running job was deleted before this leader could read its key. Any job may be its successor.
-    fn has_unknown_key(&self) -> bool {
+    pub fn has_unknown_key(&self) -> bool {
         self.index.order.by_key
             && running_below(self.slots, self.bounds.log_start).any(|range| {
                 let last = Offset(range.end.min(self.bounds.log_start).0 - 1);

@@ -270,6 +270,12 @@ fn a_new_leader_waits_for_a_running_job_that_is_purged_or_older_than_the_order()
         with_jobs(&world, &[], async |jobs| {
             jobs.produce("a").await;
             assert_eq!(jobs.take(3000).await, []);
+            let status = jobs.worker.connection.call(&flumen_wire::StatusRequest {}).await.unwrap().json;
+            assert_eq!(
+                status.contains(r#""awaiting_deleted":[0]"#),
+                jobs.counts().await == [1, 0, 0],
+                "{status}"
+            );
             jobs.settle(0, Verdict::Accept).await;
             assert_eq!(jobs.take(1000).await, [(1, 1)]);
         });
