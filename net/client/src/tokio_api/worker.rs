@@ -218,12 +218,33 @@ impl Worker {
         }
     }
 
-    async fn call(&self, raft_group: RaftGroupId, ranges: Vec<Settlement>) -> Result<()> {
+    /// Starts an acknowledgement, for the command line. The worker can acquire records while it is pending.
+    #[doc(hidden)]
+    pub fn start_acknowledging(
+        &self,
+        job: Job,
+        verdict: Verdict,
+    ) -> impl Future<Output = Result<()>> + use<> {
+        let response = self
+            .call(job.raft_group, vec![Settlement { first: job.offset, end: job.offset.plus(1), verdict }]);
+        async move {
+            let result = response.await.map_err(|error| explain(&job.topic, error));
+            // Its lock is renewed until here.
+            drop(job);
+            result
+        }
+    }
+
+    fn call(
+        &self,
+        raft_group: RaftGroupId,
+        ranges: Vec<Settlement>,
+    ) -> impl Future<Output = Result<()>> + use<> {
         let (caller, result) = oneshot::channel();
         self.acknowledger.0.update(|engine, callers, now| {
             callers.insert(engine.acknowledge_ranges(raft_group, ranges, now), caller)
         });
-        result.await.unwrap_or_else(|_| Err(closed()))
+        async { result.await.unwrap_or_else(|_| Err(closed())) }
     }
 
     async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
@@ -232,13 +253,17 @@ impl Worker {
             let response = self.call(raft_group, acknowledgements).await;
             result = result.and(response);
         }
-        result.map_err(|error| match error.code {
-            Code::UnknownTopic => Error::new(
-                error.code,
-                format!("the queue {} was deleted while this worker held a record of it", self.queue),
-            ),
-            _ => error,
-        })
+        result.map_err(|error| explain(&self.queue, error))
+    }
+}
+
+fn explain(queue: &str, error: Error) -> Error {
+    match error.code {
+        Code::UnknownTopic => Error::new(
+            error.code,
+            format!("the queue {queue} was deleted while this worker held a record of it"),
+        ),
+        _ => error,
     }
 }
 

@@ -1,8 +1,10 @@
 """Share groups (KIP-932) with Java's KafkaShareConsumer and with franz-go, on queues and on ordinary topics."""
 
 import itertools
+import json
 import os
 import subprocess
+import tempfile
 import threading
 import time
 from collections import Counter
@@ -157,10 +159,31 @@ def keys_stay_in_order_and_no_job_is_early_over_a_kill(client: Confluent, node: 
                 retried.update(taken)
 
 
+def parallel_commands_continue_beside_an_offline_partition(client, node):
+    node.flumen("topic", "create", "sole", "--queue", "--partitions=2", "--replicas=1", "--set=queue.order=key")
+    node.flumen("produce", "sole", "-p0", "-kk", given="offline")
+    node.flumen("produce", "sole", "-p1", "-kk", given="\n".join("123456789"))
+    first, second = (one["leader"] for one in json.loads(node.flumen("topic", "describe", "sole", "--json"))["partitions"])
+    assert first != second
+    command = [FLUMEN, "queue", "consume", "sole", "--server", node.native, "--parallel=2", "--exec"]
+    command.append("touch $(cat); until sleep 0.1; [ -e finish ]; do :; done")
+    with tempfile.TemporaryDirectory() as started, subprocess.Popen(command, cwd=started) as worker:
+
+        def finish():
+            os.mkdir(f"{started}/finish")
+            assert soon(lambda: "9" in os.listdir(started), 20), "the worker waits for the offline partition"
+
+        try:
+            assert soon(lambda: len(os.listdir(started)) == 2)
+            node.nodes[first - 1].restart(finish)
+        finally:
+            worker.kill()
+
+
 SCENARIOS = [
     keys_stay_in_order_and_no_job_is_early_over_a_kill,
     what_is_released_comes_again_and_what_is_rejected_is_a_dead_letter,
     groups_on_an_ordinary_topic_each_get_all_and_delete_nothing,
     three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills,
 ]
-AMONG_SEVERAL = [groups_start_at_every_offset_of_a_compacted_partition]
+AMONG_SEVERAL = [groups_start_at_every_offset_of_a_compacted_partition, parallel_commands_continue_beside_an_offline_partition]

@@ -12,6 +12,7 @@ use flumen_cli::format::Format;
 use flumen_cli::print::{self, OutputFormat};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
+use flumen_wire::Verdict;
 use std::io::{self, Write};
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -112,19 +113,26 @@ async fn print_all(mut intake: Intake<'_>, worker: &mut Worker, format: &Format)
 async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, format: &Format) -> Result<()> {
     let watchdog = Arc::new(Watchdog::start()?);
     let mut running = JoinSet::new();
+    // A partition without a leader must not delay the acknowledgements of the others.
+    let mut acknowledging = JoinSet::new();
     let mut result = Ok(());
     let mut has_ended = false;
     loop {
-        let is_busy = !running.is_empty();
-        let wants_job = !has_ended && result.is_ok() && running.len() < intake.args.parallel.into();
+        let held = running.len() + acknowledging.len();
+        let wants_job = !has_ended && result.is_ok() && held < intake.args.parallel.into();
         tokio::select! {
             biased;
             Some(ended) = running.join_next() => {
                 let (status, job) = ended.expect("running a command does not panic");
-                result = result.and(acknowledge(job, status, worker).await);
+                let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status));
+                acknowledging.spawn(worker.start_acknowledging(job, verdict));
+                result = result.and(status.map(drop));
+            }
+            Some(acknowledged) = acknowledging.join_next() => {
+                result = result.and(ignore_lost_lock(acknowledged.expect("waiting does not panic")));
                 intake.idle_since = Instant::now();
             }
-            next = intake.next(worker, is_busy), if wants_job => match next {
+            next = intake.next(worker, held > 0), if wants_job => match next {
                 Ok(Some(job)) => {
                     let input = input_of(&job, format);
                     let command = command.to_owned();
@@ -169,24 +177,20 @@ fn input_of(job: &Job, format: &Format) -> Vec<u8> {
     input
 }
 
-/// Acknowledges a record according to its command's exit code.
-async fn acknowledge(job: Job, status: Result<ExitStatus>, worker: &Worker) -> Result<()> {
-    let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
-    let status = match status {
-        Ok(status) => status,
-        Err(error) => return ignore_lost_lock(worker.put_back(job).await).and(Err(error)),
-    };
-    ignore_lost_lock(match status.code() {
-        Some(0) => worker.accept(job).await,
-        Some(REJECT_EXIT_CODE) => worker.reject(job).await,
+/// The acknowledgement for a command's exit code. It also prints a note for a failure.
+fn verdict_of(job: &Job, status: ExitStatus) -> Verdict {
+    match status.code() {
+        Some(0) => Verdict::Accept,
+        Some(REJECT_EXIT_CODE) => Verdict::Reject,
         _ => {
+            let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
             let deliveries = job.delivery_count();
             print::note(&format!(
                 "note: {record} will be redelivered; attempt {deliveries} failed with {status}"
             ));
-            worker.release(job, None).await
+            Verdict::Release(None)
         }
-    })
+    }
 }
 
 /// Turns two acknowledgement errors into notes: another worker has acquired the record, or its queue was
