@@ -100,7 +100,7 @@ impl<B: IoBackend> RequestContext<B> {
             None => Some(Err(self
                 .shard
                 .partition_name(raft_group)
-                .error(Code::NotReady, "a leader election is in progress; retry"))),
+                .error(Code::NotReady, "no leader is elected; retry, or see `flumen cluster status`"))),
         }
     }
 
