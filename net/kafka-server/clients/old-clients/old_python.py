@@ -6,7 +6,8 @@ from kafka import KafkaConsumer, KafkaProducer
 
 server, name, *version = sys.argv[1:]
 settings = {"bootstrap_servers": server, "client_id": name, "api_version": tuple(map(int, version)) or None}
-KafkaProducer(**settings).send(name, b"record").get(30)
+producer = KafkaProducer(**settings)
+producer.send(name, b"record").get(30)
 consumer = KafkaConsumer(name, group_id=name, auto_offset_reset="earliest", **settings)
 print(next(consumer).offset)
 consumer.commit()
