@@ -12,10 +12,11 @@ use crate::advice;
 use crate::api::{Adoption, ROWS_MAX};
 use crate::source::within;
 use flumen_engine::metadata::{MetadataView, MirrorPhase, Topic};
+use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
-use flumen_model::security::AclFilter;
+use flumen_model::security::{AclFilter, Permission, principal_of};
 use std::cell::RefCell;
 use std::sync::Arc;
 use users::UserSync;
@@ -129,6 +130,12 @@ impl SecuritySync {
     pub(super) async fn adopt<B: IoBackend>(&self, manager: &Manager<B>, all: bool) -> Result<Adoption> {
         let (_turn, mirror) = (manager.take_turn().await?, manager.mirror()?);
         match mirror.phase {
+            MirrorPhase::Running if !mirror.options.follows_acls && !mirror.options.follows_users => {
+                return Err(refusal(format!(
+                    "mirror {} follows neither ACLs nor users; see `flumen mirror alter --help`",
+                    mirror.name
+                )));
+            }
             MirrorPhase::Running => Box::pin(self.run_or_fail(manager)).await?,
             MirrorPhase::Paused => return Err(refusal(status::paused(&mirror.name))),
             MirrorPhase::Promoted => {
@@ -141,7 +148,14 @@ impl SecuritySync {
         let Report { mut equal, different, .. } = self.latest.take();
         equal.extend(different.iter().map(|(digest, _)| *digest).filter(|_| all));
         entries::claim(&manager.context, manager.id, &equal).await?;
-        Box::pin(self.run_or_fail(manager)).await?;
+        let before = manager.context.view()?;
+        let mut result = Box::pin(self.run_or_fail(manager)).await;
+        if all {
+            entries::apply(manager, revocations(&before, &manager.context.view()?)).await?;
+            // This brings back those that the source has.
+            result = Box::pin(self.run_or_fail(manager)).await;
+        }
+        result?;
         let mut descriptions = Vec::from_iter(different.into_iter().map(|(_, description)| description));
         let different_count = descriptions.len() as u64;
         descriptions.sort_unstable();
@@ -153,4 +167,15 @@ impl SecuritySync {
         self.run(manager).await;
         self.latest.borrow().failures.first().map_or(Ok(()), |failure| Err(refusal(failure)))
     }
+}
+
+/// As `flumen user delete`, removes the rights of deleted users, which a later user with the same name would inherit.
+fn revocations(before: &MetadataView, after: &MetadataView) -> Vec<SecurityChange> {
+    let deleted = before.security().users().filter(|user| after.security().user(&user.name).is_none());
+    let rights = deleted.map(|user| AclFilter {
+        principal: Some(principal_of(&user.name)),
+        permission: Some(Permission::Allow),
+        ..AclFilter::default()
+    });
+    rights.map(SecurityChange::DeleteAcls).collect()
 }
