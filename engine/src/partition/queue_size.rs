@@ -51,7 +51,7 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
     }
 
     /// Whether this is a queue whose unfinished jobs have reached `retention.bytes`, or whose cleaner is far behind.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         let Some((segments, bytes_max)) = self.partition.log.segments().zip(self.reached_limit()) else {
             return false;
         };

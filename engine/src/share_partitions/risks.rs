@@ -2,6 +2,7 @@
 
 use super::SharePartitions;
 use crate::metadata::Topic;
+use crate::partition::QueueSize;
 use flumen_io::IoBackend;
 use std::collections::BTreeSet;
 
@@ -12,6 +13,8 @@ pub struct QueueRisks {
     pub other_groups: BTreeSet<Box<str>>,
     /// The partitions that deliver no new job, because too many are blocked or scheduled.
     pub stalled: Vec<u32>,
+    /// The partitions that refuse producers. Their jobs may all be scheduled, so that they look idle.
+    pub full: Vec<u32>,
     /// The partitions that deliver no job until a deleted one has ended.
     pub awaiting_deleted: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
@@ -28,6 +31,7 @@ impl QueueRisks {
             queue.partitions.iter().filter_map(|placed| shares.shard.partition(placed.raft_group).ok());
         for partition in here.filter(|partition| partition.is_serving()) {
             risks.other_groups.extend(partition.share_names().into_iter().filter(|name| **name != *owner));
+            risks.full.extend(QueueSize::of(&partition).is_full().then_some(partition.number().0));
             if shares.with_index(&partition, owner, |jobs| jobs.has_unknown_key()) == Ok(Some(true)) {
                 risks.awaiting_deleted.push(partition.number().0);
             }

@@ -22,6 +22,9 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
                  see `flumen queue jobs {queue}`. If it has far fewer than 200,000, raise limits.job_index_bytes"
             )
         }));
+        warnings.extend(list("full").next().map(|partition| {
+            format!("{queue}/{partition} is full; see `flumen queue jobs {queue}`, or raise retention.bytes")
+        }));
         warnings.extend(list("awaiting_deleted").next().map(|partition| {
             format!(
                 "{queue}/{partition} delivers no job while a purged one is still running, because its new leader \

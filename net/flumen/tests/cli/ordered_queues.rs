@@ -130,3 +130,13 @@ fn the_stats_count_written_dead_letters() {
     until("both are counted", || dead_letters() == 2);
     assert!(output_text(&node.run(&words("queue stats"))).contains("q has 2 dead letters"));
 }
+
+#[test]
+fn the_status_names_a_queue_that_is_full_of_reminders() {
+    let (_directory, node) = queue_with("a:1\n");
+    node.produce(&words("q -K : --delay 1h"), &format!("b:{}\n", "x".repeat(200_000)));
+    node.ok(&words("topic alter q --set retention.bytes=65536"));
+    until("the status warns", || {
+        node.json(&words("cluster check"))["warnings"].to_string().contains("q/0 is full")
+    });
+}
