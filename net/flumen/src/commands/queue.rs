@@ -230,7 +230,8 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
     let topic = node_client.topic(name)?;
     if !is_queue(&topic) {
         let message = format!(
-            "{name} is not a queue, and other consumers may still need its records; use `flumen topic trim`"
+            "{name} is not a queue, and other consumers may still need its records; purge a mirrored \
+             queue at its source, and use `flumen topic trim` only for an ordinary topic"
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }

@@ -31,8 +31,10 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     let stop = stop_on_signals()?;
     let topic = NodeClient::connect(servers)?.topic(&args.name)?;
     if !super::is_queue(&topic) {
-        let message =
-            format!("{0} is not a queue; read it with `flumen consume {0}`, or set queue=true", args.name);
+        let message = format!(
+            "{0} is not a queue; read it with `flumen consume {0}`, or set queue=true, or promote its mirror",
+            args.name
+        );
         return Err(Error::new(Code::InvalidRequest, message));
     }
     if let Some(command) = &args.exec {
