@@ -177,7 +177,9 @@ def users_and_acls_follow(*_):
             becomes(True, lambda: "`flumen mirror adopt east`" in str(mirror(west, "status", "east")["warnings"]))
             assert {"user bob", "user gone"} < set(mirror(west, "adopt", "east")["different"])
             assert may_read("gone") and not mirror(west, "status", "east")["warnings"]
+            west.flumen("acl", "add", "--user", "gone", "--cluster", "--operation", "Alter")
             mirror(west, "adopt", "east", "--all")
+            assert "gone" not in names("acl")
             assert may_read("kept") and not may_read("gone")
 
             # An application that has moved keeps its rights when the source is cleaned up.
