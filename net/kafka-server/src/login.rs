@@ -11,6 +11,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::request::LENGTH_BYTES;
 use flumen_kafka::{Header, StrBytes, codes, decode, encode_reply};
 use flumen_model::{Code, Error, Result};
+use flumen_sasl::Mechanism;
 use std::time::Duration;
 
 /// How long a connection stays open after a refusal. kafka-python loses a response that arrives together with the close.
@@ -81,8 +82,12 @@ impl<B: IoBackend> Connection<B> {
 
     /// Handles a SASL message without a request header. Returns whether another one follows.
     pub(crate) async fn bare_sasl_message(&self, message: &[u8]) -> Result<bool> {
+        let mechanism = self.context.access.login_in_progress();
         let step = self.context.access.login_step(self.context.router(), message).await?;
-        self.respond_to_login(step.response.into(), Ok(())).await?;
+        // Kafka ends a GSSAPI login without a message, so a client would take one for its next response.
+        if !(step.is_complete && mechanism == Some(Mechanism::Gssapi)) {
+            self.respond_to_login(step.response.into(), Ok(())).await?;
+        }
         Ok(!step.is_complete)
     }
 

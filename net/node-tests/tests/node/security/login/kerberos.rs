@@ -103,3 +103,16 @@ fn a_malformed_token_is_refused_and_a_replay_or_an_oversized_one_gets_no_respons
         }
     });
 }
+
+#[test]
+fn the_last_token_after_the_first_version_of_the_handshake_has_no_response() {
+    run(1, with_keytab(), |s| async move {
+        let client = s.kafka_anonymous(1).await;
+        assert_eq!(handshake(&client, 0, "GSSAPI").await.error_code, 0);
+        for token in [[HEADER, b"app@A"].concat(), NO_LAYER.into()] {
+            client.send([&(token.len() as u32).to_be_bytes()[..], &token].concat()).await;
+        }
+        assert_eq!(client.response().await.unwrap(), NO_LAYER);
+        assert!(is_served(&client).await);
+    });
+}
