@@ -1,7 +1,7 @@
 //! The rules that turn a Kerberos principal into a user name, in the syntax of Kafka's
 //! `sasl.kerberos.principal.to.local.rules`.
 
-use crate::substitution::{Substitution, anchored};
+use crate::substitution::{Substitution, anchored, from_java};
 use regex::bytes::Regex;
 use std::fmt;
 use std::str::FromStr;
@@ -40,8 +40,9 @@ impl KerberosRules {
             Some(rule) => rule.apply(&parts),
             None => (realm == default_realm).then(|| parts[1].to_owned()),
         })?;
-        let is_invalid =
-            matches!(user.as_str(), "" | "*") || user.contains(['/', '@']) || user.contains(char::is_control);
+        let is_invalid = matches!(user.as_str(), "" | "*" | "ANONYMOUS")
+            || user.contains(['/', '@'])
+            || user.contains(char::is_control);
         (!is_invalid).then_some(user)
     }
 }
@@ -60,14 +61,14 @@ impl Rule {
         let mut filter = None;
         if let Some(body) = rest.strip_prefix('(') {
             let (pattern, after) = body.split_once(')').ok_or(SYNTAX)?;
-            filter = Some(anchored(pattern)?);
+            filter = Some(anchored(&from_java(pattern)?)?);
             rest = after;
         }
         let mut substitution = None;
         if let Some(body) = rest.strip_prefix("s/") {
             let (from, body) = body.split_once('/').ok_or(SYNTAX)?;
             let (to, after) = body.split_once('/').ok_or(SYNTAX)?;
-            substitution = Some(Substitution::new(from, to, after.starts_with('g'))?);
+            substitution = Some(Substitution::new(&from_java(from)?, to, after.starts_with('g'))?);
             rest = after.strip_prefix('g').unwrap_or(after);
         }
         let change_case: fn(&str) -> String = match rest.strip_prefix('/').unwrap_or(rest) {
@@ -144,6 +145,8 @@ mod tests {
         for (rules, principal, user) in [
             ("DEFAULT", "app/h1@A.TEST", Some("app")),
             ("DEFAULT", "app@B.TEST", None),
+            (r"RULE:[1:$1@$0](\p{Alpha}+@\QB.TEST\E$)s/@\QB.TEST\E$//", "app@B.TEST", Some("app")),
+            (r"RULE:[1:$1@$0](.*@\QB.TEST\E)s/@.*//", "app@BxTEST", None),
             ("DEFAULT", "a/b/c@A.TEST", None),
             ("DEFAULT", r"app\@B.TEST@A.TEST", None),
             (r"RULE:[1:$1@$0](.*@B\.TEST)s/@.*///L", "App@B.TEST", Some("app")),
@@ -164,9 +167,16 @@ mod tests {
 
     #[test]
     fn a_rule_that_would_fail_at_a_login_is_refused() {
-        for rules in
-            ["", "RULE:[1:$2]", "RULE:[1:$]", "RULE:[1:$1]s/a/$1/", "RULE:[1:$1](", "RULE:^CN=(.*)$/$1/"]
-        {
+        for rules in [
+            "",
+            "RULE:[1:$2]",
+            "RULE:[1:$1](.*+p)",
+            "RULE:[1:$1]([[:alpha:]]+)",
+            "RULE:[1:$]",
+            "RULE:[1:$1]s/a/$1/",
+            "RULE:[1:$1](",
+            "RULE:^CN=(.*)$/$1/",
+        ] {
             assert!(rules.parse::<KerberosRules>().is_err(), "{rules}");
         }
     }

@@ -55,6 +55,34 @@ impl Substitution {
     }
 }
 
+/// Translates Java's quotations and named classes, and refuses the syntax that means something else here.
+pub(crate) fn from_java(mut rest: &str) -> Result<String, String> {
+    const CLASSES: [&str; 8] = ["Alnum", "Alpha", "Digit", "Lower", "Punct", "Space", "Upper", "XDigit"];
+    const DIFFERENT: [&str; 5] = ["*+", "++", "?+", "}+", "[:"];
+    let mut pattern = String::new();
+    while !rest.is_empty() {
+        if let Some(quoted) = rest.strip_prefix(r"\Q") {
+            let (literal, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+            pattern += &regex::escape(literal);
+            rest = after;
+        } else if let Some((class, after)) = rest.strip_prefix(r"\p{").and_then(|body| body.split_once('}'))
+            && CLASSES.contains(&class)
+        {
+            pattern += &format!("[[:{}:]]", class.to_lowercase());
+            rest = after;
+        } else if let Some(found) = DIFFERENT.iter().find(|one| rest.starts_with(**one)) {
+            return Err(format!(
+                "{found} has another meaning than in Java; remove or escape its second character"
+            ));
+        } else {
+            let mut chars = rest.chars();
+            pattern.extend(chars.by_ref().take(if rest.starts_with('\\') { 2 } else { 1 }));
+            rest = chars.as_str();
+        }
+    }
+    Ok(pattern)
+}
+
 /// A pattern that must match the whole text.
 pub(crate) fn anchored(pattern: &str) -> Result<Regex, String> {
     compile(pattern).and_then(|_| compile(&format!(r"\A(?:{pattern})\z")))

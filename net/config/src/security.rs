@@ -225,7 +225,7 @@ impl Config {
     }
 
     /// The constraints on the security settings: for each, whether it holds and the error message if not.
-    pub(super) fn security_rules(&self) -> [(bool, String); 7] {
+    pub(super) fn security_rules(&self) -> [(bool, String); 8] {
         let required = [&self.oauth_issuer, &self.oauth_audience, &self.oauth_principal_claim];
         let is_restricted =
             self.login != LoginPolicy::default() || self.tls_client_ca.is_some() || self.tls_crl.is_some();
@@ -254,6 +254,7 @@ impl Config {
             ),
 (self.security.is_some() || self.kerberos_keytab.is_none(), "kerberos_keytab needs security; run `flumen security init` and pass --security".to_owned()),
 (self.kerberos_keytab.is_some() || self.kerberos == KerberosPolicy::default(), "the kerberos_ settings have no effect without kerberos_keytab; set it, or remove them".to_owned()),
+(self.kerberos.super_users.split_terminator(',').all(|one| one.contains('@') && !one.contains([':', ';'])), "kerberos_super_users must list whole principals, as in \"ann@REALM,bob@REALM\"".to_owned()),
             (
                 self.session_lifetime_ms == 0 || self.session_lifetime_ms >= SESSION_LIFETIME_MS_MIN,
                 format!("session_lifetime_ms must be 0, or at least {} s", SESSION_LIFETIME_MS_MIN / 1000),

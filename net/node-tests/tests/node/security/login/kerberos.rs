@@ -64,6 +64,7 @@ fn a_ticket_gives_neither_another_user_nor_an_unlisted_super_user() {
             ("app@A", "\x01\0\0\0admin", false),
             ("app@A", "\x04\0\0\0", false),
             ("app@B", NO_LAYER, false),
+            ("ANONYMOUS@A", NO_LAYER, false),
             ("admin/laptop@A", NO_LAYER, false),
             ("admin/ops@A", NO_LAYER, true),
         ] {
