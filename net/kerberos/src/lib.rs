@@ -13,6 +13,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 const LIBRARY: &str = "libgssapi_krb5.so.2";
+/// The values of `errno`, which are the node's own fault.
+const SYSTEM_ERRORS: std::ops::Range<i32> = 1..4096;
 /// The library's code for error 0 of RFC 4120.
 const PROTOCOL_ERRORS: i32 = -1_765_328_384;
 /// Kafka's clients retry only after a disconnect, and these errors pass: a ticket that is not yet valid, a supposed replay
@@ -26,7 +28,7 @@ pub struct Keytab {
 }
 
 impl Keytab {
-    /// Loads the library, and checks that the keytab has keys. Without `replay_cache`, the library chooses that file.
+    /// Loads the library. Without `replay_cache`, the library chooses that file.
     ///
     /// # Errors
     /// `InvalidSetting`.
@@ -35,16 +37,12 @@ impl Keytab {
         if let Some(path) = replay_cache {
             locations.push((c"rcache", location("file2:", path)?));
         }
-        let library = load(LIBRARY)?;
-        library.credentials(&locations).map_err(|failure| {
-            let message = format!(
-                "failed to use the keytab {}: {}; check kerberos_keytab and krb5.conf",
-                keytab.display(),
-                failure.cause
-            );
-            Error::new(Code::InvalidSetting, message)
-        })?;
-        Ok(Keytab { library, locations })
+        Ok(Keytab { library: load(LIBRARY)?, locations })
+    }
+
+    /// Why the library cannot use the keytab now, if it cannot.
+    pub fn problem(&self) -> Option<String> {
+        self.library.credentials(&self.locations).err().map(|failure| failure.cause)
     }
 
     /// The `default_realm` of `krb5.conf`.
@@ -69,6 +67,13 @@ fn location(kind: &str, path: &Path) -> Result<CString> {
 }
 
 fn refusal(failure: Failure) -> Error {
+    if SYSTEM_ERRORS.contains(&failure.code) {
+        let message = format!(
+            "failed to check a Kerberos ticket: {}; repair the keytab or the replay cache",
+            failure.cause
+        );
+        return Error::new(Code::NotReady, message);
+    }
     let code = if RETRIABLE.contains(&failure.code) { Code::NotReady } else { Code::AuthenticationFailed };
     let message = format!(
         "failed to authenticate with Kerberos: {}; check both clocks, and that the node's keytab has the \

@@ -1,17 +1,36 @@
 //! A node's keytab: its use for logins, and its part of the health checks.
 
+use arc_swap::ArcSwapOption;
 use flumen_access::{KerberosLogin, SecurityHealth};
 use flumen_config::Config;
 use flumen_kerberos::Keytab;
-use flumen_model::Result;
+use flumen_model::{Error, Result};
+use flumen_sasl::gssapi::{Ticket, TicketAcceptor};
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 const KEYTAB_BYTES_MAX: u64 = 4 << 20;
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(600);
+
+/// Remembers its last refusal, because only a login shows an outdated key, a wrong clock or a broken replay cache.
+struct WatchedKeytab {
+    keytab: Keytab,
+    refusal: ArcSwapOption<(Instant, Error)>,
+}
+
+impl TicketAcceptor for WatchedKeytab {
+    fn accept(&self, token: &[u8]) -> Result<Ticket> {
+        self.keytab
+            .accept(token)
+            .inspect_err(|error| self.refusal.store(Some(Arc::new((Instant::now(), error.clone())))))
+    }
+}
 
 pub(crate) struct KeytabFile {
     path: PathBuf,
+    watched: Arc<WatchedKeytab>,
     /// The advertised hosts of the listeners that offer GSSAPI.
     hosts: Vec<String>,
     pub(crate) login: Arc<KerberosLogin>,
@@ -24,17 +43,28 @@ impl KeytabFile {
             std::env::var_os("RUNTIME_DIRECTORY").and_then(|all| std::env::split_paths(&all).next());
         let keytab = Keytab::open(path, runtime.map(|folder| folder.join("kerberos-replays")).as_deref())?;
         super::warn_if_public(path);
+        let watched = Arc::new(WatchedKeytab { keytab, refusal: ArcSwapOption::empty() });
         let login = KerberosLogin {
-            default_realm: keytab.default_realm(),
-            acceptor: Box::new(keytab),
+            default_realm: watched.keytab.default_realm(),
+            acceptor: watched.clone(),
             policy: config.kerberos.clone(),
         };
-        let file = KeytabFile { path: path.clone(), hosts: config.kerberos_hosts(), login: Arc::new(login) };
+        let file = KeytabFile {
+            path: path.clone(),
+            watched,
+            hosts: config.kerberos_hosts(),
+            login: Arc::new(login),
+        };
         file.hosts_without_key().map_err(super::invalid)?;
         Ok(Some(file))
     }
 
     pub(crate) fn judge(&self, health: &mut SecurityHealth) {
+        if let Some((time, error)) = self.watched.refusal.load().as_deref()
+            && time.elapsed() < REFUSAL_SHOWN_FOR
+        {
+            health.warnings.push(format!("has refused a ticket within ten minutes: {error}"));
+        }
         let service = &self.login.policy.service;
         match self.hosts_without_key() {
             Ok(hosts) => health.warnings.extend(hosts.iter().map(|host| {
@@ -55,6 +85,9 @@ impl KeytabFile {
         std::fs::File::open(&self.path)
             .and_then(|file| file.take(KEYTAB_BYTES_MAX).read_to_end(&mut keytab))
             .map_err(|error| format!("failed to read {name}: {error}; let the node's user read it"))?;
+        if let Some(cause) = self.watched.keytab.problem() {
+            return Err(format!("failed to use {name}: {cause}; check that file and krb5.conf"));
+        }
         if !has_components(&keytab, &[service]) {
             return Err(format!("{name} has no key for {service}/HOST; add one, or set kerberos_service"));
         }

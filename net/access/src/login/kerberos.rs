@@ -34,7 +34,7 @@ impl Default for KerberosPolicy {
 /// The Kerberos logins of a node.
 pub struct KerberosLogin {
     /// The library, with the node's keytab.
-    pub acceptor: Box<dyn TicketAcceptor>,
+    pub acceptor: Arc<dyn TicketAcceptor>,
     /// The realm of the rule `DEFAULT`. Without one, that is the realm of the node's own principal.
     pub default_realm: Option<String>,
     /// The settings.

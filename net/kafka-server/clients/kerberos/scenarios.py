@@ -88,9 +88,12 @@ def a_ticket_gives_only_the_user_that_the_rules_name(*_):
         site.realm.log_in(APP)
         assert "the ticket is for" in site.kcat("SASL_PLAINTEXT", "load", "sasl.kerberos.service.name=host", seconds=6)
         assert "keytab" not in site.check().stdout
+        site.realm.rotate(SERVICE, site.realm.path / "elsewhere")
+        site.realm.log_in(APP)
+        assert site.kcat("SASL_PLAINTEXT", "load", seconds=3) and soon(lambda: "has refused a ticket" in site.check().stdout)
         site.realm.keytab(f"kafka/other@{HOME}").replace(site.keytab)
         assert soon(lambda: "no key for kafka/localhost" in site.check().stdout)
-        site.keytab.unlink()
+        site.keytab.write_bytes(site.keytab.read_bytes()[:40])
         assert soon(lambda: "accepts no Kerberos login" in site.check().stdout)
 
 
