@@ -65,11 +65,27 @@ fn lookalike_character(text: &str, at: usize) -> Option<String> {
     Some(format!("line {} has {what} (U+{:04X}); replace it with a plain one", line + 1, u32::from(found)))
 }
 
+/// Recognizes a line of `server.properties`. A syntax error would quote its value, which may be a password.
+fn kafka_property(text: &str, at: usize) -> Option<String> {
+    let line = text.get(..at)?.matches('\n').count();
+    let name = text.lines().nth(line)?.split_once('=')?.0.trim();
+    let advice = match crate::kafka_names::lookup(name) {
+        Some((_, equivalent)) => equivalent.advice(),
+        None if ["listener.", "sasl.", "ssl."].iter().any(|prefix| name.starts_with(prefix)) => {
+            "remove it".to_owned()
+        }
+        None => return None,
+    };
+    Some(format!("line {} has a setting of Kafka; {advice}; see `flumen config import`", line + 1))
+}
+
 /// Parses the text of a file. `file` is its name, for error messages.
 pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
     let invalid = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
     let table = DeTable::parse(text).map_err(|error| {
-        let hidden = error.span().and_then(|span| lookalike_character(text, span.start));
+        let hidden = error.span().and_then(|span| {
+            kafka_property(text, span.start).or_else(|| lookalike_character(text, span.start))
+        });
         invalid(hidden.unwrap_or_else(|| error.to_string().trim_end().to_owned()))
     })?;
     let mut entries = Vec::new();

@@ -9,6 +9,7 @@ mod tests;
 use crate::kafka_names::{Equivalent, lookup};
 use crate::units::quoted;
 use crate::{Config, LoadedConfig, PATH_SEPARATOR, keys};
+use flumen_model::node::address_limits::AddressLimits;
 use flumen_model::{Code, Error, Result};
 use listeners::Listeners;
 use properties::{Properties, Property};
@@ -192,6 +193,14 @@ impl Draft {
                 );
                 (if value == "2" { "3" } else { "5" }).to_owned()
             }
+            ("limits.connections_per_address_overrides", _) => {
+                let (valid, others): (Vec<_>, Vec<_>) =
+                    value.split(',').partition(|entry| entry.parse::<AddressLimits>().is_ok());
+                if !others.is_empty() {
+                    self.note(NoteKind::Step, name, "add the IP addresses of its host names");
+                }
+                valid.join(",")
+            }
             ("auto_create_topics", _) => value.to_lowercase(),
             _ => value.to_owned(),
         };
@@ -226,6 +235,11 @@ impl Draft {
         let mut toml = String::from_iter(lines);
         if let Err(error) = LoadedConfig::from_text("this file,", &toml, &[]) {
             self.note(NoteKind::Step, "before a node can start", &error.message);
+        }
+        if self.notes.iter().any(|note| note.kind == NoteKind::Security) {
+            toml +=
+                "\n# No node starts with the next line. Delete it once the first notes below are resolved.\n";
+            toml += "import_is_incomplete = true\n";
         }
         self.notes.sort();
         self.notes.dedup();

@@ -104,15 +104,15 @@ const TABLE: &[(&[&str], Equivalent)] = &[
     (&["super.users"], Step("run `flumen user promote NAME` for each administrator; brokers need no user")),
     (
         &["sasl.jaas.config"],
-        Step("add the users that it lists with `flumen user add`; its value is never printed"),
+        Step("if it lists users, add them with `flumen user add`; its value is never printed"),
     ),
     (
         &["ssl.keystore.*", "ssl.key.password"],
-        Step("convert it to PEM files in the security folder; see docs/certificates.md"),
+        Step("convert the keystore to PEM files in the security folder; see docs/certificates.md"),
     ),
     (
         &["ssl.truststore.*"],
-        Step("convert it to a PEM file, and set tls_client_ca; see docs/certificates.md"),
+        Step("convert the truststore to a PEM file, and set tls_client_ca; see docs/certificates.md"),
     ),
     (
         &["zookeeper.connect", "controller.quorum.voters", "controller.quorum.bootstrap.servers"],
@@ -132,6 +132,7 @@ const TABLE: &[(&[&str], Equivalent)] = &[
         &["port", "host.name", "advertised.host.name", "advertised.port"],
         Step("set kafka and kafka_advertised"),
     ),
+    (&["log.cleaner.enable"], Missing("a topic with cleanup.policy=compact is always compacted")),
     (&["compression.*"], Missing("batches are stored as they arrive; compress in the producer")),
     (
         &["unclean.leader.election.enable"],

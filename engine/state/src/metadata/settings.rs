@@ -50,7 +50,7 @@ impl SettingsChange {
         if value("limits.connections_per_address_max") == "0"
             && value("limits.connections_per_address_overrides").is_empty()
         {
-            let message = "a limit of 0 connections per address would refuse every client; set the overrides in \
+            let message = "a limit of 0 connections per address admits only the overrides; set those in \
                            the same request, or unset the limit";
             return Err(Error::new(Code::InvalidSetting, message));
         }

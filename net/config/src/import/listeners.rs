@@ -5,6 +5,7 @@ use super::{Draft, NoteKind, check_printable};
 use crate::units::quoted;
 use flumen_access::{ANONYMOUS_LOGIN, CERTIFICATE_LOGIN, SecurityProtocol};
 use flumen_sasl::Mechanism;
+use std::collections::BTreeSet;
 
 const LISTENERS_MAX: usize = 64;
 
@@ -59,8 +60,12 @@ impl Listener {
         Ok(listener)
     }
 
+    fn own<'a>(&self, properties: &'a Properties, key: &str) -> Option<&'a str> {
+        value(properties, &format!("listener.name.{}.{key}", self.name))
+    }
+
     fn read_methods(&self, properties: &Properties) -> Result<Vec<&'static str>, &'static str> {
-        let own = |key: &str| value(properties, &format!("listener.name.{}.{key}", self.name));
+        let own = |key: &str| self.own(properties, key);
         let setting = |key: &str| own(key).or_else(|| value(properties, key));
         match self.protocol {
             SecurityProtocol::Plaintext => Ok(vec![ANONYMOUS_LOGIN]),
@@ -97,8 +102,22 @@ impl Listener {
 impl Listeners {
     pub(super) fn translate(properties: &Properties, draft: &mut Draft) -> Listeners {
         let controllers = value(properties, "controller.listener.names").unwrap_or_default();
+        let default = format!(
+            "PLAINTEXT://{}:{}",
+            value(properties, "host.name").unwrap_or_default(),
+            value(properties, "port").unwrap_or("9092")
+        );
+        // Without `listeners`, the broker may get them from its command line.
+        let is_incomplete = value(properties, "listeners").is_none()
+            && entries(value(properties, "advertised.listeners").unwrap_or_default())
+                .any(|entry| !entry.starts_with("PLAINTEXT:"));
+        if is_incomplete {
+            draft.note(NoteKind::Security, "listeners", "it is missing; add it, and import again");
+        }
         let mut all = Listeners(Vec::new());
-        for (entry, number) in entries(value(properties, "listeners").unwrap_or("PLAINTEXT://:9092")).zip(1..)
+        for (entry, number) in
+            entries(value(properties, "listeners").unwrap_or(if is_incomplete { "" } else { &default }))
+                .zip(1..)
         {
             let name = entry.split(':').next().unwrap_or_default();
             if number > LISTENERS_MAX {
@@ -127,6 +146,7 @@ impl Listeners {
         draft.set_list("kafka", all.0.iter().map(|one| one.address.clone()));
         draft.set_list("kafka_advertised", all.0.iter().map(|one| one.advertised(properties)));
         all.translate_security(properties, draft);
+        all.check_issuers(properties, draft);
         all
     }
 
@@ -159,6 +179,24 @@ impl Listeners {
             && !["jwks.endpoint.url", "expected.issuer", "expected.audience"].iter().all(has)
         {
             draft.note(NoteKind::Security, "OAUTHBEARER", "set oauth_jwks, oauth_issuer and oauth_audience");
+        }
+    }
+
+    /// Certificates and tokens name their own users, so the node must trust no more of them than Kafka does.
+    fn check_issuers(&self, properties: &Properties, draft: &mut Draft) {
+        let certified = self.0.iter().filter(|one| one.methods.contains(&CERTIFICATE_LOGIN));
+        let trusted = certified.map(|one| {
+            ["ssl.truststore.location", "ssl.truststore.certificates"]
+                .map(|key| one.own(properties, key).or_else(|| value(properties, key)))
+        });
+        if BTreeSet::from_iter(trusted).len() > 1 {
+            draft.note(NoteKind::Security, "ssl.truststore", "all listeners share one tls_client_ca");
+        }
+        let has_rules = properties.keys().any(|name| name.ends_with("ssl.principal.mapping.rules"));
+        if self.offer("OAUTHBEARER") || (has_rules && self.offer(CERTIFICATE_LOGIN)) {
+            let text = "a token or certificate for this name is a super user; unless it is one in Kafka, \
+                        promote another user and run `flumen user demote admin` before clients connect";
+            draft.note(NoteKind::Step, "User:admin", text);
         }
     }
 

@@ -23,6 +23,7 @@ offsets.retention.minutes=2\u0030160
 broker.rack=a\
 ssl.key.password=hunter2
 num.io.threads=8
+max.connections.per.ip.overrides=localhost:9,10.0.0.7:0
 "#;
 
 fn import(text: &str) -> Import {
@@ -30,7 +31,10 @@ fn import(text: &str) -> Import {
 }
 
 fn loses_security(text: &str) -> bool {
-    import(text).notes.iter().any(|note| note.kind == NoteKind::Security)
+    let Import { toml, notes } = import(text);
+    let is_lost = notes.iter().any(|note| note.kind == NoteKind::Security);
+    assert_eq!(LoadedConfig::from_text("file", &toml, &[]).is_err(), is_lost, "{toml}");
+    is_lost
 }
 
 #[test]
@@ -42,6 +46,7 @@ fn a_secured_broker_becomes_a_valid_file_without_secrets() {
         r#"kafka_security = ["SASL_SSL", "SASL_PLAINTEXT", "SSL"]"#,
         r#"kafka_login_methods = ["PLAIN+SCRAM-SHA-512", "GSSAPI", "certificate"]"#,
         "topic.retention.ms = 5400000",
+        r#"overrides = "10.0.0.7:0""#,
         r#"limits.offsets_retention_ms = "2w""#,
         "#   num.io.threads: ",
     ] {
@@ -76,6 +81,8 @@ fn security_that_cannot_be_carried_over_is_reported() {
         "listener.name.in.sasl.kerberos.principal.to.local.rules=DEFAULT",
         "ssl.principal.mapping.rules=RULE:(?<=x)//",
         "listener.security.protocol.map=",
+        "listeners=",
+        "listeners=TLS://:1,SSL://:2\nlistener.name.tls.ssl.truststore.location=partners",
     ] {
         assert!(loses_security(&format!("{SECURED}{line}")), "{line}");
     }
@@ -95,6 +102,7 @@ fn a_name_from_kafka_gets_its_equivalent_or_no_guess() {
         ("offsets.retention.minutes = 5", "limits.offsets_retention_ms"),
         ("[topic]\nlog.retention.hours = 5", "`topic.retention.ms`, with a unit"),
         ("offsets.retention.check.interval.ms = 5", "lists all keys"),
+        ("ssl.key.password=hunter2", "a setting of Kafka"),
         ("retention.ms = 5", "did you mean topic.retention.ms"),
     ] {
         let message = LoadedConfig::from_text("file", text, &[]).unwrap_err().message;
