@@ -256,6 +256,11 @@ impl Standby {
     pub(super) async fn finish(&self) {
         let ((mut history, early), (mut source, mut standby)) =
             (self.readers.pop().await.expect("it stays open"), self.new_readers());
+        // A lost response to the promotion would lose its warnings too.
+        if let Ok(rehearsal) = self.call(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await
+        {
+            self.warnings.replace(rehearsal.warnings);
+        }
         // The operator is early: a consumer commits for some seconds more.
         let consuming = async {
             for step in 0..self.context.plan.seed % 8 {
@@ -265,12 +270,6 @@ impl Standby {
         };
         let promoting = async {
             self.context.backend.sleep(Duration::from_secs(1)).await;
-            // A lost response to the promotion would lose its warnings too.
-            if let Ok(rehearsal) =
-                self.call(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await
-            {
-                self.warnings.replace(rehearsal.warnings);
-            }
             self.retry(async || self.promote().await).await;
         };
         join2(consuming, promoting).await;
