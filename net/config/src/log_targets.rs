@@ -22,6 +22,7 @@ const CRATES: &[&str] = &[
     "_io",
     "_kafka",
     "_kafka_server",
+    "_kerberos",
     "_log",
     "_mirror",
     "_model",

@@ -114,7 +114,7 @@ async fn print_all(mut intake: Intake<'_>, worker: &mut Worker, format: &Format)
 /// Runs up to `--parallel` commands at a time. Those that run are completed even after an error.
 async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, format: &Format) -> Result<()> {
     let watchdog = Arc::new(Watchdog::start()?);
-    let mut running = JoinSet::new();
+    let mut running = JoinSet::<(Result<ExitStatus>, Job)>::new();
     // A partition without a leader must not delay the acknowledgements of the others.
     let mut acknowledging = JoinSet::new();
     let mut result = Ok(());
