@@ -170,10 +170,7 @@ async fn serve<B: IoBackend>(
     observer.native_opened(listener.local_addr());
     let acceptor = accept_native(context, (&first_shard, router), superblock.shards, channels, &listener);
     if started.is_none() {
-        tracing::warn!(
-            "a majority of the cluster's nodes is unreachable; start them, or see `flumen cluster \
-             recover` if they are lost"
-        );
+        warn_of_missing_majority();
         acceptor.only_for_recovery(startup).await?;
     }
     drop(backend.spawn(retention.run()));
@@ -214,6 +211,13 @@ async fn serve<B: IoBackend>(
     last_count.await;
     drop(directory.locks);
     Ok(())
+}
+
+fn warn_of_missing_majority() {
+    tracing::warn!(
+        "a majority of the cluster's nodes is unreachable; start them, or see `flumen cluster \
+         recover` if they are lost"
+    );
 }
 
 /// Locks and opens the data directory. Everything that can prevent the start is checked before it is formatted.
