@@ -103,19 +103,12 @@ impl Exchange {
     ///
     /// # Errors
     /// `AuthenticationFailed`.
-    pub fn finish(mut self, user: &str, token: &[u8]) -> Result<()> {
-        let [NO_LAYER, _, _, _, identity @ ..] = &self.ticket.context.verify(token)?[..] else {
-            return Err(malformed(
-                "GSSAPI",
-                "the client wants a security layer, which only SASL_SSL provides",
-            ));
-        };
-        let identity = identity.strip_suffix(&[0]).unwrap_or(identity);
-        let client = self.ticket.client.as_str();
-        let without_realm = client.rsplit_once('@').map_or(client, |(name, _)| name);
-        match ["", client, without_realm, user].iter().any(|own| own.as_bytes() == identity) {
-            true => Ok(()),
-            false => Err(failed("the authorization id names another user than the ticket; remove it")),
+    pub fn finish(mut self, token: &[u8]) -> Result<()> {
+        // The authorization id after these bytes is ignored: only the ticket names the user, and kafka-python sends the
+        // name of the service.
+        match self.ticket.context.verify(token)?[..] {
+            [NO_LAYER, _, _, _, ..] => Ok(()),
+            _ => Err(malformed("GSSAPI", "the client wants a security layer, which only SASL_SSL provides")),
         }
     }
 }

@@ -85,7 +85,7 @@ pub(super) async fn step<B: IoBackend>(
     let client = exchange.ticket().client.clone();
     let principals = principal_of(&user);
     let token = token.to_vec();
-    access.compute(move || exchange.finish(&user, &token)).await??;
+    access.compute(move || exchange.finish(&token)).await??;
 
     // The rule DEFAULT would make any admin/HOST the super user `admin`.
     let may_be_super_user = login.policy.super_users.split(',').any(|listed| listed.trim() == client);

@@ -61,7 +61,7 @@ fn a_ticket_gives_neither_another_user_nor_an_unlisted_super_user() {
     run(1, with_keytab(), |s| async move {
         for (principal, last, is_accepted) in [
             ("app/h@A", "\x01\0\0\0app/h@A", true),
-            ("app@A", "\x01\0\0\0admin", false),
+            ("app@A", "\x01\0\0\0kafka@h", true),
             ("app@A", "\x04\0\0\0", false),
             ("app@B", NO_LAYER, false),
             ("ANONYMOUS@A", NO_LAYER, false),
@@ -74,8 +74,8 @@ fn a_ticket_gives_neither_another_user_nor_an_unlisted_super_user() {
                 "{principal} {last:?}"
             );
         }
-        let client = log_in(&s, "app@A", NO_LAYER).await;
-        assert!(is_served(&client).await);
+        let client = log_in(&s, "app@A", "\x01\0\0\0admin").await;
+        assert_eq!(client.topic("t").await.topics[0].error_code, 29);
         s.change(&flumen_wire::node::SetSuperUserRequest {
             principal: "User:app".into(),
             is_super_user: true,
