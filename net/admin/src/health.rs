@@ -236,6 +236,9 @@ impl Node {
                 "may have the only copy of acknowledged records, which their leaders lack: keep its directory, and see \
                  \"An old copy of a node\" in docs/operate.md".to_owned()
             }),
+            (self.shards[0]["refuses_all_addresses"] == true).then(|| {
+                "refuses every client address: run `flumen config unset max.connections.per.ip`".to_owned()
+            }),
             is_isolated.then(|| "is running, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)
                 .then(|| format!("has {} out of sync{to_copy}", counted(self.out_of_sync, "replica"))),

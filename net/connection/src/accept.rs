@@ -99,6 +99,12 @@ mod tests {
             addresses.admit(all.try_acquire(client).unwrap(), client, &limits, flumen_io::Mono(0))
         });
         assert_eq!(permits.map(|permit| permit.is_ok()), [true, false, false, true, true, false, true]);
+        limits.connections_per_address_max = 0;
+        limits.connections_per_address_overrides = Default::default();
+        let client = IpAddr::from([10, 0, 0, 4]);
+        assert!(
+            addresses.admit(all.try_acquire(client).unwrap(), client, &limits, flumen_io::Mono(0)).is_err()
+        );
     }
 
     #[test]

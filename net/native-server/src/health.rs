@@ -54,6 +54,13 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
             topic.settings.schedules_jobs() && !Feature::FinishedJobs.is_in(view.features())
         });
     }
+    let limits = &shard.live().limits;
+    if shard.controller().is_some()
+        && limits.connections_per_address_max == 0
+        && limits.connections_per_address_overrides.is_empty()
+    {
+        status["refuses_all_addresses"] = true.into();
+    }
     status["queue_risks"] = queue_risks(shard, &view);
     if let refused @ [_, ..] = &shard.metrics().refused_clients.recent(shard.backend().now())[..] {
         status["refused_clients"] = refused

@@ -16,13 +16,9 @@ const TEXT_BYTES_MAX: usize = 32_000;
 pub struct AddressLimits(BTreeMap<IpAddr, u32>);
 
 impl AddressLimits {
-    /// The limit of a canonical address. A default of 0 applies only beside an entry, so that it cannot refuse all clients.
+    /// The limit of a canonical address.
     pub fn of(&self, address: IpAddr, default: usize) -> usize {
-        match self.0.get(&address) {
-            Some(limit) => *limit as usize,
-            None if default == 0 && self.is_empty() => UNLIMITED,
-            None => default,
-        }
+        self.0.get(&address).map_or(default, |limit| *limit as usize)
     }
 
     /// Whether no address has a limit of its own.
