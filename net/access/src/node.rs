@@ -3,7 +3,7 @@
 use crate::audit::AuditLog;
 use crate::counters::Counters;
 use crate::health::SecurityHealth;
-use crate::listener::{ANONYMOUS_LOGIN, ListenerPolicy};
+use crate::listener::{ANONYMOUS_LOGIN, ListenerPolicy, SecurityProtocol};
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::login::{LoginConfig, Logins};
 use crate::observed::{Observations, ObservedClient};
@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
 use flumen_model::Error;
-use flumen_model::security::{ANONYMOUS, ANY_PRINCIPAL, Acl, AclFilter, Permission, SecurityMode};
+use flumen_model::security::{ANY_PRINCIPAL, Acl, AclFilter, Permission, SecurityMode};
 use flumen_tls::{ClientCertificate, NodeTls, is_about_client_certificate};
 use std::fmt;
 use std::net::SocketAddr;
@@ -62,10 +62,11 @@ impl NodeSecurity {
     /// A warning if anonymous clients have more rights than their own ACLs give them.
     pub fn anonymous_warning(&self, tables: &SecurityTables) -> Option<&'static str> {
         let allows_all = |acl: &Acl| acl.principal == ANY_PRINCIPAL && acl.permission == Permission::Allow;
-        if !self.login.kafka_listeners.iter().any(|listener| listener.allows(ANONYMOUS_LOGIN)) {
+        let is_named = |listener: &ListenerPolicy| listener.protocol != SecurityProtocol::Auto;
+        if self.mode(tables) != SecurityMode::Enforce && self.login.kafka_listeners.iter().any(is_named) {
+            Some("admits every client in spite of kafka_security: run `flumen security enforce`")
+        } else if !self.login.kafka_listeners.iter().any(|listener| listener.allows(ANONYMOUS_LOGIN)) {
             None
-        } else if tables.is_super_user(ANONYMOUS) {
-            Some("accepts anonymous clients, which pass every ACL: run `flumen user demote ANONYMOUS`")
         } else if tables.acls(&AclFilter::default()).any(allows_all) {
             Some(
                 "accepts anonymous clients, and the ACLs for User:* cover them: name the users in those ACLs",

@@ -26,9 +26,15 @@ pub(super) fn mismatches<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<Str
     let differences = nodes.flat_map(|(node, settings)| {
         let differing =
             settings.iter().filter(|(key, value)| expected.get(*key).is_some_and(|other| other != *value));
-        differing.map(move |(key, _)| {
-            format!("{key} differs between nodes {first} and {node}: give all nodes the same value")
-        })
+        // Release 0.1.2 does not report its listeners, which all have the default.
+        let protocols = [settings, expected].map(|all| all.get("kafka_security").and_then(Value::as_str));
+        let differs_from_older =
+            matches!(protocols, [None, Some(named)] | [Some(named), None] if !named.is_empty());
+        differing.map(|(key, _)| key.as_str()).chain(differs_from_older.then_some("kafka_security")).map(
+            move |key| {
+                format!("{key} differs between nodes {first} and {node}: give all nodes the same value")
+            },
+        )
     });
     differences.collect()
 }
