@@ -37,7 +37,7 @@ fn remedy(key: i16, version: i16) -> &'static str {
     match Api::of_key(key) {
         Some(api @ (Api::Produce | Api::Fetch)) if version < api.row().first() => {
             "upgrade the client, or set its Kafka version (Version, api_version, broker.version.fallback) to \
-             0.11 or later"
+             1.0.0 or later"
         }
         Some(_) => "let the client negotiate its versions, or change its configured Kafka version",
         None => "see \"Not supported\" in docs/kafka.md",

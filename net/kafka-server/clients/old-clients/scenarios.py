@@ -36,7 +36,7 @@ def old_clients_commit_their_offsets(_, node):
 def the_status_names_a_client_with_an_old_message_format(_, node):
     assert subprocess.run([*PYTHON, node.kafka, "billing", "0", "10"], capture_output=True, check=False).returncode
     [warning] = json.loads(node.flumen("cluster", "check", "--json"))["warnings"]
-    assert '"billing"' in warning and "0.11 or later" in warning, warning
+    assert '"billing"' in warning and "1.0.0 or later" in warning, warning
 
 
 def connect_as_admin(stack):
