@@ -19,6 +19,8 @@ use std::io::Read;
 use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
+const LOGIN_MODULES: [&str; 2] =
+    ["org.apache.kafka.common.security.", "com.sun.security.auth.module.Krb5LoginModule"];
 
 /// Why a setting is not simply in the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -130,8 +132,25 @@ impl Draft {
                 Some(Equivalent::Key(_) | Equivalent::Scaled(..)) if general != name => {
                     self.note(NoteKind::NoEquivalent, name, "it cannot be set for one listener");
                 }
-                Some(Equivalent::Login(key)) if !listeners.need(key) => {
-                    self.note(NoteKind::Unnecessary, name, "no listener uses it")
+                Some(login @ Equivalent::Login(key)) => {
+                    match listeners.count_values(properties, general, key) {
+                        0 => self.note(NoteKind::Unnecessary, name, "no listener uses it"),
+                        1 => self.translate(name, &property.value, login),
+                        _ => self.note(
+                            NoteKind::Security,
+                            name,
+                            &format!("{key} has one value for all listeners"),
+                        ),
+                    }
+                }
+                _ if general == "sasl.jaas.config"
+                    && !LOGIN_MODULES.iter().any(|known| property.value.starts_with(known)) =>
+                {
+                    self.note(
+                        NoteKind::Security,
+                        name,
+                        "its login module is not one of Kafka's, and a node runs no Java classes",
+                    );
                 }
                 Some(equivalent) => self.translate(&shown(name, property), &property.value, equivalent),
                 None => {
@@ -258,7 +277,7 @@ impl Draft {
 /// A stray backslash makes the next line part of a value.
 fn check_printable(value: &str) -> std::result::Result<(), String> {
     let compact = value.to_lowercase().replace(char::is_whitespace, "");
-    let has_secret = ["password", "secret", "token", ".config", ".key", ".info"]
+    let has_secret = ["password", "secret", "token", ".config", "key", ".info"]
         .iter()
         .any(|word| compact.contains(&format!("{word}=")) || compact.contains(&format!("{word}:")));
     if has_secret || compact.contains("loginmodule") || compact.contains(".password") {

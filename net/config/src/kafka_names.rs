@@ -101,6 +101,7 @@ const TABLE: &[(&[&str], Equivalent)] = &[
         &["delegation.token.secret.key", "delegation.token.master.key"],
         Only(&[], "delegation tokens are not supported; use a keytab or SCRAM"),
     ),
+    (&["ssl.engine.factory.class", "security.providers"], Only(&[], "a node runs no Java classes")),
     (&["super.users"], Step("run `flumen user promote NAME` for each administrator; brokers need no user")),
     (
         &["sasl.jaas.config"],

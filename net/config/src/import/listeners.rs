@@ -166,7 +166,11 @@ impl Listeners {
         };
         draft.note(NoteKind::Step, "ACLs", acls);
         if self.offer("PLAIN") || self.offer("SCRAM") {
-            draft.note(NoteKind::Step, "users", "add each with `flumen user add NAME --password-file FILE`");
+            draft.note(
+                NoteKind::Step,
+                "users",
+                "add each with `flumen user add NAME --password-file FILE`; all listeners share them",
+            );
         }
         if self.offer("GSSAPI") {
             draft.values.insert("kerberos_keytab", quoted("/etc/flumen/kafka.keytab"));
@@ -204,14 +208,22 @@ impl Listeners {
         self.0.iter().flat_map(|one| &one.methods).any(|method| method.starts_with(prefix))
     }
 
-    /// Whether a key for logins has an effect.
-    pub(super) fn need(&self, key: &str) -> bool {
-        match key.split('_').next() {
-            Some("kerberos") => self.offer("GSSAPI"),
-            Some("oauth") => self.offer("OAUTHBEARER"),
-            Some("tls") => self.offer(CERTIFICATE_LOGIN),
-            _ => self.0.iter().any(|one| one.protocol.name().starts_with("SASL")),
-        }
+    /// The number of different values that a login setting has among the listeners that use its equivalent key.
+    pub(super) fn count_values(&self, properties: &Properties, setting: &str, key: &str) -> usize {
+        let is_user = |method: &&&str| match key.split('_').next() {
+            Some("kerberos") => **method == "GSSAPI",
+            Some("oauth") => **method == "OAUTHBEARER",
+            Some("tls") => **method == CERTIFICATE_LOGIN,
+            _ => Mechanism::from_name(method).is_some(),
+        };
+        let values = self.0.iter().flat_map(|one| {
+            one.methods.iter().filter(is_user).map(move |method| {
+                one.own(properties, &format!("{}.{setting}", method.to_lowercase()))
+                    .or_else(|| one.own(properties, setting))
+                    .or_else(|| value(properties, setting))
+            })
+        });
+        BTreeSet::from_iter(values).len()
     }
 
     /// A setting's name without its listener and its mechanism; `None` if that listener is not among these.

@@ -10,7 +10,7 @@ advertised.listeners=in\://b2.example\:9092,OUT://out.example:19093,TLS://b2.exa
 listener.security.protocol.map=OUT:SASL_SSL,IN:SASL_PLAINTEXT,TLS:SSL
 controller.listener.names=CONTROLLER
 listener.name.out.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
-listener.name.out.plain.sasl.jaas.config=PlainLoginModule required \
+listener.name.out.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
     user_app="hunter2"
     hunter2.x
 ssl.keystore.password=hunter2
@@ -82,6 +82,8 @@ fn security_that_cannot_be_carried_over_is_reported() {
         "ssl.principal.mapping.rules=RULE:(?<=x)//",
         "listener.security.protocol.map=",
         "listeners=",
+        "listeners=TLS://:1,SSL://:2\nlistener.name.tls.ssl.principal.mapping.rules=RULE:CN=(.*)/$1/",
+        "listener.name.out.plain.sasl.jaas.config=com.example.Directory required;",
         "listeners=TLS://:1,SSL://:2\nlistener.name.tls.ssl.truststore.location=partners",
     ] {
         assert!(loses_security(&format!("{SECURED}{line}")), "{line}");
