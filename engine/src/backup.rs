@@ -4,6 +4,7 @@
 
 mod compacted;
 mod holds;
+mod removed_jobs;
 mod tiered;
 mod transactions;
 

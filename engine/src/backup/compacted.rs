@@ -2,6 +2,7 @@
 //! a partial copy could lack live keys. The records are therefore staged, and become the backup's in one
 //! checkpoint, together with their snapshot.
 
+use super::removed_jobs::{finished_in, missing_from};
 use super::{
     BackupShard, BackupSource, DEFER_COMPACTION, RESUME_COMPACTION, check_history, check_may_advance,
     with_consumption_of,
@@ -9,6 +10,7 @@ use super::{
 use crate::CompactedChunk;
 use crate::compacted_chunk::{Admission, NOTHING_STAGED, Receiver, order_of};
 use crate::compaction::CompactionOrder;
+use crate::shares::OffsetRanges;
 use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
 use flumen_log::{LogEvents, Origin, RaftGroupLog, RaftGroupState};
@@ -76,8 +78,13 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
         let roll = shard.machines.roll_limits(log.raft_group());
         let mut replacement = shard.log.begin_replacement(log, from, roll).await?;
         let (mut next, mut staged) = (from, NOTHING_STAGED);
+        let finished = finished_in(&self.snapshot)?;
         while next < self.snapshot.next_offset {
             let chunk = self.fetch(next).await?;
+            // An order that compacts no key is a queue's, whose ledger may be newer than the snapshot.
+            if finished.is_some() || chunk.up_to == Offset(0) {
+                self.check_jobs(next, &chunk, finished.as_ref().unwrap_or(&OffsetRanges::default())).await?;
+            }
             // A copy from the log start offset also replaces the segment that contains that offset.
             let older_cleaned =
                 segments.cleaned_within(log.log_start(), from).filter(|_| from > log.log_start());
@@ -98,6 +105,29 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
         shard.log.commit_replacement(replacement, next, Origin::Backup(staged), &*shard.machines).await?;
         // There is no await between the swap and the adoption of the snapshot, so a checkpoint has both or neither.
         shard.finish(log, &self.snapshot).await.map(|()| true)
+    }
+
+    /// Fails if the source has removed a job of the snapshot, so that the run takes a later one.
+    async fn check_jobs(
+        &mut self,
+        from: Offset,
+        chunk: &CompactedChunk,
+        finished: &OffsetRanges,
+    ) -> Result<()> {
+        let missing =
+            missing_from(&self.shard.backend, &chunk.records, from.max(self.snapshot.log_start), finished)
+                .await;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        // A gap that is still unfinished is from a repair or a mirror, and no job was removed there.
+        let raft_group = self.log.raft_group();
+        let latest = RaftGroupState::decode(self.source.snapshot(raft_group).await?, raft_group)?;
+        let finished = finished_in(&latest)?.unwrap_or_default();
+        match missing.into_iter().any(|jobs| finished.count(jobs) > 0) {
+            true => Err(Error::new(Code::OffsetOutOfRange, "the queue has removed jobs during the backup")),
+            false => Ok(()),
+        }
     }
 
     /// The chunk at an offset.

@@ -94,7 +94,7 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         partition.compaction_order().map(|_| due)
     }
 
-    /// A backup needs the jobs that were unfinished at its moment, and would not notice that they are missing.
+    /// A backup needs the jobs that were unfinished at its moment, and must start over if they are missing.
     fn may_continue(&self) -> bool {
         let (shard, partition) = (&self.cleaner.shard, &self.replica.partition);
         self.cleaner.may_clean(partition)
