@@ -117,9 +117,12 @@ fn each_subcommand_works_with_exactly_its_documented_rights() {
         let output = run(&rights);
         // The cluster has no node 4.
         let (code, text) = (if example.ends_with(" 4") { 64 } else { 0 }, output_text(&output));
-        // The source has no ACLs to read.
+        // The source has no ACLs to read, so its mirror follows none.
         assert!(
-            output.status.code() == Some(code) || text.contains("failed to read the ACLs"),
+            output.status.code() == Some(code)
+                || ["failed to read the ACLs", "follows neither ACLs"]
+                    .iter()
+                    .any(|cause| text.contains(cause)),
             "{example}: {text}"
         );
         if example.starts_with("mirror create") {
