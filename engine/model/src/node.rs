@@ -1,8 +1,8 @@
 //! The parts that belong to the node and change with each release: limits, topic settings and features. The client
 //! crate does not re-export this module, and its compatibility promise does not cover it.
 
-#[cfg(feature = "compression")]
 pub mod address_limits;
+#[cfg(feature = "compression")]
 pub mod checksum;
 pub mod codec;
 pub mod compaction_report;
