@@ -2,8 +2,8 @@
 //! crate does not re-export this module, and its compatibility promise does not cover it.
 
 pub mod address_limits;
-#[cfg(feature = "compression")]
 pub mod checksum;
+#[cfg(feature = "compression")]
 pub mod codec;
 pub mod compaction_report;
 // Only the validation of compressed batches uses its incremental header check.
