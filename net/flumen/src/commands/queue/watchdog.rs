@@ -12,10 +12,16 @@ use std::sync::{Mutex, PoisonError};
 
 /// Each line of input has the running commands. At its end, the script stops them and their descendants level by level,
 /// so that none forks or changes its parent, and then kills all.
+///
+/// It first waits for the worker's exit, which comes after the end of the input. That exit can orphan the process group,
+/// and the kernel then hangs up on the group if a member is stopped. The command would die before its children are found.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
-level= all=
+level= all= polls=0
 while read -r line; do level=$line; done
+while [ -n "$level" ] && [ $((polls += 1)) -le 1000 ]; do
+    grep -q "^PPid:[[:space:]]*$PPID\$" /proc/$$/status || break
+done
 while [ -n "$level" ]; do
     kill -s STOP $level
     all="$all $level"
