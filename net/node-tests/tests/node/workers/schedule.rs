@@ -135,6 +135,19 @@ fn the_time_to_live_of_a_blocked_job_starts_when_its_predecessor_is_due() {
 }
 
 #[test]
+fn turning_the_order_off_restarts_the_time_to_live_of_a_blocked_job() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED, ("retention.ms", "20000")], async |jobs| {
+        jobs.send(Compression::None, &[("a", jobs.after(600_000)), ("a", None)]).await.unwrap();
+        jobs.sleep(60).await;
+        jobs.set((ORDERED.0, "none")).await;
+        for (seconds, counts) in [(15, [1, 0, 1]), (30, [0, 0, 1])] {
+            jobs.sleep(seconds).await;
+            assert_eq!(jobs.counts().await, counts);
+        }
+    });
+}
+
+#[test]
 fn an_invalid_due_time_is_refused_with_every_codec() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ("compression.validation.enable", "false")], async |jobs| {
         let (far, long) = (jobs.after(32 * 86_400_000).unwrap(), "1".repeat(40_000));
