@@ -3,10 +3,17 @@
 use flumen_admin::jobs::{self, Cancellation, JobList, ListLimits};
 use flumen_admin::node_client::NodeClient;
 use flumen_cli::args::queue::{CancelArgs, JobSelection, JobsArgs};
+use flumen_cli::args::values::OffsetSpec;
 use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, note, units};
-use flumen_model::{Code, Error, Offset, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
+use flumen_wire::TopicMetadata;
 use flumen_wire::node::ScanJobsRequest;
+use std::time::{Duration, Instant};
+
+/// How long a cancellation waits for the transactions that are open at its start.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A key is searched in every partition, because producers may differ in their partitioner.
 fn scans(jobs: &JobSelection, client: &mut NodeClient) -> Result<Vec<(usize, ScanJobsRequest)>> {
@@ -57,12 +64,37 @@ fn table(list: &JobList) -> String {
     table.to_string()
 }
 
+/// A scan ends at the first open transaction. Cancelling only the jobs before it would unblock the key's later ones.
+fn await_transactions(topic: &TopicMetadata, number: PartitionNumber, client: &mut NodeClient) -> Result<()> {
+    let name = &topic.name;
+    let partition = NodeClient::partition(topic, number)?;
+    let end = client.describe_leader(topic, number)?.high_watermark;
+    let deadline = Instant::now() + TRANSACTION_TIMEOUT;
+    while client.resolve(partition, OffsetSpec::End)? < end {
+        if Instant::now() >= deadline {
+            let message = format!(
+                "failed to cancel jobs: an open transaction hides some in {name}/{number}, so none was cancelled; \
+                 see `flumen transaction list --open`, and retry after its end"
+            );
+            return Err(Error::new(Code::Busy, message));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
 pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputFormat) -> Result<()> {
     let name = &args.jobs.name;
     let scans = scans(&args.jobs, client)?;
     if args.offset.is_some() && scans.len() > 1 {
         let message = format!("{name} has {} partitions, so --offset needs --partition", scans.len());
         return Err(Error::new(Code::InvalidRequest, message));
+    }
+    if args.jobs.key.is_some() {
+        let topic = client.topic(name)?;
+        for (number, _) in &scans {
+            await_transactions(&topic, PartitionNumber(*number as u32), client)?;
+        }
     }
     let mut done = Cancellation::default();
     let result = scans.into_iter().try_for_each(|(_, scan)| {
@@ -78,7 +110,9 @@ pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputF
             let jobs = units::counted(running, "running job");
             Err(Error::new(
                 Code::Busy,
-                format!("failed to cancel {jobs}; stop the worker, or retry after this attempt"),
+                format!(
+                    "failed to cancel {jobs}; stop the worker, or retry when this attempt or its lock has ended"
+                ),
             ))
         }
         Cancellation { cancelled: 0, .. } => {
