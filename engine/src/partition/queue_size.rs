@@ -101,7 +101,7 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
             let message = "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise \
                            its retention.bytes";
             return self.partition.error(Code::Busy, message);
-        } else if has_finished {
+        } else if has_finished && unfinished == UnfinishedBytes::All {
             message += &format!(
                 ". The unfinished job at offset {} keeps later records on disk; see `flumen queue jobs`",
                 self.partition.log_start()

@@ -28,14 +28,15 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         warnings.extend(list("awaiting_deleted").next().map(|partition| {
             format!(
                 "{queue}/{partition} delivers no job while a purged one is still running, because its new leader \
-                 cannot read that job's key; wait for the job, or stop its worker"
+                 cannot read that job's key; wait until the job or its lock ends, or stop its worker"
             )
         }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
             if partition_of_key.insert((queue, hash), partition).is_some_and(|other| other != partition) {
                 warnings.insert(format!(
                     "queue {queue} has had jobs with one key in two partitions within an hour, and does not \
-                     order those; give all producers one partitioner, in librdkafka partitioner=murmur2_random"
+                     order those; unless partitions were added while it had jobs or dead letters, give all producers \
+                     one partitioner, in librdkafka partitioner=murmur2_random"
                 ));
             }
         }

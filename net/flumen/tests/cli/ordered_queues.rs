@@ -1,6 +1,7 @@
 //! Tests of queues with an order and due times on the command line.
 
 use crate::common::{ChildGuard, Node, assert_output, node, output_text, send_signal, start_command, until};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,6 +62,38 @@ fn a_killed_worker_takes_its_command_with_it() {
     std::fs::write(files.path().join("go"), "").unwrap();
     std::thread::sleep(Duration::from_millis(500));
     assert_eq!(ended(files.path()), "new\namend\n");
+}
+
+#[test]
+fn a_killed_worker_that_leads_its_process_group_takes_its_command_with_it() {
+    let (_directory, node) = queue_with("17:new\n");
+    node.ok(&words("topic alter q --set queue.deliveries.max=255"));
+    // The kernel's hangup races with the watchdog, and `timeout` moves to a process group that it does not reach.
+    for _ in 0..10 {
+        let command = "timeout 600 sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600'; :";
+        let files = tempfile::tempdir().unwrap();
+        let mut worker = node.command(&["queue", "consume", "q", "--exec", command]);
+        let worker = ChildGuard(worker.current_dir(files.path()).process_group(0).spawn().unwrap());
+        until("the job has started", || files.path().join("pid").exists());
+        let pid = std::fs::read_to_string(files.path().join("pid")).unwrap();
+        send_signal(worker.0.id(), "KILL");
+        until("the command has ended", || {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", pid.trim()));
+            !status.is_ok_and(|status| !status.contains("zombie"))
+        });
+    }
+}
+
+#[test]
+fn a_key_is_not_cancelled_in_part_behind_an_open_transaction() {
+    let (_directory, node) = node();
+    node.ok(&words("topic create t --queue --set queue.order=key --set queue.schedule.enable=true"));
+    node.produce(&words("t -K : --delay 1h"), "18:remind\n");
+    let mut unrelated = crate::transactions::open(&node, "unrelated", "other");
+    node.produce(&words("t -K :"), "18:close\n");
+    assert_output(&node.run(&words("queue cancel t --key 18")), 75, "open transaction");
+    unrelated.commit().unwrap();
+    assert_eq!(node.json(&words("queue cancel t --key 18"))["cancelled"], 2);
 }
 
 #[test]
@@ -129,6 +162,7 @@ fn the_stats_count_written_dead_letters() {
     node.ok(&["queue", "consume", "q", "--count", "2", "--exec", "exit 100"]);
     until("both are counted", || dead_letters() == 2);
     assert!(output_text(&node.run(&words("queue stats"))).contains("q has 2 dead letters"));
+    assert_output(&node.run(&words("topic alter q --partitions 2")), 0, "flumen queue redrive q");
 }
 
 #[test]

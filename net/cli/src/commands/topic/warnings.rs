@@ -6,8 +6,9 @@ use crate::commands::is_queue;
 use flumen_admin::node_client::NodeClient;
 use flumen_model::Result;
 use flumen_model::node::topic::{
-    CLEANUP_POLICY, QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, includes_compact, includes_delete,
+    CLEANUP_POLICY, DEAD_LETTER_PREFIX, QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, includes_compact, includes_delete,
 };
+use flumen_wire::TopicMetadata;
 
 /// The warnings for each part of a change, to print once that part has succeeded.
 #[derive(Debug, Default)]
@@ -35,28 +36,49 @@ pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Resu
         return Ok(Warnings::default());
     }
     // Naming the topic would be audited as a denial for a user who may change its settings but not describe it.
-    let Some(topic) = node_client.topics()?.into_iter().find(|topic| topic.name == args.name) else {
+    let topics = node_client.topics()?;
+    let Some(topic) = topics.iter().find(|topic| topic.name == args.name) else {
         return Ok(warnings(&args.name, "delete", new_policy.as_deref(), false));
     };
     let is_ordered =
-        is_queue(&topic) && topic.settings.iter().any(|(key, value)| key == QUEUE_ORDER && value == "key");
-    if new_policy.is_none() && !is_compacted(&topic) && !is_ordered {
-        return Ok(Warnings::default());
-    }
-    let states = node_client.describe(&topic.partitions)?;
-    if states.values().all(|state| state.error.is_none() && state.log_start == state.high_watermark) {
+        is_queue(topic) && topic.settings.iter().any(|(key, value)| key == QUEUE_ORDER && value == "key");
+    if new_policy.is_none() && !is_compacted(topic) && !is_ordered {
         return Ok(Warnings::default());
     }
     let adds_partitions = args.partitions.is_some_and(|count| count as usize > topic.partitions.len());
     if is_ordered && adds_partitions {
-        let warning = format!(
-            "keys of {0} now map to other partitions, so a new job can overtake an unfinished one with its \
-             key; pause the producers until `flumen queue stats {0}` shows no jobs",
-            args.name
-        );
-        return Ok(Warnings { settings: None, partitions: Some(warning) });
+        return Ok(Warnings { settings: None, partitions: of_moved_keys(node_client, topic, &topics)? });
     }
-    Ok(warnings(&args.name, policy(&topic), new_policy.as_deref(), adds_partitions))
+    if !may_have_records(node_client, topic)? {
+        return Ok(Warnings::default());
+    }
+    Ok(warnings(&args.name, policy(topic), new_policy.as_deref(), adds_partitions))
+}
+
+fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<bool> {
+    let states = node_client.describe(&topic.partitions)?;
+    Ok(states.values().any(|state| state.error.is_some() || state.log_start != state.high_watermark))
+}
+
+/// The warning about further partitions for an ordered queue. Its dead letters return to their former partitions.
+fn of_moved_keys(
+    node_client: &mut NodeClient,
+    queue: &TopicMetadata,
+    topics: &[TopicMetadata],
+) -> Result<Option<String>> {
+    let name = &queue.name;
+    let dead_letters = topics.iter().find(|topic| topic.name.strip_prefix(DEAD_LETTER_PREFIX) == Some(name));
+    let redrive = match dead_letters {
+        Some(topic) if may_have_records(node_client, topic)? => {
+            format!(", also during `flumen queue redrive {name}`,")
+        }
+        _ if may_have_records(node_client, queue)? => String::new(),
+        _ => return Ok(None),
+    };
+    Ok(Some(format!(
+        "keys of {name} now map to other partitions, so a new job can overtake an unfinished one with its key; \
+         pause the producers{redrive} until `flumen queue stats {name}` shows no jobs"
+    )))
 }
 
 /// The warnings for a topic with records. An empty `new_policy` restores the default.
