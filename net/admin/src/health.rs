@@ -170,7 +170,8 @@ impl Cluster {
             text,
             allows_restarts: false,
         }));
-        problems.extend(tiering::problem(&shards).map(|text| Problem {
+        let listeners = security::conflicting_listeners(shards.iter().copied());
+        problems.extend(tiering::problem(&shards).into_iter().chain(listeners).map(|text| Problem {
             node: None,
             text,
             allows_restarts: true,

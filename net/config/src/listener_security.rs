@@ -69,12 +69,8 @@ impl Config {
 
     /// Both settings in a form that is equal on nodes that agree.
     pub(super) fn listener_settings(&self) -> [(&'static str, String); 2] {
-        let protocols = self
-            .kafka_security
-            .iter()
-            .enumerate()
-            .filter(|(_, protocol)| **protocol != SecurityProtocol::Auto);
-        let protocols = protocols.map(|(position, protocol)| format!("{position}={}", protocol.name()));
+        let is_default = self.kafka_security.iter().all(|protocol| *protocol == SecurityProtocol::Auto);
+        let protocols = self.kafka_security.iter().filter(|_| !is_default).map(|protocol| protocol.name());
         let methods = self.kafka_login_methods.iter().enumerate().filter_map(|(position, named)| {
             let named = named.as_ref()?;
             let ordered = Vec::from_iter(all_methods().filter(|method| named.contains(method)));

@@ -39,6 +39,31 @@ pub(super) fn mismatches<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<Str
     differences.collect()
 }
 
+/// The metadata sends a client to the listeners at the position of its own, so their protocols must agree.
+pub(super) fn conflicting_listeners<'a>(shards: impl Iterator<Item = &'a Value>) -> Option<String> {
+    let nodes = Vec::from_iter(shards.filter_map(|shard| {
+        let names = shard["security"]["settings"]["kafka_security"].as_str()?.split(',');
+        Some((
+            &shard["node_id"],
+            Vec::from_iter(names.map(|name| if name.is_empty() { "auto" } else { name })),
+        ))
+    }));
+    let mut pairs = nodes.iter().flat_map(|one| nodes.iter().map(move |other| (one, other)));
+    pairs.find_map(|((node, protocols), (other_node, other_protocols))| {
+        let mut listeners = (1..).zip(protocols.iter().zip(other_protocols));
+        let (number, (protocol, other)) = listeners.find(|(_, (one, other))| !are_compatible(one, other))?;
+        Some(format!(
+            "Kafka listener {number} is {protocol} on node {node} and {other} on node {other_node}, so its clients \
+             cannot reach both: give all nodes the same kafka_security, and remove only the last listener"
+        ))
+    })
+}
+
+fn are_compatible(protocol: &str, other: &str) -> bool {
+    protocol == other
+        || matches!((protocol, other), ("auto", "SSL" | "SASL_SSL") | ("SSL" | "SASL_SSL", "auto"))
+}
+
 fn findings(shard: &Value, kind: &str) -> Vec<String> {
     strings(&shard["security"][kind]).iter().map(|text| format!("node {} {text}", shard["node_id"])).collect()
 }

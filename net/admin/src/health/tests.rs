@@ -64,6 +64,23 @@ fn mismatches_clock_skew_and_held_deletions_are_warnings() {
 }
 
 #[test]
+fn a_listener_with_two_protocols_fails_the_check_but_allows_restarts() {
+    for (before, after, is_healthy) in [
+        ("SASL_SSL,PLAINTEXT,SSL", "SASL_SSL,SSL", false),
+        ("PLAINTEXT,auto", "", false),
+        ("SASL_SSL,SSL,PLAINTEXT", "SASL_SSL,SSL", true),
+        ("", "SASL_SSL,PLAINTEXT", true),
+    ] {
+        let cluster = cluster(|all| {
+            for (one, protocols) in all.iter_mut().zip([before, before, after]) {
+                one["security"]["settings"]["kafka_security"] = protocols.into();
+            }
+        });
+        assert_eq!(results(&cluster), (is_healthy, vec![1, 2, 3]), "{before} and {after}");
+    }
+}
+
+#[test]
 fn only_the_node_with_the_problem_may_restart() {
     let faults: [fn(&mut [Value; 3]); 6] = [
         |all| all[0]["cluster"]["behind"] = behind(2, 1, 0),
