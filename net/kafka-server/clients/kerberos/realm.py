@@ -19,8 +19,10 @@ class Realm:
         self.path = Path(self._directory.name)
         libraries = next(PROGRAMS.glob("lib/*/sasl2")).parent
         self.config = self.path / "krb5.conf"
+        self.replays = self.path / "replays"
+        self.replays.mkdir()
         self._configure(libraries, free_addresses(1)[0])
-        self._variables = {"KRB5_CONFIG": self.config, "KRB5_KDC_PROFILE": self.path / "kdc.conf", "KRB5RCACHEDIR": self.path}
+        self._variables = {"KRB5_CONFIG": self.config, "KRB5_KDC_PROFILE": self.path / "kdc.conf", "KRB5RCACHEDIR": self.replays}
         self._variables |= {"KRB5CCNAME": self.path / "tickets", "SASL_PATH": libraries / "sasl2"}
         os.environ.update({name: str(value) for name, value in self._variables.items()})
         self._environment = os.environ | {"LD_LIBRARY_PATH": str(libraries)}

@@ -40,6 +40,7 @@ def acls_apply_on_all_four_protocols_through_a_killed_leader(*_):
         leader.restart(produce)
         assert site.records() == 2 * list(logins)
         assert soon(lambda: "kafka_security differs" in site.check().stdout)
+        assert soon(lambda: "Kafka listener 4 is" in site.check().stdout) and site.check().returncode
 
 
 def java_kcat_and_franz_go_continue_through_a_new_key_and_a_killed_leader(*_):
@@ -97,8 +98,18 @@ def a_ticket_gives_only_the_user_that_the_rules_name(*_):
         assert soon(lambda: "accepts no Kerberos login" in site.check().stdout)
 
 
+def the_check_finds_a_wrong_realm_and_a_missing_replay_cache_before_a_login(*_):
+    with Company() as site:
+        site.start()
+        site.realm.keytab(f"kafka/localhost@{FOREIGN}").replace(site.keytab)
+        assert soon(lambda: f"no key of {HOME}" in site.check().stdout)
+        site.realm.replays.rmdir()
+        assert soon(lambda: "for the replay cache" in site.check().stdout) and site.check().returncode
+
+
 SCENARIOS = [
     acls_apply_on_all_four_protocols_through_a_killed_leader,
     java_kcat_and_franz_go_continue_through_a_new_key_and_a_killed_leader,
     a_ticket_gives_only_the_user_that_the_rules_name,
+    the_check_finds_a_wrong_realm_and_a_missing_replay_cache_before_a_login,
 ]
