@@ -125,7 +125,7 @@ impl Draft {
         ordered.sort_by_cached_key(|(name, _)| lookup(name).map(|(position, _)| position));
         for (name, property) in ordered {
             let Some(general) = listeners.general_name(name) else {
-                self.note(NoteKind::Unnecessary, &shown(name, property), "no client uses its listener");
+                self.note(NoteKind::Unnecessary, &shown(name, property), "its listener is not imported");
                 continue;
             };
             match lookup(general).map(|(_, equivalent)| equivalent) {
@@ -280,7 +280,8 @@ fn check_printable(value: &str) -> std::result::Result<(), String> {
     let has_secret = ["password", "secret", "token", ".config", "key", ".info"]
         .iter()
         .any(|word| compact.contains(&format!("{word}=")) || compact.contains(&format!("{word}:")));
-    if has_secret || compact.contains("loginmodule") || compact.contains(".password") {
+    let has_jaas_user = compact.split_once("user_").is_some_and(|(_, rest)| rest.contains('='));
+    if has_secret || has_jaas_user || compact.contains("loginmodule") || compact.contains(".password") {
         Err("its value seems to contain a secret; check the end of its line".to_owned())
     } else if value.contains("${") && !value.starts_with("RULE:") {
         Err("its value has a variable; replace that first".to_owned())

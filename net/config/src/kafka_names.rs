@@ -171,7 +171,14 @@ const TABLE: &[(&[&str], Equivalent)] = &[
         Unnecessary("a node manages its own files"),
     ),
     (
-        &["process.roles", "controller.*", "metadata.*", "zookeeper.*", "broker.id.generation.enable"],
+        &[
+            "process.roles",
+            "controller.*",
+            "control.plane.*",
+            "metadata.*",
+            "zookeeper.*",
+            "broker.id.generation.enable",
+        ],
         Unnecessary("every node can be the controller, and there is no ZooKeeper"),
     ),
     (
@@ -202,6 +209,11 @@ pub(crate) fn lookup(name: &str) -> Option<(usize, Equivalent)> {
         let matches = known.strip_suffix('*').map_or(*known == name, |prefix| name.starts_with(prefix));
         matches.then_some((position, equivalent))
     })
+}
+
+/// What to do instead of using one of Kafka's broker settings; `None` for any other name.
+pub fn advice_for_kafka_name(name: &str) -> Option<String> {
+    lookup(name).map(|(_, equivalent)| format!("this is Kafka's name; {}", equivalent.advice()))
 }
 
 impl Equivalent {

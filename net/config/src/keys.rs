@@ -540,8 +540,8 @@ fn disk_limits() -> Vec<Key> {
 /// The advice for an unknown key.
 pub(crate) fn hint_for(keys: &[Key], path: &str) -> String {
     let in_table = path.split_once('.').filter(|(table, _)| keys.iter().any(|key| key.table == *table));
-    if let Some((_, equivalent)) = crate::kafka_names::lookup(in_table.map_or(path, |(_, name)| name)) {
-        return format!("this is Kafka's name; {}; see `flumen config import`", equivalent.advice());
+    if let Some(advice) = crate::advice_for_kafka_name(in_table.map_or(path, |(_, name)| name)) {
+        return format!("{advice}; see `flumen config import`");
     }
     // Any other dotted name is probably Kafka's too, and a similar key would mean something else.
     let key = match path.split_once('.') {

@@ -28,6 +28,7 @@ mod tests;
 pub use cpus::{allowed_cpus, cpus};
 pub use directory_list::{comma_warning, split_directories};
 pub use file::{PATH_SEPARATOR, unquoted};
+pub use kafka_names::advice_for_kafka_name;
 pub use keys::to_plain_number;
 pub use live::{documented_key, with_unit};
 pub use security::OAuthSettings;

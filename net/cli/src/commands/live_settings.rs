@@ -8,7 +8,7 @@ use crate::print::{self, OutputFormat};
 use flumen_admin::monitor::{Overview, Sample, SettingRow};
 use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
-use flumen_config::{documented_key, with_unit};
+use flumen_config::{advice_for_kafka_name, documented_key, with_unit};
 use flumen_model::node::live::LiveSetting;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_wire::node::{ChangeSettingsRequest, FEATURE_OPERATIONS};
@@ -49,7 +49,10 @@ pub(super) fn run(command: &ConfigCommand, servers: &Servers, output: OutputForm
 }
 
 fn named(key: &str) -> Result<&'static LiveSetting> {
-    LiveSetting::named(&documented_key(key))
+    LiveSetting::named(&documented_key(key)).map_err(|error| match advice_for_kafka_name(key) {
+        Some(advice) => Error::new(error.code, format!("{}; {advice}", error.message)),
+        None => error,
+    })
 }
 
 fn parse(pair: &str) -> Result<(String, String)> {

@@ -222,6 +222,11 @@ fn set_super_user(node_client: &mut NodeClient, name: &str, is_super_user: bool)
         return Err(unknown_user(name));
     }
     node_client.call_node(&SetSuperUserRequest { principal: principal_of(name), is_super_user })?;
+    if is_super_user && matches!(has_password(node_client, name), Ok(false)) {
+        print::note(
+            "note: this user can log in with Kerberos only if kerberos_super_users lists its principal",
+        );
+    }
     Ok(UserChange { name: name.to_owned(), super_user: Some(is_super_user), ..UserChange::default() })
 }
 

@@ -101,7 +101,9 @@ impl Listener {
 
 impl Listeners {
     pub(super) fn translate(properties: &Properties, draft: &mut Draft) -> Listeners {
-        let controllers = value(properties, "controller.listener.names").unwrap_or_default();
+        let controllers = ["controller.listener.names", "control.plane.listener.name"]
+            .map(|key| value(properties, key).unwrap_or_default())
+            .join(",");
         let default = format!(
             "PLAINTEXT://{}:{}",
             value(properties, "host.name").unwrap_or_default(),
@@ -129,7 +131,7 @@ impl Listeners {
                 break;
             }
             match Listener::parse(properties, entry) {
-                _ if entries(controllers).any(|controller| controller.eq_ignore_ascii_case(name)) => {}
+                _ if entries(&controllers).any(|controller| controller.eq_ignore_ascii_case(name)) => {}
                 Ok(listener) => all.0.push(listener),
                 Err(cause) => draft.note(
                     NoteKind::Security,
@@ -145,15 +147,30 @@ impl Listeners {
         }
         draft.set_list("kafka", all.0.iter().map(|one| one.address.clone()));
         draft.set_list("kafka_advertised", all.0.iter().map(|one| one.advertised(properties)));
+        all.note_inter_broker_listener(properties, draft);
         all.translate_security(properties, draft);
         all.check_issuers(properties, draft);
         all
+    }
+
+    /// Clients may use it too, so it stays.
+    fn note_inter_broker_listener(&self, properties: &Properties, draft: &mut Draft) {
+        let name = value(properties, "inter.broker.listener.name").unwrap_or_default();
+        if self.0.len() > 1
+            && let Some(listener) = self.0.iter().find(|one| one.name.eq_ignore_ascii_case(name))
+        {
+            let text =
+                format!("unless clients use {}, remove its entries before the first start", listener.address);
+            draft.note(NoteKind::Step, "inter.broker.listener.name", &text);
+        }
     }
 
     fn translate_security(&self, properties: &Properties, draft: &mut Draft) {
         let has_authorizer = value(properties, "authorizer.class.name").is_some();
         if !has_authorizer && self.0.iter().all(|one| one.protocol == SecurityProtocol::Plaintext) {
             draft.values.insert("insecure", true.to_string());
+            let text = "as in Kafka, any client that reaches a port can read and delete everything; see docs/security.md";
+            draft.note(NoteKind::Step, "insecure", text);
             return;
         }
         draft.values.insert("security", quoted("/etc/flumen/security"));
@@ -175,6 +192,10 @@ impl Listeners {
         if self.offer("GSSAPI") {
             draft.values.insert("kerberos_keytab", quoted("/etc/flumen/kafka.keytab"));
             draft.note(NoteKind::Step, "kerberos_keytab", "copy a keytab for the advertised hosts there");
+            if value(properties, "super.users").is_some() {
+                let text = "list the administrators' principals before you promote them, or their logins are refused";
+                draft.note(NoteKind::Step, "kerberos_super_users", text);
+            }
         }
         let has = |suffix: &&str| {
             properties.keys().filter_map(|name| self.general_name(name)).any(|name| name.ends_with(suffix))
@@ -199,7 +220,7 @@ impl Listeners {
         let has_rules = properties.keys().any(|name| name.ends_with("ssl.principal.mapping.rules"));
         if self.offer("OAUTHBEARER") || (has_rules && self.offer(CERTIFICATE_LOGIN)) {
             let text = "a token or certificate for this name is a super user; unless it is one in Kafka, \
-                        promote another user and run `flumen user demote admin` before clients connect";
+                        promote another user with a password, and run `flumen user demote admin` before clients connect";
             draft.note(NoteKind::Step, "User:admin", text);
         }
     }

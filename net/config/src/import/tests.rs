@@ -58,6 +58,23 @@ fn a_secured_broker_becomes_a_valid_file_without_secrets() {
 }
 
 #[test]
+fn a_jaas_user_after_a_stray_backslash_is_not_printed() {
+    assert!(!import("log.dirs=/data\\\n  user_bob=\"hunter2\";").toml.contains("hunter2"));
+}
+
+#[test]
+fn the_notes_name_what_would_lock_out_or_admit_clients() {
+    for (text, note) in [
+        (format!("{SECURED}super.users=User:alice"), "kerberos_super_users: "),
+        (format!("{SECURED}inter.broker.listener.name=IN"), "unless clients use 10.0.0.2:9092"),
+        ("listeners=PLAINTEXT://:9092".to_owned(), "insecure: "),
+    ] {
+        assert!(import(&text).toml.contains(note), "{note}");
+    }
+    assert!(!import(&format!("{SECURED}control.plane.listener.name=TLS")).toml.contains("9094"));
+}
+
+#[test]
 fn encodings_and_line_ends_make_no_difference() {
     let windows = format!("\u{feff}{}", SECURED.replace('\n', "\r\n"));
     for bytes in [
