@@ -8,6 +8,8 @@ use flumen_kafka::request::client_id_of;
 use flumen_model::{Code, Error};
 use flumen_sasl::gssapi::check_token;
 
+const LOGGED_ID_CHARS_MAX: usize = 100;
+
 /// Lists the client in the node's status, and adds the remedy to the error of its request's header.
 #[cold]
 pub(crate) fn refuse<B: IoBackend>(context: &RequestContext<B>, frame: &[u8], error: Error) -> Error {
@@ -23,14 +25,12 @@ pub(crate) fn refuse<B: IoBackend>(context: &RequestContext<B>, frame: &[u8], er
         _ => return error,
     };
     let known_id = context.client_id.borrow();
+    let client_id = client_id.unwrap_or(&known_id);
     let shard = context.shard();
-    shard.metrics().refused_clients.add(
-        client_id.unwrap_or(&known_id),
-        context.peer.ip(),
-        &message,
-        shard.backend().now(),
-    );
-    Error::new(error.code, message)
+    shard.metrics().refused_clients.add(client_id, context.peer.ip(), &message, shard.backend().now());
+    // The status lists only a few clients, and refers to the log for the others.
+    let shown_id = String::from_iter(client_id.chars().take(LOGGED_ID_CHARS_MAX));
+    Error::new(error.code, format!("refused the client {shown_id:?}: {message}"))
 }
 
 fn remedy(key: i16, version: i16) -> &'static str {

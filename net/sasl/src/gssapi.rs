@@ -108,7 +108,10 @@ impl Exchange {
         // name of the service.
         match self.ticket.context.verify(token)?[..] {
             [NO_LAYER, _, _, _, ..] => Ok(()),
-            _ => Err(malformed("GSSAPI", "the client wants a security layer, which only SASL_SSL provides")),
+            _ => Err(malformed(
+                "GSSAPI",
+                "the client wants a security layer; upgrade it, or set its QOP to auth",
+            )),
         }
     }
 }
