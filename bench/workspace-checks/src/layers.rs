@@ -129,7 +129,10 @@ pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
     ("socket2", &["flumen-io", "flumen-io-contract"]),
     ("affinity", &["flumen-io"]),
     ("libc", &["flumen-io", "flumen-io-contract", "flumen-bench"]),
-    ("rustix", &["flumen-client", "flumen-tuning", "flumen-config", "flumen-cli", "flumen"]),
+    (
+        "rustix",
+        &["flumen-client", "flumen-tuning", "flumen-config", "flumen-cli", "flumen-secrets", "flumen"],
+    ),
     ("tokio", &["flumen-client", "flumen-bench", "flumen-http", "flumen-store", "flumen"]),
     ("raft", &["flumen-replication"]),
     ("protobuf", &["flumen-replication"]),
