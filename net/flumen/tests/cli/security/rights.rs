@@ -128,6 +128,12 @@ fn each_subcommand_works_with_exactly_its_documented_rights() {
         if example.starts_with("mirror create") {
             until("the topic is mirrored", || node.run(&words("topic describe trades")).status.success());
         }
+        if example.starts_with("topic restore") {
+            // Local retention would change the topic's description during the next example.
+            until("the topic has no local records", || {
+                node.json(&words("topic describe t"))["partitions"][0]["bytes"] == 0
+            });
+        }
         if rights.is_empty() || example == "status" {
             assert!(
                 String::from_utf8_lossy(&output.stderr).contains("only what the user may see"),
