@@ -103,6 +103,7 @@ pub struct Partition<B: IoBackend> {
     pub(crate) is_behind_horizon: Cell<bool>,
     /// Its leader cannot read all its records in the object store.
     pub(crate) lacks_remote_records: Cell<bool>,
+    pub(crate) remote_gaps: RefCell<offset_gap::RemoteGaps>,
     /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<Box<PartitionState>>>,
     settings: RefCell<Rc<TopicSettings>>,
@@ -163,6 +164,7 @@ impl<B: IoBackend> Partition<B> {
             tiered: RefCell::new(machine.tiered),
             is_behind_horizon: Cell::new(false),
             lacks_remote_records: Cell::new(false),
+            remote_gaps: RefCell::default(),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
             next_offset,

@@ -11,6 +11,7 @@ mod catalog;
 mod claim_keeper;
 mod collector;
 mod expiry;
+mod gap_finder;
 mod health;
 mod heartbeat;
 mod history;

@@ -38,12 +38,30 @@ pub(super) fn after_gap(end: Offset) -> Offset {
     Offset((end.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP))
 }
 
-/// The gaps among a partition's local records.
+/// The gaps that a replica has found in the object store while it was the leader.
+#[derive(Default)]
+pub(crate) struct RemoteGaps {
+    /// It knows all gaps below this offset.
+    pub(crate) searched_to: Offset,
+    gaps: Vec<(Offset, Offset)>,
+}
+
+impl RemoteGaps {
+    pub(crate) fn extend_to(&mut self, end: Offset, found: Vec<(Offset, Offset)>) {
+        // An object that was uploaded again can repeat a known gap.
+        self.gaps.extend(found.into_iter().filter(|(_, to)| *to > self.searched_to));
+        self.searched_to = self.searched_to.max(end);
+    }
+}
+
+/// The known gaps among a partition's records, in both tiers.
 pub fn gaps_of<B: IoBackend>(partition: &Partition<B>) -> OffsetGaps {
-    let start = partition.log.log_start();
+    let remote = partition.remote_gaps.borrow();
+    let start = partition.log.log_start().max(remote.searched_to);
     let segments =
         partition.log.segments().filter(|_| OffsetGaps::may_be_in(start..partition.high_watermark()));
-    let gaps = segments.into_iter().flat_map(|segments| segments.gaps(start, GAP_OFFSETS_MIN));
+    let local = segments.into_iter().flat_map(|segments| segments.gaps(start, GAP_OFFSETS_MIN));
+    let gaps = remote.gaps.iter().copied().filter(|(_, to)| *to > partition.log_start()).chain(local);
     // A promotion ends its gap with a placeholder.
     OffsetGaps(
         gaps.map(|(from, to)| (from, to.plus((to.0 + 1).is_multiple_of(OFFSET_STEP).into()))).collect(),

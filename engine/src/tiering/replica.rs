@@ -4,6 +4,7 @@ use super::api::{TierReport, TierTotals};
 use super::audit::Depth;
 use super::auditor::Auditor;
 use super::backlog::Backlog;
+use super::gap_finder::GapFinder;
 use super::history::claim_problem;
 use super::local_retention::LocalRetention;
 use super::publication::{Leftover, Publication, describe};
@@ -57,6 +58,7 @@ pub(super) struct TieredReplica<B: IoBackend> {
     context: Rc<Context<B>>,
     pub(super) partition: Rc<Partition<B>>,
     pub(super) auditor: Rc<Auditor<B>>,
+    gaps: Rc<GapFinder<B>>,
     local: LocalRetention<B>,
     backlog: RefCell<Backlog>,
     /// The end of the uploaded records, and its place in the segments.
@@ -76,6 +78,7 @@ impl<B: IoBackend> TieredReplica<B> {
             context: context.clone(),
             partition: partition.clone(),
             auditor: Auditor::new(context, partition),
+            gaps: GapFinder::new(context, partition),
             local: LocalRetention::new(context, partition),
             backlog,
             uploaded,
@@ -201,6 +204,7 @@ impl<B: IoBackend> TieredReplica<B> {
         }
         if partition.remote().manifest().is_some() && !partition.remote().awaits_adoption() {
             self.auditor.visit();
+            self.gaps.visit();
         }
         if !self.has_task.get() && self.next_work().is_some() {
             self.has_task.set(true);

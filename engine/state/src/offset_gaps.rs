@@ -18,7 +18,7 @@ impl OffsetGaps {
         range.end.0.saturating_sub(range.start.0) >= GAP_OFFSETS_MIN
     }
 
-    /// Adds the gap of a mirror's promotion at `start`, which the segments do not show once it is among tiered records.
+    /// Adds the gap of a mirror's promotion at `start`, which the metadata knows even without the object store.
     pub fn with_promotion(mut self, start: Offset, high_watermark: Offset) -> OffsetGaps {
         let is_known = self.0.first().is_some_and(|(first, _)| first.0 < start.0 + GAP_OFFSETS_MIN);
         let end = Offset((start.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP));
@@ -30,8 +30,8 @@ impl OffsetGaps {
         self
     }
 
-    /// The offsets in a range that are in no gap. If the start of a gap is unknown, as among tiered records, only those
-    /// after it count.
+    /// The offsets in a range that are in no gap. If the start of a gap is unknown, as while the object store is
+    /// unreachable, only those after it count.
     pub fn count(&self, Range { start, end }: Range<Offset>) -> u64 {
         let overlap = |(from, to): &(Offset, Offset)| end.min(*to).0.saturating_sub(start.max(*from).0);
         let count = self.0.iter().map(overlap).fold(end.0.saturating_sub(start.0), u64::saturating_sub);

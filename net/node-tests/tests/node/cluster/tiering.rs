@@ -20,7 +20,7 @@ use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::records::Records;
 use flumen_model::{Offset, Result, UnixMillis};
 use flumen_node::simulated::{SimulatedStore, StoreFault};
-use flumen_wire::node::{TieringRequest, decode_reply, encode_request};
+use flumen_wire::node::{Request, TieringRequest, decode_reply, encode_request};
 use flumen_wire::{AlterTopicRequest, DeleteTopicRequest};
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -68,6 +68,11 @@ fn all(numbers: Range<u64>) -> Vec<u64> {
 
 impl Nodes {
     pub async fn tiering(&self, operation: Operation) -> Result<Value> {
+        let reply = self.call_native(&TieringRequest { json: json!(operation).to_string() }).await?;
+        Ok(serde_json::from_str(&reply.json).unwrap())
+    }
+
+    async fn call_native<R: Request>(&self, request: &R) -> Result<R::Reply> {
         let node = self.machine(
             (0..MACHINES).find(|node| self.runs(*node) && self.avoided.get() != Some(*node)).unwrap(),
         );
@@ -75,13 +80,10 @@ impl Nodes {
             RawClient::connect_to(&self.backend, node.address(NATIVE)).await.unwrap(),
             BytesMut::from(opening(0)),
         );
-        encode_request(1, &TieringRequest { json: json!(operation).to_string() }, &mut frames).unwrap();
+        encode_request(1, request, &mut frames).unwrap();
         raw.send(frames).await.unwrap();
         raw.frame().await.unwrap();
-        Ok(serde_json::from_str(
-            &decode_reply::<TieringRequest>(&raw.frame().await.unwrap().unwrap().body)?.json,
-        )
-        .unwrap())
+        decode_reply::<R>(&raw.frame().await.unwrap().unwrap().body)
     }
 }
 

@@ -4,6 +4,8 @@ use super::*;
 use flumen_engine::tiering::api::RestoreRequest;
 use flumen_io::local::join2;
 use flumen_model::cluster::AdminOperation;
+use flumen_wire::MetadataRequest;
+use flumen_wire::node::DescribeGapsRequest;
 
 const GAP: i64 = 1_000_000_000_000;
 
@@ -16,6 +18,16 @@ impl Tiered {
         (0..3).for_each(|node| self.nodes.start(node));
         self.nodes.wait_ready().await;
         self.nodes.tiering(Operation::Set(URL.into())).await.unwrap();
+    }
+
+    /// The offsets up to `end` that are in no gap, once all records have left the local log.
+    async fn count_to(&self, end: i64) -> u64 {
+        self.wait(5).await;
+        assert_eq!(self.tiers().await, (end as u64, end as u64));
+        let metadata = self.nodes.call_with_retry(&MetadataRequest { topics: vec!["t".into()] }).await;
+        let raft_groups = vec![metadata.unwrap().topics[0].partitions[0].group];
+        let reply = self.nodes.call_native(&DescribeGapsRequest { raft_groups }).await.unwrap();
+        end as u64 - reply.partitions[0].gaps.iter().map(|gap| gap.end.0 - gap.start.0).sum::<u64>()
     }
 
     async fn restore(&self, id: Option<String>) -> Result<Value> {
@@ -118,6 +130,36 @@ fn a_topic_is_restored_twice_from_the_store_alone_and_no_old_object_changes() {
         t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
         t.wait(5).await;
         assert!(old.iter().all(|(key, bytes)| t.store.objects.borrow().get(key) == Some(bytes)));
+    });
+}
+
+#[test]
+fn the_gap_of_a_restore_stays_known_in_the_store_and_after_a_restart() {
+    with_store(1, |t| async move {
+        t.write(0..50).await;
+        t.replace_cluster().await;
+        t.restore(None).await.unwrap();
+        assert_eq!(t.count_to(GAP).await, 50);
+        t.write(50..60).await;
+        t.restart().await;
+        assert_eq!(t.count_to(GAP + 10).await, 60);
+    });
+}
+
+#[test]
+fn the_gap_of_a_forced_recovery_is_found_within_an_object() {
+    with_store(1, |t| async move {
+        t.fail(StoreFault::Unmounted);
+        t.write_at(0..1, 1000).await;
+        t.wait(1).await;
+        (1..3).for_each(|node| t.nodes.kill(node));
+        t.nodes.recover(&[2, 3], true).await.unwrap();
+        t.nodes.run_operation(AdminOperation::Look).await;
+        let resumed = t.write_at(1..2, 1000).await;
+        assert!(resumed >= GAP);
+        t.fail(None);
+        t.wait(PROBATION).await;
+        assert_eq!(t.count_to(resumed + 1).await, 2);
     });
 }
 
