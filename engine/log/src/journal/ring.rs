@@ -211,6 +211,13 @@ impl Ring {
         self.free.extend(oldest.1);
     }
 
+    /// Whether a restart would find no free file, although several are. Only the next file's header records a release.
+    pub(crate) fn would_grow_at_restart(&self) -> bool {
+        let header = &self.current().header;
+        let recorded_live = header.seq - header.oldest_live_seq + 1;
+        recorded_live >= self.slots as u64 && self.free.len() > RESERVE_FILES
+    }
+
     /// The sequence number of the current file.
     pub(crate) fn current_seq(&self) -> u64 {
         self.current().header.seq

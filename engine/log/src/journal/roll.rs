@@ -35,6 +35,7 @@ impl<B: IoBackend> Journal<B> {
         {
             let state = &mut *self.state.borrow_mut();
             state.ring.started(start, header);
+            state.rolls_at_mark = false;
             state.stats.files += 1;
         }
         self.file_started.notify_all();
@@ -42,6 +43,15 @@ impl<B: IoBackend> Journal<B> {
             self.delete_surplus_file(slot).await;
         }
         Ok(())
+    }
+
+    /// Starts the next file with the next mark, if a restart would otherwise add a file. A quiet node never fills the
+    /// file that it has started with, so no header would record its releases.
+    pub(crate) fn record_releases(&self) {
+        if self.state.borrow().ring.would_grow_at_restart() {
+            self.state.borrow_mut().rolls_at_mark = true;
+            self.request_mark();
+        }
     }
 
     /// Allows the ring to grow to `files` files on demand. It shrinks again later, but not below its

@@ -85,6 +85,8 @@ pub(super) struct State {
     unmarked: bool,
     /// A lazy append or a mark is awaited, so the next mark is not postponed.
     is_mark_due: bool,
+    /// See [`Journal::record_releases`].
+    pub(super) rolls_at_mark: bool,
     /// The writes since the journal was last idle for [`JournalSpec::mark_idle`].
     burst_writes: u64,
     skipped: Option<Range<Lsn>>,
@@ -172,6 +174,7 @@ impl<B: IoBackend> Journal<B> {
             expedited: false,
             unmarked: false,
             is_mark_due: false,
+            rolls_at_mark: false,
             burst_writes: 0,
             skipped: None,
             proven_end: Lsn(0),
@@ -380,6 +383,9 @@ impl<B: IoBackend> Journal<B> {
         mark: bool,
         on_durable: &mut impl FnMut(Durable),
     ) -> Result<Option<PreparedWrite<B::Buf>>> {
+        if mark && self.state.borrow().rolls_at_mark {
+            self.begin_file().await?;
+        }
         let built = match self.build(scratch, mark) {
             Some(built) => built,
             None => {

@@ -57,6 +57,7 @@ impl<B: IoBackend> ShardLog<B> {
             let is_done =
                 self.journal.free_files() >= self.free_files_wanted() || !self.free_oldest(&events).await?;
             if is_done && self.due.borrow().is_empty() && !self.closing.get() {
+                self.journal.record_releases();
                 select2(self.checkpoint_wake.notified(), self.journal.file_started.notified()).await;
             }
         }

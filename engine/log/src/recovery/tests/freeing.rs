@@ -256,3 +256,24 @@ fn a_file_is_freed_when_the_mark_of_an_idle_journal_starts_the_next_one() {
         writer.await.expect("the disk is healthy");
     });
 }
+
+#[test]
+fn restarts_of_a_quiet_node_add_no_journal_file_and_lose_nothing() {
+    let world = MemWorld::new();
+    run(&world, 1, |backend| async move { formatted(&backend).await });
+    for start in 0..30 {
+        run(&world, start, move |backend| async move {
+            let (recovered, _writer) = opened(&backend).await;
+            let shard = &recovered.log;
+            let raft_group = |number| RaftGroupId(RAFT_GROUP.0 + number);
+            assert!((0..start).all(|earlier| shard.raft_group(raft_group(earlier)).is_some()));
+            let partition = PartitionNumber(start as u32);
+            shard.create_raft_group(raft_group(start), TOPIC, partition, REPLICA, initial_point());
+            drop(backend.spawn(shard.clone().run_checkpointer(Rc::new(NoopEngine))));
+            backend.sleep(Duration::from_millis(200)).await;
+            let journal = shard.journal();
+            assert_eq!(journal.live_files() + journal.free_files(), JOURNAL_FILES, "start {start}");
+        });
+        world.crash(start);
+    }
+}
