@@ -96,10 +96,19 @@ impl<B: IoBackend> Controller<B> {
             partitions,
             partitions_per_shard_max: self.partitions_per_shard_max(),
         };
-        match validate_only {
-            true => self.metadata.with(|metadata| metadata.validate(&command)).map(|_| ()),
-            false => self.commit_and_wait(&command).await.map(|_| ()),
+        if validate_only {
+            return self.metadata.with(|metadata| metadata.validate(&command)).map(drop);
         }
+        self.commit_and_wait(&command).await?;
+        // Kafka's response has no field for a warning.
+        if topic.settings.orders_by_key() {
+            tracing::warn!(
+                topic = name,
+                "added partitions to an ordered queue, so a new job can overtake an unfinished one with \
+                 its key; if it had jobs, pause the producers until `flumen queue stats` shows none"
+            );
+        }
+        Ok(())
     }
 
     /// The limit for commands that add partitions.
@@ -202,8 +211,13 @@ impl<B: IoBackend> Controller<B> {
 }
 
 fn alter_command(topic: &Topic, defaults: &TopicSettings, settings: TopicSettings) -> Result<Command> {
-    let new = normalize(&topic.name, settings)?;
+    let mut new = normalize(&topic.name, settings)?;
     let may_expire = !new.names_retention_ms() || new.retention_ms().is_some();
+    let may_have_blocked_jobs = topic.settings.orders_by_key() || topic.settings.has_ended_order();
+    if may_have_blocked_jobs && may_expire && new.schedules_jobs() && !new.names_key_order() {
+        // Every later leader sees from the explicit value that it must not expire those jobs at once.
+        new.set(QUEUE_ORDER, "none")?;
+    }
     // A queue refuses producers at this limit, and any other topic deletes its oldest records.
     let bytes_max = if new.names_retention_bytes() { &new } else { defaults }.retention_bytes();
     let remedies =

@@ -63,6 +63,15 @@ struct ReplicaState {
     /// For a queue: the log start at the last search for expired batches, and the timestamp of the batch
     /// there.
     oldest: Option<(Offset, UnixMillis)>,
+    /// For a queue with due times: since when this process has known that its order is turned off.
+    unordered_since: Option<Mono>,
+}
+
+impl ReplicaState {
+    /// Whether the order has ended less than one time to live ago. Until then, a job may have waited for a scheduled one.
+    fn spares_unblocked_jobs(&self, now: Mono, retention_ms: u64) -> bool {
+        self.unordered_since.is_some_and(|since| now.since(since) < Duration::from_millis(retention_ms))
+    }
 }
 
 /// What one pass has found so far.
@@ -138,10 +147,13 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         // Followers sample too, so that a failover does not restart the grace period.
         let window = Duration::from_millis(self.shard.time.retention_grace_ms());
         state.appends.record(mono, partition.high_watermark(), window);
+        let topic = view.topic_by_id(partition.topic());
+        let has_ended_order = topic.is_some_and(|topic| topic.settings.has_ended_order());
+        state.unordered_since = has_ended_order.then(|| state.unordered_since.unwrap_or(mono));
         // A corrupt partition is read-only: the operator may want what is left.
         let is_writable = partition.is_serving() && partition.corruption().is_none();
         let segments = partition.log.segments().filter(|_| is_writable);
-        let Some((segments, topic)) = segments.zip(view.topic_by_id(partition.topic())) else { return };
+        let Some((segments, topic)) = segments.zip(topic) else { return };
         let now = policy.time.for_expiry(mono, local);
         let tiering = self.shard.tiering();
         let tiers = tiering.expiry(partition, segments);
@@ -149,7 +161,9 @@ impl<B: IoBackend> RetentionEnforcer<B> {
 
         let retention = retention_of(topic, policy.held_defaults(partition.raft_group()));
         let mut to = retention.bytes.and_then(|bytes| tiers.expired_by_size(bytes));
-        if let Some((now, ms)) = now.zip(retention.ms) {
+        if let Some((now, ms)) = now.zip(retention.ms)
+            && !state.spares_unblocked_jobs(mono, ms)
+        {
             let past_grace = state.appends.older_than(mono, Duration::from_millis(ms.min(policy.grace_ms)));
             let cutoff = cutoff(now, ms);
             to = to.max(tiers.expired_by_age(cutoff, past_grace));

@@ -152,8 +152,6 @@ pub(super) struct JobIndex {
     pub(super) counted_to: Offset,
     /// An earlier index may have had the jobs below this offset.
     inherited_to: Offset,
-    /// The previous index ordered its jobs by key, so any of them may have waited for a scheduled one.
-    pub(super) follows_order: bool,
     active: ActiveJobs,
     packed: PackedJobs,
     /// The scheduled jobs beyond the index.
@@ -199,7 +197,7 @@ impl JobIndex {
         let previous = key.and_then(|key| self.add_to_key(key, offset, due, unstored));
         let mut job =
             Job { key, has_predecessor: previous.is_some(), due, lives_from: due, ..Job::default() };
-        if self.order.by_due_time && (key.is_some() || self.follows_order) {
+        if self.order.by_due_time && key.is_some() {
             let previous = previous.and_then(|at| self.get_with(unstored, at));
             // Under an earlier leader, it may have waited for a scheduled job that is gone by now.
             let inherited = (offset < self.inherited_to).then_some(self.now);

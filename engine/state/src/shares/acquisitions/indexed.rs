@@ -54,9 +54,6 @@ impl Acquisitions {
         let new = (order != JobOrder::NONE).then(|| Box::new(JobIndex::new(order, self.next)));
         self.has_replicated_locks = false;
         let Some(old) = std::mem::replace(&mut self.index, new) else { return };
-        if let Some(new) = &mut self.index {
-            new.follows_order = old.order.by_key && old.order.by_due_time;
-        }
         for (offset, job) in old.active().iter().filter(|(_, job)| job.phase != Phase::InFlight) {
             self.slots.insert(
                 *offset..offset.plus(1),

@@ -148,6 +148,25 @@ fn turning_the_order_off_restarts_the_time_to_live_of_a_blocked_job() {
 }
 
 #[test]
+fn a_job_that_the_end_of_the_order_has_unblocked_does_not_expire_with_the_next_leader() {
+    for value in ["none", ""] {
+        let world = MemWorld::new();
+        with_jobs(&world, &[SCHEDULED, ORDERED, ("retention.ms", "600000")], async move |jobs| {
+            jobs.send(Compression::None, &[("a", jobs.after(6_000_000)), ("a", None)]).await.unwrap();
+            jobs.sleep(700).await;
+            jobs.set((ORDERED.0, value)).await;
+            jobs.set((ORDERED.0, value)).await;
+        });
+        with_jobs(&world, &[], async |jobs| {
+            for (seconds, counts) in [(500, [1, 0, 1]), (200, [0, 0, 1])] {
+                jobs.sleep(seconds).await;
+                assert_eq!(jobs.counts().await, counts);
+            }
+        });
+    }
+}
+
+#[test]
 fn an_invalid_due_time_is_refused_with_every_codec() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ("compression.validation.enable", "false")], async |jobs| {
         let (far, long) = (jobs.after(32 * 86_400_000).unwrap(), "1".repeat(40_000));
