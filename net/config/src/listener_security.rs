@@ -144,6 +144,7 @@ mod tests {
         for (text, expected) in [
             ("kafka_security = 'SSL'", "needs security"),
             ("kafka_security = ['PLAINTEXT', 'PLAINTEXT']", "has 2 for 1"),
+            ("security = 's'\nkerberos_keytab = 'k'\nlogin_methods = 'GSSAPI'", "has only GSSAPI"),
             ("kafka_security = 'TLS'", "SASL_PLAINTEXT or SASL_SSL"),
             ("security = 's'\nkafka_login_methods = 'anonymous'", "cannot use the method anonymous"),
             ("security = 's'\nkafka_login_methods = 'PLAIN+OAUTHBEARER'", "OAUTHBEARER, which is off"),

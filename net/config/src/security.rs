@@ -225,8 +225,9 @@ impl Config {
     }
 
     /// The constraints on the security settings: for each, whether it holds and the error message if not.
-    pub(super) fn security_rules(&self) -> [(bool, String); 8] {
+    pub(super) fn security_rules(&self) -> [(bool, String); 9] {
         let required = [&self.oauth_issuer, &self.oauth_audience, &self.oauth_principal_claim];
+        let is_principal = |name: &str| name.contains('@') && !name.contains([':', ';']);
         let is_restricted =
             self.login != LoginPolicy::default() || self.tls_client_ca.is_some() || self.tls_crl.is_some();
         [
@@ -252,9 +253,25 @@ impl Config {
                  for any other service could log in"
                     .to_owned(),
             ),
-(self.security.is_some() || self.kerberos_keytab.is_none(), "kerberos_keytab needs security; run `flumen security init` and pass --security".to_owned()),
-(self.kerberos_keytab.is_some() || self.kerberos == KerberosPolicy::default(), "the kerberos_ settings have no effect without kerberos_keytab; set it, or remove them".to_owned()),
-(self.kerberos.super_users.split_terminator(',').all(|one| one.contains('@') && !one.contains([':', ';'])), "kerberos_super_users must list whole principals, as in \"ann@REALM,bob@REALM\"".to_owned()),
+            (
+                self.security.is_some() || self.kerberos_keytab.is_none(),
+                "kerberos_keytab needs security; run `flumen security init` and pass --security".to_owned(),
+            ),
+            (
+                self.kerberos_keytab.is_some() || self.kerberos == KerberosPolicy::default(),
+                "the kerberos_ settings have no effect without kerberos_keytab; set it, or remove them"
+                    .to_owned(),
+            ),
+            (
+                self.kerberos.super_users.split_terminator(',').all(is_principal),
+                "kerberos_super_users must list whole principals, as in \"ann@REALM,bob@REALM\"".to_owned(),
+            ),
+            (
+                self.login.methods.as_deref() != Some(&[Mechanism::Gssapi.name()]),
+                "login_methods has only GSSAPI, which the command line and the console cannot use; remove \
+                 it, and restrict Kafka's clients with kafka_login_methods"
+                    .to_owned(),
+            ),
             (
                 self.session_lifetime_ms == 0 || self.session_lifetime_ms >= SESSION_LIFETIME_MS_MIN,
                 format!("session_lifetime_ms must be 0, or at least {} s", SESSION_LIFETIME_MS_MIN / 1000),

@@ -80,8 +80,9 @@ pub(super) fn run(
             (change_password(&mut node_client, name, password, &folder)?, "changed the password of", "")
         }
         UserCommand::Delete { name } => {
-            let acls =
-                Some(acl::rows(node_client.call_node(&DeleteUserRequest { name: name.clone() })?.acls));
+            let acls = Some(acl::rows(
+                node_client.call_node(&DeleteUserRequest { name: name.clone() }).map_err(with_acl_hint)?.acls,
+            ));
             (UserChange { name: name.clone(), acls, ..UserChange::default() }, "deleted user", "deleted")
         }
         UserCommand::Promote { name } => (set_super_user(&mut node_client, name, true)?, "promoted", ""),
@@ -133,6 +134,11 @@ fn had_no_effect(error: &Error) -> bool {
 
 fn with_remedy(error: Error, remedy: &str) -> Error {
     Error::new(error.code, format!("{error}; {remedy}"))
+}
+
+fn with_acl_hint(error: Error) -> Error {
+    let hint = "a user of Kerberos, a certificate or a token has only ACLs, which `flumen acl list` shows";
+    if error.code == Code::UnknownUser { with_remedy(error, hint) } else { error }
 }
 
 /// Saves the password before the cluster learns of it, so that no failure leaves a user with a lost password.
@@ -219,7 +225,7 @@ fn change_password(
 fn set_super_user(node_client: &mut NodeClient, name: &str, is_super_user: bool) -> Result<UserChange> {
     // A misspelled name must not look like a successful demotion.
     if !is_super_user && !users(node_client)?.contains_key(name) {
-        return Err(unknown_user(name));
+        return Err(with_acl_hint(unknown_user(name)));
     }
     node_client.call_node(&SetSuperUserRequest { principal: principal_of(name), is_super_user })?;
     if is_super_user && matches!(has_password(node_client, name), Ok(false)) {
