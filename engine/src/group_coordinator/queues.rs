@@ -82,6 +82,11 @@ impl<B: IoBackend> GroupCoordinator<B> {
         consumed_offsets
     }
 
+    /// Whether the consumer group that owns a queue has members. They ignore due times.
+    pub fn has_owning_consumers(&self, queue: &Topic) -> bool {
+        self.groups.borrow().describe(queue.name.as_str()).is_some_and(|group| !group.members.is_empty())
+    }
+
     /// The queue that a group owns.
     fn queue_of(&self, group: &str) -> Option<Arc<Topic>> {
         let view = self.latest_view();

@@ -96,6 +96,11 @@ impl FromStr for Time {
     }
 }
 
+/// Whether the variable `TZ` is misspelled, so that local times are in UTC.
+pub fn is_local_zone_unknown() -> bool {
+    std::env::var_os("TZ").is_some() && TimeZone::try_system().is_err()
+}
+
 /// Whether the text looks like a date without separators: 2026, 202612, 20261221, optionally with minutes or
 /// seconds. Ten digits are a current Unix time in seconds.
 fn is_bare_date(text: &str) -> bool {

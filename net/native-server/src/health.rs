@@ -54,6 +54,10 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
             topic.settings.schedules_jobs() && !Feature::FinishedJobs.is_in(view.features())
         });
     }
+    if let Some(coordinator) = shard.group_coordinator() {
+        status["queues_consumed_early"] =
+            topics(&view, |topic| topic.settings.schedules_jobs() && coordinator.has_owning_consumers(topic));
+    }
     let limits = &shard.live().limits;
     if shard.controller().is_some()
         && limits.connections_per_address_max == 0

@@ -52,6 +52,11 @@ fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {
             "set that, or unset them",
         ),
         (
+            "queues_consumed_early",
+            "a consumer group gets and deletes scheduled jobs before they are due",
+            "use share consumers or `flumen queue consume` instead",
+        ),
+        (
             "queues_without_replicated_locks",
             "a change of the leader can reorder running jobs",
             "once all nodes have 0.1.3, set queue.order=key again, which prevents a downgrade",

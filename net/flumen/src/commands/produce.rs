@@ -343,6 +343,12 @@ fn check_scheduling(args: &ProduceArgs, topic: &TopicMetadata) -> Result<()> {
             "{name} does not schedule jobs; run `flumen topic alter {name} --set {QUEUE_SCHEDULE_ENABLE}=true`"
         )
     } else {
+        if args.at.is_some() && flumen_admin::selectors::is_local_zone_unknown() {
+            print::note(
+                "warning: TZ names no known time zone, so a time without a zone is in UTC; correct TZ, \
+                 and check the due times with `flumen queue jobs`",
+            );
+        }
         if args.at.is_some_and(|at| at < now()) {
             print::note(
                 "note: the time of --at has passed, so the jobs are due at once; for the next \

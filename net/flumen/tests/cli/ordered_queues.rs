@@ -92,6 +92,7 @@ fn a_key_is_not_cancelled_in_part_behind_an_open_transaction() {
     let mut unrelated = crate::transactions::open(&node, "unrelated", "other");
     node.produce(&words("t -K :"), "18:close\n");
     assert_output(&node.run(&words("queue cancel t --key 18")), 75, "open transaction");
+    assert_output(&node.run(&words("queue jobs t")), 0, "open transaction hides jobs in t/0");
     unrelated.commit().unwrap();
     assert_eq!(node.json(&words("queue cancel t --key 18"))["cancelled"], 2);
 }
@@ -173,4 +174,22 @@ fn the_status_names_a_queue_that_is_full_of_reminders() {
     until("the status warns", || {
         node.json(&words("cluster check"))["warnings"].to_string().contains("q/0 is full")
     });
+}
+
+#[test]
+fn an_unknown_time_zone_and_the_end_of_due_times_give_warnings() {
+    let (_directory, node) = queue_with("a:1\n");
+    let mut produce = node.command(&["produce", "q", "--at", "next 02:00"]);
+    assert_output(&produce.env("TZ", "Europe/Berln").output().unwrap(), 0, "TZ names no known time zone");
+    assert_output(&node.run(&words("topic alter q --unset queue.schedule.enable")), 0, "are now ready");
+}
+
+#[test]
+fn the_status_warns_of_a_consumer_group_that_owns_a_queue_with_due_times() {
+    let (_directory, node) = queue_with("a:1\n");
+    let warns = || node.json(&["status"])["warnings"].to_string().contains("before they are due in q");
+    assert!(!warns());
+    let mut consumer = node.command(&words("consume q --group q"));
+    let _consumer = ChildGuard(consumer.stdout(std::process::Stdio::null()).spawn().unwrap());
+    until("the status warns", warns);
 }

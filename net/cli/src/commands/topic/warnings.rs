@@ -32,7 +32,10 @@ pub(super) fn of_creation(name: &str, settings: &[(String, String)]) -> Option<S
 pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Result<Warnings> {
     let new_policy =
         args.changes().into_iter().find(|(key, _)| key == CLEANUP_POLICY).map(|(_, value)| value);
-    if new_policy.is_none() && args.partitions.is_none() {
+    let ends_due_times = args.changes().iter().any(|(key, value)| {
+        [QUEUE_SCHEDULE_ENABLE, "queue"].contains(&key.as_str()) && value.trim() != "true"
+    });
+    if new_policy.is_none() && args.partitions.is_none() && !ends_due_times {
         return Ok(Warnings::default());
     }
     // Naming the topic would be audited as a denial for a user who may change its settings but not describe it.
@@ -40,6 +43,27 @@ pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Resu
     let Some(topic) = topics.iter().find(|topic| topic.name == args.name) else {
         return Ok(warnings(&args.name, "delete", new_policy.as_deref(), false));
     };
+    let mut warnings = of_keys(node_client, args, new_policy.as_deref(), topic, &topics)?;
+    let schedules_jobs = is_queue(topic)
+        && topic.settings.iter().any(|(key, value)| key == QUEUE_SCHEDULE_ENABLE && value == "true");
+    if ends_due_times && schedules_jobs && may_have_records(node_client, topic)? {
+        warnings.settings.get_or_insert(format!(
+            "any scheduled jobs of {0} are now ready; to hold those that have not run, run `flumen topic \
+             alter {0} --set queue=true --set {QUEUE_SCHEDULE_ENABLE}=true`",
+            topic.name
+        ));
+    }
+    Ok(warnings)
+}
+
+/// The warnings about compaction, and about keys that move to other partitions.
+fn of_keys(
+    node_client: &mut NodeClient,
+    args: &AlterTopic,
+    new_policy: Option<&str>,
+    topic: &TopicMetadata,
+    topics: &[TopicMetadata],
+) -> Result<Warnings> {
     let is_ordered =
         is_queue(topic) && topic.settings.iter().any(|(key, value)| key == QUEUE_ORDER && value == "key");
     if new_policy.is_none() && !is_compacted(topic) && !is_ordered {
@@ -47,12 +71,12 @@ pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Resu
     }
     let adds_partitions = args.partitions.is_some_and(|count| count as usize > topic.partitions.len());
     if is_ordered && adds_partitions {
-        return Ok(Warnings { settings: None, partitions: of_moved_keys(node_client, topic, &topics)? });
+        return Ok(Warnings { settings: None, partitions: of_moved_keys(node_client, topic, topics)? });
     }
     if !may_have_records(node_client, topic)? {
         return Ok(Warnings::default());
     }
-    Ok(warnings(&args.name, policy(topic), new_policy.as_deref(), adds_partitions))
+    Ok(warnings(&args.name, policy(topic), new_policy, adds_partitions))
 }
 
 fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<bool> {

@@ -33,9 +33,20 @@ pub(super) fn list(args: &JobsArgs, client: &mut NodeClient, output: OutputForma
     for (_, scan) in &mut scans {
         scan.includes_ready = scan.has_key || args.state.iter().any(|state| state == "ready");
     }
+    let topic = client.topic(&args.jobs.name)?;
+    let hidden = scans.iter().map(|(number, _)| PartitionNumber(*number as u32)).find(|number| {
+        // The listing reports a partition that is unavailable.
+        await_transactions(&topic, *number, Duration::ZERO, client) == Ok(false)
+    });
     let list =
         jobs::list(client, scans, &ListLimits { states: &args.state, jobs_max: args.count, deadline: None })?;
     output.print(&list, table);
+    if let Some(number) = hidden {
+        note(&format!(
+            "note: an open transaction hides jobs in {}/{number}; see `flumen transaction list --open`",
+            topic.name
+        ));
+    }
     if list.is_truncated {
         note("note: there are more jobs; raise --count, or select some with --state, --partition or --key");
     }
@@ -64,23 +75,23 @@ fn table(list: &JobList) -> String {
     table.to_string()
 }
 
-/// A scan ends at the first open transaction. Cancelling only the jobs before it would unblock the key's later ones.
-fn await_transactions(topic: &TopicMetadata, number: PartitionNumber, client: &mut NodeClient) -> Result<()> {
-    let name = &topic.name;
+/// Waits for the transactions that are open now, and returns whether they have ended. A scan stops at the first of them.
+fn await_transactions(
+    topic: &TopicMetadata,
+    number: PartitionNumber,
+    timeout: Duration,
+    client: &mut NodeClient,
+) -> Result<bool> {
     let partition = NodeClient::partition(topic, number)?;
     let end = client.describe_leader(topic, number)?.high_watermark;
-    let deadline = Instant::now() + TRANSACTION_TIMEOUT;
+    let deadline = Instant::now() + timeout;
     while client.resolve(partition, OffsetSpec::End)? < end {
         if Instant::now() >= deadline {
-            let message = format!(
-                "failed to cancel jobs: an open transaction hides some in {name}/{number}, so none was cancelled; \
-                 see `flumen transaction list --open`, and retry after its end"
-            );
-            return Err(Error::new(Code::Busy, message));
+            return Ok(false);
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    Ok(())
+    Ok(true)
 }
 
 pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputFormat) -> Result<()> {
@@ -93,7 +104,14 @@ pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputF
     if args.jobs.key.is_some() {
         let topic = client.topic(name)?;
         for (number, _) in &scans {
-            await_transactions(&topic, PartitionNumber(*number as u32), client)?;
+            // Cancelling only the jobs before a transaction would unblock the key's later ones.
+            if !await_transactions(&topic, PartitionNumber(*number as u32), TRANSACTION_TIMEOUT, client)? {
+                let message = format!(
+                    "failed to cancel jobs: an open transaction hides some in {name}/{number}, so none was \
+                     cancelled; see `flumen transaction list --open`, and retry after its end"
+                );
+                return Err(Error::new(Code::Busy, message));
+            }
         }
     }
     let mut done = Cancellation::default();
