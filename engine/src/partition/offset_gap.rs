@@ -28,8 +28,9 @@ pub(crate) fn first_offset_in(term: Term) -> Offset {
 
 /// The leader epoch base with which an empty partition continues a lost log. `None` if the epochs are exhausted.
 pub(crate) fn epoch_base_after(term: u32, end: Offset) -> Option<u32> {
-    let steps = (u64::from(term / Term::LOSS_STEP) + 1)
-        .max(end.0.checked_add(OFFSET_STEP / 2)?.div_ceil(OFFSET_STEP));
+    // The lost log may have continued after a promotion's gap that was not uploaded, and that raises no term.
+    let after_promotion = end.0.checked_add(OFFSET_STEP / 2)?.div_ceil(OFFSET_STEP) + 1;
+    let steps = (u64::from(term / Term::LOSS_STEP) + 1).max(after_promotion);
     i32::try_from(steps * u64::from(Term::LOSS_STEP)).ok().map(i32::unsigned_abs)
 }
 
@@ -122,6 +123,12 @@ mod tests {
     use super::*;
 
     const STEP: u32 = Term::LOSS_STEP;
+
+    #[test]
+    fn a_restore_resumes_beyond_the_gap_of_a_promotion_that_was_not_uploaded() {
+        let base = epoch_base_after(3, Offset(100)).expect("a low term");
+        assert!(first_offset_in(Term(base + 1)) > after_gap(Offset(100)).plus(OFFSET_STEP / 2));
+    }
 
     #[test]
     fn elections_leave_no_gap() {

@@ -11,6 +11,7 @@ use super::publication::{Leftover, Publication, describe};
 use super::retries::{Retries, Work};
 use super::{Context, collector, shared_store};
 use crate::Partition;
+use crate::offset_gaps::OffsetGaps;
 use crate::shard::event_summary::summarize;
 use crate::tiered::{ClaimState, Stamp};
 use flumen_io::IoBackend;
@@ -291,6 +292,8 @@ impl<B: IoBackend> TieredReplica<B> {
                 || self.backlog.borrow().age(self.now(), end)
                     >= Duration::from_millis(limits.tiering_upload_ms)
                 || end < self.flush_to.get()
+                // A restore must know of a gap, or it could reuse the offsets after it.
+                || OffsetGaps::may_be_in(end..self.partition.last_stable_offset())
                 || self.local.needs_upload())
     }
 

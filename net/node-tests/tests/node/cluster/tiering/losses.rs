@@ -110,7 +110,7 @@ fn a_topic_is_restored_twice_from_the_store_alone_and_no_old_object_changes() {
         t.store.objects.borrow_mut().extend(old.clone());
         assert_eq!(t.restore(None).await.unwrap(), json!([{"partition": 0, "log_start": 21, "end": 200}]));
         assert_eq!(t.stored_records(), 2 * stored);
-        assert_eq!(t.write(200..202).await, GAP);
+        assert_eq!(t.write(200..202).await, 2 * GAP);
         t.restart().await;
         assert_eq!((t.read().await, t.offset_at(1100).await), (all(21..202), 100));
 
@@ -126,7 +126,7 @@ fn a_topic_is_restored_twice_from_the_store_alone_and_no_old_object_changes() {
         t.replace_cluster().await;
         assert!(t.restore(None).await.unwrap_err().message.contains(&newer));
         t.restore(Some(newer)).await.unwrap();
-        assert_eq!((t.write(202..204).await, t.read().await), (2 * GAP, all(21..204)));
+        assert_eq!((t.write(202..204).await, t.read().await), (4 * GAP, all(21..204)));
         t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
         t.wait(5).await;
         assert!(old.iter().all(|(key, bytes)| t.store.objects.borrow().get(key) == Some(bytes)));
@@ -139,10 +139,10 @@ fn the_gap_of_a_restore_stays_known_in_the_store_and_after_a_restart() {
         t.write(0..50).await;
         t.replace_cluster().await;
         t.restore(None).await.unwrap();
-        assert_eq!(t.count_to(GAP).await, 50);
+        assert_eq!(t.count_to(2 * GAP).await, 50);
         t.write(50..60).await;
         t.restart().await;
-        assert_eq!(t.count_to(GAP + 10).await, 60);
+        assert_eq!(t.count_to(2 * GAP + 10).await, 60);
     });
 }
 
