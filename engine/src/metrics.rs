@@ -24,6 +24,11 @@ pub fn unread(committed_offset: Offset, log: Range<Offset>, gaps: Option<&Offset
     (next, gaps.unwrap_or(&OffsetGaps::default()).count(next..log.end))
 }
 
+/// Whether [`unread`] counts all records. It leaves out those before a gap whose start is unknown.
+pub fn is_lag_complete(unread: Range<Offset>, gaps: Option<&OffsetGaps>) -> bool {
+    gaps.unwrap_or(&OffsetGaps::default()).is_complete_in(unread)
+}
+
 /// The stages of an append, from request to response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {

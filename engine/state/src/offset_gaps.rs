@@ -7,6 +7,8 @@ use std::ops::Range;
 pub const OFFSET_STEP: u64 = 1_000_000_000_000;
 /// A segment cannot span this many offsets, so the segments show every such gap.
 pub const GAP_OFFSETS_MIN: u64 = 1 << 32;
+/// A higher count includes a gap.
+const RECORDS_MAX: u64 = OFFSET_STEP / 2 - GAP_OFFSETS_MIN;
 
 /// The known gaps of a partition, each with its first offset and the offset after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,10 +34,19 @@ impl OffsetGaps {
 
     /// The offsets in a range that are in no gap. If the start of a gap is unknown, as while the object store is
     /// unreachable, only those after it count.
-    pub fn count(&self, Range { start, end }: Range<Offset>) -> u64 {
+    pub fn count(&self, range: Range<Offset>) -> u64 {
+        let count = self.outside_known_gaps(range.clone());
+        if count < RECORDS_MAX { count } else { count.min(range.end.0 % OFFSET_STEP) }
+    }
+
+    /// Whether it has all gaps in a range, so that [`OffsetGaps::count`] leaves out no record.
+    pub fn is_complete_in(&self, range: Range<Offset>) -> bool {
+        self.outside_known_gaps(range) < RECORDS_MAX
+    }
+
+    fn outside_known_gaps(&self, Range { start, end }: Range<Offset>) -> u64 {
         let overlap = |(from, to): &(Offset, Offset)| end.min(*to).0.saturating_sub(start.max(*from).0);
-        let count = self.0.iter().map(overlap).fold(end.0.saturating_sub(start.0), u64::saturating_sub);
-        if count < OFFSET_STEP / 2 - GAP_OFFSETS_MIN { count } else { count.min(end.0 % OFFSET_STEP) }
+        self.0.iter().map(overlap).fold(end.0.saturating_sub(start.0), u64::saturating_sub)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The committed offsets, members and lag of consumer groups and named subscriptions.
 
 use crate::node_client::NodeClient;
-use flumen_engine::metrics::unread;
+use flumen_engine::metrics::{is_lag_complete, unread};
 use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, RaftGroupId, Result, TopicId};
@@ -23,7 +23,7 @@ pub struct GroupSummary {
     pub members: usize,
     pub readers: u32,
     pub lag_records: u64,
-    /// False if a partition is unavailable, or if the group has no offset and no assignment.
+    /// False if a partition is unavailable or has an unknown gap, or if the group has no offset and no assignment.
     pub lag_known: bool,
     /// Partitions that the lag leaves out.
     pub partitions_unavailable: usize,
@@ -48,21 +48,15 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
             .describe(read.iter().map(|(_, _, one)| *one).filter(|one| !states.contains_key(&one.group)))?;
         gaps.append(&mut offset_gaps(node_client, &new)?);
         states.append(&mut new);
+        let mut is_complete = true;
         let mut lags = Vec::from_iter(read.iter().filter_map(|(topic, number, one)| {
             let state: &PartitionDescription =
                 states.get(&one.group).filter(|state| state.error.is_none())?;
             let offset = committed_offsets.get(&one.group).map(|at| at.offset);
-            Some((
-                topic.name.clone(),
-                *number,
-                offset.map(|offset| offset.0),
-                unread(
-                    offset.unwrap_or_default(),
-                    state.log_start..state.high_watermark,
-                    gaps.get(&one.group),
-                )
-                .1,
-            ))
+            let gaps = gaps.get(&one.group);
+            let (next, lag) = unread(offset.unwrap_or_default(), state.log_start..state.high_watermark, gaps);
+            is_complete &= is_lag_complete(next..state.high_watermark, gaps);
+            Some((topic.name.clone(), *number, offset.map(|offset| offset.0), lag))
         }));
         lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
         let mut lag_by_topic = BTreeMap::new();
@@ -73,7 +67,7 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
             members: members.len(),
             readers,
             lag_records: lags.iter().map(|(.., lag)| lag).sum(),
-            lag_known: !read.is_empty() && read.len() == lags.len(),
+            lag_known: is_complete && !read.is_empty() && read.len() == lags.len(),
             partitions_unavailable: read.len() - lags.len(),
             topics: read.iter().map(|(topic, _, _)| topic.name.clone()).collect(),
             slowest: lags.iter().take(SLOWEST_PARTITIONS_MAX).cloned().collect(),

@@ -1,7 +1,7 @@
 //! Consumer group lag, in records and in time. A record's arrival time is estimated from the end of the
 //! partition's committed records at earlier scrapes. No I/O.
 
-use flumen_engine::metrics::unread;
+use flumen_engine::metrics::{is_lag_complete, unread};
 use flumen_model::{Offset, PartitionNumber, TopicId};
 use flumen_node::{CoreReport, GroupReport, PartitionEnd};
 use std::collections::{BTreeMap, HashMap};
@@ -25,7 +25,7 @@ pub(super) struct Lag {
     pub(super) by_topic: BTreeMap<String, u64>,
     /// The age of the oldest of those records, limited to the time since the first scrape.
     pub(super) time: Duration,
-    /// Partitions that the lag leaves out because their high watermark is unknown.
+    /// Partitions that the lag leaves out because their high watermark or the start of a gap is unknown.
     pub(super) unknown_partitions: usize,
 }
 
@@ -71,7 +71,7 @@ impl LagTracker {
                 let (next, waiting) = unread(committed, partition.log_start..partition.high_watermark, gaps);
                 records += waiting;
                 *by_topic.entry(key.0).or_default() += waiting;
-                measured += 1;
+                measured += usize::from(is_lag_complete(next..partition.high_watermark, gaps));
                 time = time.max(if waiting > 0 { age(known, now, next) } else { Duration::ZERO });
             }
             let unknown_partitions = group.partitions.saturating_sub(measured);
@@ -180,6 +180,12 @@ mod tests {
             partitions: 1,
         };
         CoreReport { shards: vec![shard], groups: vec![group], ..CoreReport::default() }
+    }
+
+    #[test]
+    fn the_lag_before_an_unknown_gap_is_unknown() {
+        let lags = LagTracker::default().observe(seconds(1), &[report(0, 1_000_000_000_002)]);
+        assert_eq!((lags[0].records, lags[0].unknown_partitions), (2, 1));
     }
 
     #[test]

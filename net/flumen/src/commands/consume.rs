@@ -491,6 +491,6 @@ fn report_gap(topic: &str, number: PartitionNumber, gap: Range<Offset>) {
     let (first, last) = (gap.start, gap.end.0 - 1);
     print::note(&format!(
         "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or discarded by \
-         a repair"
+         a repair, or skipped after a failover"
     ));
 }
