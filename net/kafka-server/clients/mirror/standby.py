@@ -189,3 +189,22 @@ def users_and_acls_follow(*_):
             becomes(False, lambda: "kept" in names("user"))
             mirror(west, "verify", "east")
             assert names("acl") == rights and '"g"' in rights
+            add(east, "kept", "namesake")
+            becomes(True, lambda: "would inherit" in str(mirror(west, "status", "east")["warnings"]))
+            assert not may_read("namesake")
+
+            # A second mirror takes over the entries of one that no longer follows them.
+            add(east, "moved", "moved")
+            becomes(True, lambda: "moved" in names("user"))
+            mirror(west, "alter", "east", "--unset", "follow-acls", "--unset", "follow-users", "--exclude-topics", "later")
+            east.flumen("topic", "create", "later")
+            east.flumen("user", "delete", "moved")
+            for site, folder in (east, "east-ops"), (west, "west-ops"):
+                add(site, "ops", folder)
+            west.flumen("acl", "add", "--user", "ops", "--cluster", "--operation", "Alter")
+            west.flumen("acl", "add", "--user", "barred", "--topic", "*", "--operation", "Write", "--deny")
+            follow = "--follow-users", "--follow-acls", "--source-credentials", "east"
+            mirror(west, "create", "second", "--from", east.kafka, "--topics", "later", *follow)
+            mirror(west, "adopt", "second", "--all")
+            found = "moved" in names("user"), "User:ops" in names("acl"), "barred" in names("acl")
+            assert found == (False, False, True), found

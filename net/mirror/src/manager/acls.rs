@@ -71,6 +71,13 @@ impl<'a, B: IoBackend> Scope<'a, B> {
         }
     }
 
+    /// Whether an ACL applies to a topic of this cluster that the mirror does not select.
+    pub(super) fn covers_other_topic(&self, acl: &Acl) -> bool {
+        // A wildcard sorts before every valid name.
+        let first = self.other_topics.range(acl.resource_name.clone()..).next();
+        acl.resource_type == ResourceType::Topic && first.is_some_and(|name| acl.matches_name(name))
+    }
+
     /// A copied wildcard also covers other resources, so it must not come without their denials.
     pub(super) fn needs(&self, acl: &Acl) -> bool {
         self.contains(acl)

@@ -11,13 +11,14 @@ use super::{Manager, acls, refusal, status};
 use crate::advice;
 use crate::api::{Adoption, ROWS_MAX};
 use crate::source::within;
-use flumen_engine::metadata::{MetadataView, MirrorPhase, Topic};
+use flumen_engine::metadata::{MetadataView, MirrorOptions, MirrorPhase, Topic};
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::security::{AclFilter, Permission, principal_of};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use users::UserSync;
 
@@ -37,22 +38,28 @@ pub(super) async fn check_source<B: IoBackend>(client: &SourceClient<B>) -> Resu
 struct Report {
     failures: Vec<String>,
     warnings: Vec<String>,
-    /// The digests of the entries that both sides have, and that no mirror has created, as after a failback.
+    /// The digests of the entries that both sides have, and that no mirror follows, as after a failback.
     equal: Vec<u64>,
-    /// This cluster's other entries that no mirror has created: their digests and descriptions.
+    /// This cluster's other entries that no mirror follows: their digests and descriptions.
     different: Vec<(u64, String)>,
+    /// Those among them that an adoption must leave alone.
+    kept: BTreeSet<u64>,
+    /// The principals that keep a copied right to a promoted topic, which the source has revoked.
+    promoted_principals: BTreeSet<String>,
+}
+
+/// Whether a mirror has created an entry, and would still remove it.
+fn is_followed(view: &MetadataView, digest: u64, follows: fn(&MirrorOptions) -> bool) -> bool {
+    view.mirrors().iter().any(|mirror| {
+        mirror.phase != MirrorPhase::Promoted
+            && follows(&mirror.options)
+            && mirror.created_entries.contains(&digest)
+    })
 }
 
 impl Report {
-    fn add_local(
-        &mut self,
-        view: &MetadataView,
-        digest: u64,
-        is_at_source: bool,
-        describe: impl Fn() -> String,
-    ) {
+    fn add_local(&mut self, digest: u64, is_at_source: bool, describe: impl Fn() -> String) {
         match is_at_source {
-            _ if view.mirrors().iter().any(|mirror| mirror.created_entries.contains(&digest)) => {}
             true => self.equal.push(digest),
             false => self.different.push((digest, format!("{:.700}", describe()))),
         }
@@ -145,20 +152,24 @@ impl SecuritySync {
                 )));
             }
         }
-        let Report { mut equal, different, .. } = self.latest.take();
-        equal.extend(different.iter().map(|(digest, _)| *digest).filter(|_| all));
+        let Report { mut equal, different, kept, .. } = self.latest.take();
+        equal.extend(
+            different.iter().map(|(digest, _)| *digest).filter(|digest| all && !kept.contains(digest)),
+        );
         entries::claim(&manager.context, manager.id, &equal).await?;
         let before = manager.context.view()?;
         let mut result = Box::pin(self.run_or_fail(manager)).await;
         if all {
-            entries::apply(manager, revocations(&before, &manager.context.view()?)).await?;
+            let revoked = revocations(&before, &manager.context.view()?, mirror.options.follows_acls);
+            entries::apply(manager, revoked).await?;
             // This brings back those that the source has.
             result = Box::pin(self.run_or_fail(manager)).await;
         }
         result?;
         let mut descriptions = Vec::from_iter(different.into_iter().map(|(_, description)| description));
         let different_count = descriptions.len() as u64;
-        descriptions.sort_unstable();
+        // Users come first, because the list may be cut.
+        descriptions.sort_by_cached_key(|text| (!text.starts_with("user"), text.clone()));
         descriptions.truncate(ROWS_MAX);
         Ok(Adoption { adopted: equal.len() as u64, different: descriptions, different_count })
     }
@@ -170,9 +181,15 @@ impl SecuritySync {
 }
 
 /// As `flumen user delete`, removes the rights of deleted users, which a later user with the same name would inherit.
-fn revocations(before: &MetadataView, after: &MetadataView) -> Vec<SecurityChange> {
-    let deleted = before.security().users().filter(|user| after.security().user(&user.name).is_none());
-    let rights = deleted.map(|user| AclFilter {
+/// A replaced user may be another person too. It keeps its rights only if the mirror does not bring those of the source.
+fn revocations(before: &MetadataView, after: &MetadataView, follows_acls: bool) -> Vec<SecurityChange> {
+    let gone = before.security().users().filter(|user| {
+        after
+            .security()
+            .user(&user.name)
+            .is_none_or(|new| follows_acls && new.credentials != user.credentials)
+    });
+    let rights = gone.map(|user| AclFilter {
         principal: Some(principal_of(&user.name)),
         permission: Some(Permission::Allow),
         ..AclFilter::default()

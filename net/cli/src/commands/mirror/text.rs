@@ -88,13 +88,17 @@ pub(super) fn acls(plan: &Plan, dry_run: bool) -> String {
 pub(super) fn adoption(adoption: &Adoption, mirror: &str, all: bool) -> String {
     let (adopted, count) = (adoption.adopted, adoption.different_count);
     let title = match all {
-        true => format!("{count} of them are deleted, or replaced with the source's"),
+        true => format!("{count} were not the source's, and are deleted or replaced"),
         false => format!(
             "{count} others are not the source's, and stay; `flumen mirror adopt {mirror} --all` deletes or replaces them here"
         ),
     };
     let head = format!("adopted {adopted} ACLs, users and quotas for --follow-acls and --follow-users\n");
-    head + &section(&title, &adoption.different)
+    let mut rows = adoption.different.clone();
+    if let unlisted @ 1.. = count.saturating_sub(rows.len() as u64) {
+        rows.push(format!("and {unlisted} more"));
+    }
+    head + &section(&title, &rows)
 }
 
 pub(super) fn plan(plan: &Plan, new: &NewMirror) -> String {

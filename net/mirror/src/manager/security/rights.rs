@@ -1,7 +1,7 @@
 //! The round of `--follow-acls`.
 
-use super::Report;
 use super::entries::{apply, claim_acls, digest, of_acl, removal};
+use super::{Report, is_followed};
 use crate::manager::client::SourceClient;
 use crate::manager::{Manager, acls};
 use crate::source::within;
@@ -23,15 +23,26 @@ pub(super) async fn follow<B: IoBackend>(
         (PromotedRights::of(&view, manager.id), BTreeSet::from_iter(all.iter().cloned()));
     let local =
         Vec::from_iter(view.security().acls(&AclFilter::default()).filter(|acl| !promoted.contains(acl)));
+    for acl in view.security().acls(&AclFilter::default()) {
+        let is_kept =
+            acl.permission == Permission::Allow && promoted.is_of_topics(acl) && !listed.contains(acl);
+        if is_kept && created.contains(&digest(&of_acl(acl))) {
+            report.promoted_principals.insert(acl.principal.clone());
+        }
+    }
     let added = async {
         let (scope, mut pacer) =
             (acls::Scope::read(context, client).await?, ScanPacer::new(context.backend()));
         for &acl in &local {
             let is_at_source = listed.contains(acl);
-            if scope.contains(acl) || is_at_source && scope.needs(acl) {
-                report.add_local(&view, digest(&of_acl(acl)), is_at_source, || {
-                    format!("ACL `{}`", acls::describe(acl))
-                });
+            let is_relevant = scope.contains(acl) || is_at_source && scope.needs(acl);
+            let digest = digest(&of_acl(acl));
+            if is_relevant && !is_followed(&view, digest, |options| options.follows_acls) {
+                let is_kept = scope.covers_other_topic(acl);
+                let remark =
+                    if is_kept { " (--all keeps it: it covers a topic that is not mirrored)" } else { "" };
+                report.add_local(digest, is_at_source, || format!("ACL `{}`{remark}", acls::describe(acl)));
+                report.kept.extend(is_kept.then_some(digest));
             }
             pacer.pause().await;
         }

@@ -1,7 +1,7 @@
 //! The copy of a Flumen source's users and quotas.
 
-use super::Report;
 use super::entries::{apply, by_digest, claim, name_of, removal, replacement};
+use super::{Report, is_followed};
 use crate::manager::client::SourceClient;
 use crate::manager::{Manager, refusal};
 use crate::source::{check_code, only};
@@ -9,6 +9,7 @@ use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{DescribeConfigs, MIRROR_USERS, ResourceKind};
 use flumen_model::Result;
+use flumen_model::security::principal_of;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -61,9 +62,9 @@ impl UserSync {
             by_digest(context, view.security().users_and_quotas()).await,
         );
         for (digest, entry) in &local {
-            report.add_local(&view, *digest, source.contains_key(digest), || {
-                name_of(entry).unwrap_or_default()
-            });
+            if !is_followed(&view, *digest, |options| options.follows_users) {
+                report.add_local(*digest, source.contains_key(digest), || name_of(entry).unwrap_or_default());
+            }
         }
         let mut unmatched = BTreeMap::from_iter(
             local
@@ -74,7 +75,16 @@ impl UserSync {
         let (mut changes, mut digests) = (Vec::new(), Vec::new());
         for (digest, entry) in source.iter().filter(|(digest, _)| !local.contains_key(digest)) {
             let name = name_of(entry).unwrap_or_default();
+            let inherits_rights = matches!(entry, SecurityChange::AlterUser { name, .. }
+                if report.promoted_principals.contains(&principal_of(name)));
             changes.push(match unmatched.remove(&name) {
+                None if inherits_rights => {
+                    report.warnings.push(format!(
+                        "{name:.300} is not copied, because it would inherit rights to a promoted topic; \
+                         delete those ACLs, or add the user here"
+                    ));
+                    continue;
+                }
                 None if !view.security().concerns_super_user(entry) => entry.clone(),
                 Some((own, old)) if created.contains(own) => replacement(old, entry),
                 _ => {
