@@ -69,8 +69,9 @@ fn a_killed_worker_that_leads_its_process_group_takes_its_command_with_it() {
     let (_directory, node) = queue_with("17:new\n");
     node.ok(&words("topic alter q --set queue.deliveries.max=255"));
     // The kernel's hangup races with the watchdog, and `timeout` moves to a process group that it does not reach.
-    for _ in 0..10 {
-        let command = "timeout 600 sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600'; :";
+    let job = "timeout 600 sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600'";
+    let orphaned = format!("({job} &); sleep 600");
+    for command in std::iter::repeat_n(&format!("{job}; :"), 10).chain([&orphaned]) {
         let files = tempfile::tempdir().unwrap();
         let mut worker = node.command(&["queue", "consume", "q", "--exec", command]);
         let worker = ChildGuard(worker.current_dir(files.path()).process_group(0).spawn().unwrap());
@@ -192,4 +193,19 @@ fn the_status_warns_of_a_consumer_group_that_owns_a_queue_with_due_times() {
     let mut consumer = node.command(&words("consume q --group q"));
     let _consumer = ChildGuard(consumer.stdout(std::process::Stdio::null()).spawn().unwrap());
     until("the status warns", warns);
+}
+
+#[test]
+fn a_job_that_crashes_a_parallel_worker_makes_no_other_job_a_dead_letter() {
+    let (_directory, node) = queue_with("a:crash\nb:1\nc:2\n");
+    node.ok(&words("topic alter q --set queue.retry.ms=0"));
+    let command = "if grep -q crash; then sleep 0.3; kill -9 $PPID; fi; sleep 1";
+    let worker = [&words("queue consume q --parallel 3 --idle 1 --exec")[..], &[command]].concat();
+    while !states(&node, "--state ready --state running --state waiting").is_empty() {
+        node.run(&worker);
+    }
+    until("only that job is a dead letter", || {
+        let dead_letters = node.ok(&words("queue dead-letters q"));
+        dead_letters.lines().count() == 1 && dead_letters.contains("crash")
+    });
 }

@@ -25,15 +25,14 @@ const SHEBANG_BYTES_MAX: u64 = 256;
 /// # Errors
 /// The shell did not start, or could not find or execute a program of the command.
 pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<ExitStatus> {
-    let failed = |error: std::io::Error| cannot_run(command, &error.to_string());
-    let mut child = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn().map_err(failed)?;
-    let status = watchdog.watch(child.id(), || {
+    let status = watchdog.run(Command::new("sh").args(["-c", command]).stdin(Stdio::piped()), |mut child| {
         if let Some(mut stdin) = child.stdin.take() {
             // The command is not required to read its input.
             let _ = stdin.write_all(input);
         }
-        child.wait().map_err(failed)
-    })?;
+        child.wait()
+    });
+    let status = status.map_err(|error| cannot_run(command, &error.to_string()))?;
     if matches!(status.code(), Some(126 | 127)) {
         check(command, &parse(command).0)?;
     }

@@ -4,23 +4,29 @@
 //! The commands stay in the worker's process group, where Ctrl-C reaches them and they may use the terminal.
 
 use flumen_model::{Code, Error, Result};
-use std::collections::BTreeSet;
-use std::io::Write;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-/// Each line of input has the running commands. At its end, the script stops them and their descendants level by level,
-/// so that none forks or changes its parent, and then kills all.
+/// Each line of input has a pattern for the tags of the running commands, and then their pids. At its end, the script
+/// stops them and their descendants level by level, so that none forks or changes its parent, and then kills all. The tag
+/// in the environment finds a descendant whose parent has already exited.
 ///
 /// It first waits for the worker's exit, which comes after the end of the input. That exit can orphan the process group,
 /// and the kernel then hangs up on the group if a member is stopped. The command would die before its children are found.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 level= all= polls=0
-while read -r line; do level=$line; done
+while read -r first rest; do tags=$first level=$rest; done
 while [ -n "$level" ] && [ $((polls += 1)) -le 1000 ]; do
     grep -q "^PPid:[[:space:]]*$PPID\$" /proc/$$/status || break
+done
+[ -z "$level" ] || for file in $(grep -lE "FLUMEN_COMMAND_TAG=($tags)" /proc/[0-9]*/environ); do
+    file=${file#/proc/}
+    level="$level ${file%/environ}"
 done
 while [ -n "$level" ]; do
     kill -s STOP $level
@@ -39,7 +45,8 @@ pub(super) struct Watchdog(Mutex<State>);
 
 struct State {
     process: Child,
-    commands: BTreeSet<u32>,
+    /// The tag of each running command, by pid.
+    commands: BTreeMap<u32, u64>,
 }
 
 impl Watchdog {
@@ -54,21 +61,30 @@ impl Watchdog {
             .map_err(|error| {
                 Error::new(Code::InvalidRequest, format!("failed to start sh, which --exec needs: {error}"))
             })?;
-        Ok(Watchdog(Mutex::new(State { process, commands: BTreeSet::new() })))
+        Ok(Watchdog(Mutex::new(State { process, commands: BTreeMap::new() })))
     }
 
-    /// Watches a command during `run`, which must wait for its end.
-    pub(super) fn watch<T>(&self, pid: u32, run: impl FnOnce() -> T) -> T {
-        self.update(|commands| commands.insert(pid));
-        let result = run();
+    /// Starts a command, and watches it until `wait` returns.
+    pub(super) fn run<T>(
+        &self,
+        command: &mut Command,
+        wait: impl FnOnce(Child) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let tag = RandomState::new().hash_one(());
+        let child = command.env("FLUMEN_COMMAND_TAG", tag.to_string()).spawn()?;
+        let pid = child.id();
+        self.update(|commands| commands.insert(pid, tag));
+        let result = wait(child);
         self.update(|commands| commands.remove(&pid));
         result
     }
 
-    fn update(&self, change: impl FnOnce(&mut BTreeSet<u32>) -> bool) {
+    fn update(&self, change: impl FnOnce(&mut BTreeMap<u32, u64>) -> Option<u64>) {
         let State { process, commands } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         change(commands);
-        let line = Vec::from_iter(commands.iter().map(u32::to_string)).join(" ") + "\n";
+        let tags = Vec::from_iter(commands.values().map(u64::to_string)).join("|");
+        let pids = Vec::from_iter(commands.keys().map(u32::to_string)).join(" ");
+        let line = format!("{tags} {pids}\n");
         if let Some(input) = &mut process.stdin {
             // The jobs can go on without a watchdog that an operator has killed.
             let _ = input.write_all(line.as_bytes());

@@ -25,6 +25,8 @@ use tokio::time::{Instant, timeout};
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The exit code with which a command rejects a record.
 const REJECT_EXIT_CODE: i32 = 100;
+/// From this delivery on, the leader sends a record alone, because it may crash its worker.
+const SUSPECT_DELIVERY: u8 = 3;
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
@@ -119,13 +121,16 @@ async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, for
     let mut acknowledging = JoinSet::new();
     let mut result = Ok(());
     let mut has_ended = false;
+    // A crash costs every held job a delivery, so the worker acquires none while such a job runs.
+    let mut runs_suspect = false;
     loop {
         let held = running.len() + acknowledging.len();
-        let wants_job = !has_ended && result.is_ok() && held < intake.args.parallel.into();
+        let wants_job = !has_ended && !runs_suspect && result.is_ok() && held < intake.args.parallel.into();
         tokio::select! {
             biased;
             Some(ended) = running.join_next() => {
                 let (status, job) = ended.expect("running a command does not panic");
+                runs_suspect &= job.delivery_count() < SUSPECT_DELIVERY;
                 let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status));
                 acknowledging.spawn(worker.start_acknowledging(job, verdict));
                 result = result.and(status.map(drop));
@@ -136,6 +141,7 @@ async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, for
             }
             next = intake.next(worker, held > 0), if wants_job => match next {
                 Ok(Some(job)) => {
+                    runs_suspect = job.delivery_count() >= SUSPECT_DELIVERY;
                     let input = input_of(&job, format);
                     let command = command.to_owned();
                     let watchdog = watchdog.clone();
