@@ -213,8 +213,8 @@ impl<B: IoBackend> Controller<B> {
 fn alter_command(topic: &Topic, defaults: &TopicSettings, settings: TopicSettings) -> Result<Command> {
     let mut new = normalize(&topic.name, settings)?;
     let may_expire = !new.names_retention_ms() || new.retention_ms().is_some();
-    let may_have_blocked_jobs = topic.settings.orders_by_key() || topic.settings.has_ended_order();
-    if may_have_blocked_jobs && may_expire && new.schedules_jobs() && !new.names_key_order() {
+    if topic.settings.may_have_deferred_jobs() && may_expire && new.schedules_jobs() && !new.names_key_order()
+    {
         // Every later leader sees from the explicit value that it must not expire those jobs at once.
         new.set(QUEUE_ORDER, "none")?;
     }

@@ -106,6 +106,11 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
                 ". The unfinished job at offset {} keeps later records on disk; see `flumen queue jobs`",
                 self.partition.log_start()
             );
+        } else if has_finished && self.partition.has_transactions() {
+            message += &format!(
+                ". The abort markers after the unfinished job at offset {} count too",
+                self.partition.log_start()
+            );
         }
         self.partition.error(Code::DiskFull, &message)
     }

@@ -13,6 +13,7 @@ use flumen_log::segment::Segments;
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
 use flumen_model::{Offset, RaftGroupId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
+use flumen_replication::Term;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -63,14 +64,23 @@ struct ReplicaState {
     /// For a queue: the log start at the last search for expired batches, and the timestamp of the batch
     /// there.
     oldest: Option<(Offset, UnixMillis)>,
-    /// For a queue with due times: since when this process has known that its order is turned off.
-    unordered_since: Option<Mono>,
+    /// For a queue that may have deferred jobs: its order and leader epoch, and since when they have been so.
+    order_since: Option<((JobOrder, Term), Mono)>,
 }
 
 impl ReplicaState {
-    /// Whether the order has ended less than one time to live ago. Until then, a job may have waited for a scheduled one.
-    fn spares_unblocked_jobs(&self, now: Mono, retention_ms: u64) -> bool {
-        self.unordered_since.is_some_and(|since| now.since(since) < Duration::from_millis(retention_ms))
+    fn record_order(&mut self, topic: Option<&Topic>, epoch: Term, now: Mono) {
+        let queue = topic.filter(|topic| topic.settings.may_have_deferred_jobs());
+        let order = queue.map(|queue| (JobOrder::of(&queue.settings), epoch));
+        if order != self.order_since.map(|(known, _)| known) {
+            self.order_since = order.map(|order| (order, now));
+        }
+    }
+
+    /// After a promotion, or a change of the leader or the order, nothing shows which jobs have waited for a scheduled one.
+    /// So all get a whole time to live.
+    fn spares_jobs(&self, now: Mono, retention_ms: u64) -> bool {
+        self.order_since.is_some_and(|(_, since)| now.since(since) < Duration::from_millis(retention_ms))
     }
 }
 
@@ -147,9 +157,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         // Followers sample too, so that a failover does not restart the grace period.
         let window = Duration::from_millis(self.shard.time.retention_grace_ms());
         state.appends.record(mono, partition.high_watermark(), window);
-        let topic = view.topic_by_id(partition.topic());
-        let has_ended_order = topic.is_some_and(|topic| topic.settings.has_ended_order());
-        state.unordered_since = has_ended_order.then(|| state.unordered_since.unwrap_or(mono));
+        let topic = view.topic_by_id(partition.topic()).map(AsRef::as_ref);
+        state.record_order(topic, partition.leader_epoch(), mono);
         // A corrupt partition is read-only: the operator may want what is left.
         let is_writable = partition.is_serving() && partition.corruption().is_none();
         let segments = partition.log.segments().filter(|_| is_writable);
@@ -162,7 +171,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         let retention = retention_of(topic, policy.held_defaults(partition.raft_group()));
         let mut to = retention.bytes.and_then(|bytes| tiers.expired_by_size(bytes));
         if let Some((now, ms)) = now.zip(retention.ms)
-            && !state.spares_unblocked_jobs(mono, ms)
+            && !state.spares_jobs(mono, ms)
         {
             let past_grace = state.appends.older_than(mono, Duration::from_millis(ms.min(policy.grace_ms)));
             let cutoff = cutoff(now, ms);

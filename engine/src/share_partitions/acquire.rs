@@ -85,7 +85,11 @@ impl<B: IoBackend> SharePartitions<B> {
         let gone = || partition.topic_deleted();
         let name = view.topic_by_id(partition.topic()).ok_or_else(gone)?.name.as_str();
         if !partition.settings().is_queue() {
-            let message = format!("{name} is not a queue; read it with a consumer, or set queue=true");
+            let message = if partition.is_mirrored() {
+                format!("{name} is mirrored, and not a queue before its promotion; run this at its source")
+            } else {
+                format!("{name} is not a queue; read it with a consumer, or set queue=true")
+            };
             return Err(Error::new(Code::InvalidRequest, message));
         }
         // Native workers renew by the queue's setting, whatever lock duration the group's Kafka members use.

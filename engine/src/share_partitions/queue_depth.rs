@@ -46,20 +46,31 @@ impl<B: IoBackend> SharePartitions<B> {
             let _ = indexer.wait(&self.shard.backend, || false).await;
         }
         let (mut counts, mut first) = self.share_counts(partition, &owner.name)?.unwrap_or_default();
-        let (mut held, mut due, gaps) = (HeldJobs::default(), UnixMillis(0), gaps_of(partition));
+        let mut held = HeldJobs::default();
+        let mut earliest_due = None;
+        let gaps = gaps_of(partition);
         partition.with_acquisitions(&owner.name, self.delivery_time(), |acquisitions, bounds, rules| {
             if let Some(jobs) = acquisitions.indexed(bounds, rules) {
-                (held, (first, due)) = (jobs.held(), jobs.oldest());
+                held = jobs.held();
+                (first, earliest_due) = jobs.oldest();
                 // Both counts must be of the same moment.
                 counts = acquisitions.counts(bounds, rules, &gaps);
             }
         })?;
-        let oldest = self.shard.first_committed(partition, first).await;
-        Ok(Backlog {
-            counts,
-            held,
-            oldest: oldest.map(|(first, time)| (first, if due.0 > 0 { time.max(Some(due)) } else { time })),
-        })
+        Ok(Backlog { counts, held, oldest: self.older_job(partition, first, earliest_due).await })
+    }
+
+    /// The one of two jobs that has waited longer, and since when. A job with a due time waits from then on.
+    async fn older_job(
+        &self,
+        partition: &Rc<Partition<B>>,
+        first: Offset,
+        earliest_due: Option<(Offset, UnixMillis)>,
+    ) -> Result<(Offset, Option<UnixMillis>)> {
+        let (first, produced) = self.shard.first_committed(partition, first).await?;
+        let Some((offset, due)) = earliest_due else { return Ok((first, produced)) };
+        let since = self.shard.first_committed(partition, offset).await?.1.max(Some(due));
+        Ok(if produced.is_some() && produced < since { (first, produced) } else { (offset, since) })
     }
 
     pub(crate) async fn queue_depths(self: &Rc<Self>) -> Rc<BTreeMap<TopicId, QueueDepth>> {

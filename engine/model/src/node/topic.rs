@@ -268,10 +268,10 @@ impl TopicSettings {
         self.set[Key::QueueOrder as usize] == Some(1)
     }
 
-    /// Whether this is a queue with due times and an explicit `queue.order=none`. Its jobs may have waited behind a
-    /// scheduled one with their key.
-    pub fn has_ended_order(&self) -> bool {
-        self.set[Key::QueueOrder as usize] == Some(0) && self.schedules_jobs()
+    /// Whether this is a queue with due times and an explicit `queue.order`, even `none`. Its jobs may have waited
+    /// behind a scheduled one with their key.
+    pub fn may_have_deferred_jobs(&self) -> bool {
+        self.set[Key::QueueOrder as usize].is_some() && self.schedules_jobs()
     }
 
     /// Whether this is a queue with `queue.schedule.enable=true`.

@@ -27,6 +27,8 @@ const READY_WANTED: (usize, usize) = if cfg!(test) { (16, 4) } else { (1_000, 64
 const BLOCKED_JOBS_USUAL: usize = 50_000;
 /// An entry in the tree of keys.
 const KEY_BYTES: usize = 32;
+/// This bounds what the index remembers of finished jobs to about 16 KiB.
+const KEY_BUCKET_BITS: u32 = 10;
 /// Below this many scheduled jobs, the tree of keys is smaller than the table of lone keys.
 const LONE_KEYS_FROM: usize = if cfg!(test) { 1 } else { 2_048 };
 
@@ -138,6 +140,10 @@ impl Job {
 /// A job's delivery count and retry time; `None` if it is in flight.
 pub(super) type Deliveries = Option<(u8, UnixMillis)>;
 
+fn bucket_of(key: NonZeroU64) -> u16 {
+    (key.get() >> (u64::BITS - KEY_BUCKET_BITS)) as u16
+}
+
 fn only(offset: Offset) -> Range<Offset> {
     offset..offset.plus(1)
 }
@@ -150,8 +156,9 @@ pub(super) struct JobIndex {
     pub(super) indexed_to: Offset,
     /// Every scheduled job below this offset is counted. It is at least `indexed_to`.
     pub(super) counted_to: Offset,
-    /// An earlier index may have had the jobs below this offset.
-    inherited_to: Offset,
+    /// By a few bits of the key: the latest start of a time to live among the finished jobs. Their successors may not be
+    /// indexed yet. A collision only delays an expiry.
+    finished_lives_from: BTreeMap<u16, UnixMillis>,
     active: ActiveJobs,
     packed: PackedJobs,
     /// The scheduled jobs beyond the index.
@@ -164,8 +171,8 @@ pub(super) struct JobIndex {
 
 /// Changes.
 impl JobIndex {
-    pub(super) fn new(order: JobOrder, inherited_to: Offset) -> JobIndex {
-        JobIndex { order, inherited_to, ..JobIndex::default() }
+    pub(super) fn new(order: JobOrder) -> JobIndex {
+        JobIndex { order, ..JobIndex::default() }
     }
 
     /// Adds the unfinished jobs from `indexed_to` to `end`.
@@ -197,12 +204,11 @@ impl JobIndex {
         let previous = key.and_then(|key| self.add_to_key(key, offset, due, unstored));
         let mut job =
             Job { key, has_predecessor: previous.is_some(), due, lives_from: due, ..Job::default() };
-        if self.order.by_due_time && key.is_some() {
+        if let Some(key) = key.filter(|_| self.order.by_due_time) {
             let previous = previous.and_then(|at| self.get_with(unstored, at));
-            // Under an earlier leader, it may have waited for a scheduled job that is gone by now.
-            let inherited = (offset < self.inherited_to).then_some(self.now);
+            let finished = self.finished_lives_from.get(&bucket_of(key)).copied();
             job.lives_from =
-                previous.map(|one| one.lives_from).into_iter().chain(inherited).fold(due, UnixMillis::max);
+                previous.map(|one| one.lives_from).into_iter().chain(finished).fold(due, UnixMillis::max);
         }
         if let Some(deliveries) = deliveries {
             (job.deliveries, job.retry_at) = deliveries;
@@ -268,6 +274,10 @@ impl JobIndex {
     /// Takes a job off its key. The jobs after it up to `removed_to` are being removed too.
     fn unlink(&mut self, offset: Offset, job: Job, removed_to: Offset) {
         let Some(key) = job.key else { return };
+        if job.lives_from > UnixMillis(0) {
+            let latest = self.finished_lives_from.entry(bucket_of(key)).or_default();
+            *latest = job.lives_from.min(self.now).max(*latest);
+        }
         if !self.by_key.remove(&(key, offset)) {
             return self.lone_keys.remove(key, offset);
         }

@@ -51,7 +51,7 @@ impl Acquisitions {
 
     #[cold]
     fn replace_index(&mut self, order: JobOrder) {
-        let new = (order != JobOrder::NONE).then(|| Box::new(JobIndex::new(order, self.next)));
+        let new = (order != JobOrder::NONE).then(|| Box::new(JobIndex::new(order)));
         self.has_replicated_locks = false;
         let Some(old) = std::mem::replace(&mut self.index, new) else { return };
         for (offset, job) in old.active().iter().filter(|(_, job)| job.phase != Phase::InFlight) {
@@ -381,17 +381,22 @@ impl IndexedJobs<'_> {
         count
     }
 
-    /// The first job that waits for workers, and its due time. Without one, it is the first offset that is not indexed.
-    pub fn oldest(&self) -> (Offset, UnixMillis) {
-        let first = self
-            .index
-            .active()
-            .range(self.bounds.log_start..)
-            .find(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked));
-        first.map_or_else(
-            || (self.unfinished(self.index.indexed_to).start, AT_ONCE),
-            |(offset, job)| (*offset, job.due),
-        )
+    /// The candidates for the job that has waited longest for workers: the first offset that may have no due time, and
+    /// the job before it with the earliest due time.
+    pub fn oldest(&self) -> (Offset, Option<(Offset, UnixMillis)>) {
+        let mut earliest: Option<(Offset, UnixMillis)> = None;
+        let active = self.index.active().range(self.bounds.log_start..);
+        for (offset, job) in active.filter(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked))
+        {
+            if job.due == AT_ONCE {
+                return (*offset, earliest);
+            }
+            if earliest.is_none_or(|(_, due)| job.due < due) {
+                earliest = Some((*offset, job.due));
+            }
+        }
+        // An unread job may be scheduled, so it counts only if no other waits.
+        (earliest.map_or_else(|| self.unfinished(self.index.indexed_to).start, |_| self.bounds.end), earliest)
     }
 
     /// When a worker may get a job: 0 if one is ready, and otherwise the earliest due time or retry time.

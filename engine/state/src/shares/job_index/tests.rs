@@ -52,7 +52,7 @@ fn check(index: &JobIndex, model: &[JobInfo], now: UnixMillis) {
 proptest! {
     #[test]
     fn every_job_has_the_phase_that_its_key_and_due_time_give_it(steps in prop::collection::vec(step(), 1..40)) {
-        let (mut index, mut model) = (JobIndex::new(BOTH, Offset(0)), Vec::<JobInfo>::new());
+        let (mut index, mut model) = (JobIndex::new(BOTH), Vec::<JobInfo>::new());
         let (mut now, mut start) = (UnixMillis(0), Offset(0));
         for step in steps {
             let mut finished = Vec::new();
@@ -84,7 +84,7 @@ proptest! {
 
 #[test]
 fn jobs_that_become_due_together_stay_packed_until_workers_need_them() {
-    let mut index = JobIndex::new(BOTH, Offset(0));
+    let mut index = JobIndex::new(BOTH);
     let jobs =
         (0..10_000).map(|offset| (JobInfo { offset: Offset(offset), key: None, due: UnixMillis(5) }, NEW));
     index.add(jobs, Offset(10_000));
@@ -96,7 +96,7 @@ fn jobs_that_become_due_together_stay_packed_until_workers_need_them() {
 
 #[test]
 fn a_reminder_blocks_its_key_on_both_sides_of_a_large_gap() {
-    let mut index = JobIndex::new(BOTH, Offset(0));
+    let mut index = JobIndex::new(BOTH);
     let jobs = [(0, 1, 5), (1, 2, 5), (1 << 40, 3, 5), (2 << 40, 2, 0), (3 << 40, 3, 0)].map(
         |(offset, key, due)| JobInfo {
             offset: Offset(offset),

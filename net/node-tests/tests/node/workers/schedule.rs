@@ -135,6 +135,32 @@ fn the_time_to_live_of_a_blocked_job_starts_when_its_predecessor_is_due() {
 }
 
 #[test]
+fn a_job_beyond_the_index_also_lives_from_the_due_time_of_its_predecessor() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED, ("retention.ms", "100000")], async |jobs| {
+        jobs.send(Compression::None, &[("a", jobs.after(90_000))]).await.unwrap();
+        jobs.send(Compression::None, &vec![("-", None); 3000]).await.unwrap();
+        jobs.sleep(2).await;
+        jobs.send(Compression::None, &[("a", None)]).await.unwrap();
+        jobs.sleep(89).await;
+        jobs.settle(0, Verdict::Accept).await;
+        for (seconds, counts) in [(70, [1, 0, 0]), (70, [0; 3])] {
+            jobs.sleep(seconds).await;
+            assert_eq!(jobs.counts().await, counts);
+        }
+    });
+}
+
+#[test]
+fn a_reminder_that_becomes_due_does_not_hide_an_older_backlog() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED], async |jobs| {
+        jobs.send(Compression::None, &[("-", jobs.after(40_000)), ("-", None)]).await.unwrap();
+        let before = stats(&jobs.backend, jobs.place.0).await.since;
+        jobs.sleep(45).await;
+        assert_eq!(stats(&jobs.backend, jobs.place.0).await.since, Some(before.unwrap()));
+    });
+}
+
+#[test]
 fn turning_the_order_off_restarts_the_time_to_live_of_a_blocked_job() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED, ("retention.ms", "20000")], async |jobs| {
         jobs.send(Compression::None, &[("a", jobs.after(600_000)), ("a", None)]).await.unwrap();

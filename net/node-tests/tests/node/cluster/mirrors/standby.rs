@@ -257,3 +257,18 @@ fn the_time_to_live_of_a_mirrored_queue_deletes_no_scheduled_job() {
         assert_eq!(sites.read(0, 0).await.0, "0=a 1=b");
     });
 }
+
+#[test]
+fn a_promotion_restarts_the_time_to_live_of_jobs_that_may_have_waited_for_a_scheduled_one() {
+    with_kafka(|sites| async move {
+        let queue = [("queue", "true"), ("queue.schedule.enable", "true"), ("queue.order", "key")];
+        sites.kafka.borrow_mut().settings.extend(queue);
+        sites.kafka.borrow_mut().settings.insert("retention.ms", "40000");
+        sites.log(0).write(&["a"]).write(&["b"]);
+        sites.create().await;
+        sites.wait(60).await;
+        sites.promote(true).await.unwrap();
+        sites.wait(25).await;
+        assert_eq!(sites.read(0, 0).await.0, "0=a 1=b");
+    });
+}
