@@ -38,7 +38,7 @@ impl KerberosRules {
         }
         let user = self.rules.iter().find_map(|rule| match rule {
             Some(rule) => rule.apply(&parts),
-            None => (realm == default_realm).then(|| parts[1].to_owned()),
+            None => (realm == default_realm && !realm.is_empty()).then(|| parts[1].to_owned()),
         })?;
         let is_invalid = matches!(user.as_str(), "" | "*" | "ANONYMOUS")
             || user.contains(['/', '@'])

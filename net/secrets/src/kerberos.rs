@@ -89,6 +89,11 @@ impl KeytabFile {
         let mut warnings = Vec::from_iter(hosts.map(|host| {
             format!("has no key for {service}/{host} in its keytab: add it, or change kafka_advertised")
         }));
+        if self.login.default_realm.is_none() {
+            let warning = "has no default realm, so the rule DEFAULT admits no user: set default_realm in \
+                           krb5.conf, and restart the node";
+            warnings.push(warning.to_owned());
+        }
         // With a trust between two realms, this can be intended.
         if let Some(realm) = &self.login.default_realm
             && !has_components(&keytab, &[realm, service])

@@ -35,7 +35,7 @@ impl Default for KerberosPolicy {
 pub struct KerberosLogin {
     /// The library, with the node's keytab.
     pub acceptor: Arc<dyn TicketAcceptor>,
-    /// The realm of the rule `DEFAULT`. Without one, that is the realm of the node's own principal.
+    /// The realm of the rule `DEFAULT`. Without one, that rule maps no principal: a keytab can have several realms.
     pub default_realm: Option<String>,
     /// The settings.
     pub policy: KerberosPolicy,
@@ -44,11 +44,10 @@ pub struct KerberosLogin {
 impl KerberosLogin {
     fn user_of(&self, exchange: &Exchange) -> Result<String> {
         let ticket = exchange.ticket();
-        let realm =
-            self.default_realm.as_deref().or_else(|| ticket.service.rsplit('@').next()).unwrap_or_default();
+        let realm = self.default_realm.as_deref().unwrap_or_default();
         self.policy.rules.apply(&ticket.client, realm).ok_or_else(|| {
             failed(&format!(
-                "no rule maps {:.300?} to a user name, and the default realm is {realm}; add one to \
+                "no rule maps {:.300?} to a user name, and the default realm is {realm:?}; add one to \
                  kerberos_principal_rules",
                 ticket.client
             ))

@@ -37,7 +37,8 @@ impl SecurityContext for Unsigned {
 fn with_keytab() -> Setup {
     let login = || {
         let policy = KerberosPolicy { super_users: "admin/ops@A".into(), ..KerberosPolicy::default() };
-        let kerberos = KerberosLogin { acceptor: Arc::new(Unsigned), default_realm: None, policy };
+        let kerberos =
+            KerberosLogin { acceptor: Arc::new(Unsigned), default_realm: Some("A".into()), policy };
         LoginConfig { kerberos: Some(Arc::new(kerberos)), ..(Setup::default().login)() }
     };
     Setup { login, ..with_default_deadline() }
