@@ -170,7 +170,8 @@ impl Cluster {
             text,
             allows_restarts: false,
         }));
-        let listeners = security::conflicting_listeners(shards.iter().copied());
+        let listeners = security::conflicting_listeners(shards.iter().copied())
+            .or_else(|| security::missing_listener(&shards));
         problems.extend(tiering::problem(&shards).into_iter().chain(listeners).map(|text| Problem {
             node: None,
             text,
@@ -238,7 +239,8 @@ impl Node {
                  \"An old copy of a node\" in docs/operate.md".to_owned()
             }),
             (self.shards[0]["refuses_all_addresses"] == true).then(|| {
-                "refuses every client address: run `flumen config unset max.connections.per.ip`".to_owned()
+                "refuses every client address: run `flumen config unset max.connections.per.ip`, with --node \
+                 if the limit is this node's own".to_owned()
             }),
             is_isolated.then(|| "is running, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)

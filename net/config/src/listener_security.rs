@@ -3,6 +3,7 @@
 use crate::Config;
 use crate::units::{ValueType, invalid_value, list, list_literal, quoted};
 use flumen_access::{ANONYMOUS_LOGIN, ListenerPolicy, LoginPolicy, SecurityProtocol};
+use std::collections::BTreeSet;
 
 /// The names of a listener's login methods; `None` for `auto`.
 type Methods = Option<Vec<&'static str>>;
@@ -101,6 +102,26 @@ impl Config {
             self.check_listener(policy)
                 .map_err(|cause| format!("the Kafka listener {address} ({protocol}) {cause}"))?;
         }
+        self.check_advertised_order()
+    }
+
+    /// Kafka matches its two lists by name, so their orders can differ. Here that would send clients to another protocol.
+    fn check_advertised_order(&self) -> Result<(), String> {
+        let bound = Vec::from_iter(self.kafka.iter().map(|address| address.port()));
+        let advertised = self.kafka_advertised.iter().zip(&bound);
+        let advertised = Vec::from_iter(
+            advertised.map(|(one, own)| one.as_ref().and_then(|one| one.port).unwrap_or(*own)),
+        );
+        let is_reordered =
+            advertised != bound && BTreeSet::from_iter(&advertised) == BTreeSet::from_iter(&bound);
+        let has_several_protocols = self.kafka_security.windows(2).any(|pair| pair[0] != pair[1]);
+        if is_reordered && advertised.len() == bound.len() && has_several_protocols {
+            return Err(
+                "kafka_advertised has the ports of kafka in another order, which would send clients \
+                        to the wrong listener; give both lists the same order"
+                    .to_owned(),
+            );
+        }
         Ok(())
     }
 
@@ -145,6 +166,11 @@ mod tests {
             ("kafka_security = 'SSL'", "needs security"),
             ("kafka_security = ['PLAINTEXT', 'PLAINTEXT']", "has 2 for 1"),
             ("security = 's'\nkerberos_keytab = 'k'\nlogin_methods = 'GSSAPI'", "has only GSSAPI"),
+            (
+                "security = 's'\nkafka = ['127.0.0.1:1000', '127.0.0.1:2000']\n\
+                 kafka_advertised = ['a:2000', 'a:1000']\nkafka_security = ['PLAINTEXT', 'SSL']",
+                "in another order",
+            ),
             ("kafka_security = 'TLS'", "SASL_PLAINTEXT or SASL_SSL"),
             ("security = 's'\nkafka_login_methods = 'anonymous'", "cannot use the method anonymous"),
             ("security = 's'\nkafka_login_methods = 'PLAIN+OAUTHBEARER'", "OAUTHBEARER, which is off"),

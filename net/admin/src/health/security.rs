@@ -59,6 +59,25 @@ pub(super) fn conflicting_listeners<'a>(shards: impl Iterator<Item = &'a Value>)
     })
 }
 
+/// Clients of a listener see no leader for the partitions of a node that lacks it. Without `kafka_security`, that stays
+/// allowed, as in release 0.1.2.
+pub(super) fn missing_listener(shards: &[&Value]) -> Option<String> {
+    let protocols =
+        shards.iter().filter_map(|shard| shard["security"]["settings"]["kafka_security"].as_str());
+    let named = protocols.map(|list| list.split_terminator(',').count()).max()?;
+    let nodes = shards.iter().find_map(|shard| shard["cluster"]["whole"]["nodes"].as_array())?;
+    nodes.iter().filter(|node| node["away"] == false).find_map(|node| {
+        let next = node["kafka"].as_array()?.len() + 1;
+        (next <= named).then(|| {
+            format!(
+                "node {} lacks Kafka listener {next}, whose clients cannot reach its partitions: give all \
+                 nodes the same listeners",
+                node["node"]
+            )
+        })
+    })
+}
+
 fn are_compatible(protocol: &str, other: &str) -> bool {
     protocol == other
         || matches!((protocol, other), ("auto", "SSL" | "SASL_SSL") | ("SSL" | "SASL_SSL", "auto"))

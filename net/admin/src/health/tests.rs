@@ -81,6 +81,19 @@ fn a_listener_with_two_protocols_fails_the_check_but_allows_restarts() {
 }
 
 #[test]
+fn a_node_without_a_named_listener_fails_the_check_but_allows_restarts() {
+    for (protocols, listeners, is_healthy) in
+        [("SSL,PLAINTEXT", 1, false), ("SSL,PLAINTEXT", 2, true), ("", 0, true)]
+    {
+        let cluster = cluster(|all| {
+            all[0]["security"]["settings"]["kafka_security"] = protocols.into();
+            all[0]["cluster"]["whole"]["nodes"][2]["kafka"] = vec!["host:9092"; listeners].into();
+        });
+        assert_eq!(results(&cluster), (is_healthy, vec![1, 2, 3]), "{protocols} and {listeners}");
+    }
+}
+
+#[test]
 fn only_the_node_with_the_problem_may_restart() {
     let faults: [fn(&mut [Value; 3]); 6] = [
         |all| all[0]["cluster"]["behind"] = behind(2, 1, 0),
