@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 
 /// The size of an initial cluster. With two nodes, the failure of either would stop it.
 const INITIAL_NODES: usize = 3;
-const INITIAL_CLUSTER_SYNTAX: &str =
-    "the ids and peer addresses of three nodes, such as 1=node1:9300,2=node2:9300,3=node3:9300, or off";
+const INITIAL_CLUSTER_SYNTAX: &str = "the peer addresses of three nodes with the ids 1, 2 and 3, such as \
+    1=node1:9300,2=node2:9300,3=node3:9300, or off";
 
 /// The peer host and port of each node, by node id.
 pub(crate) type Members = BTreeMap<u32, (String, u16)>;

@@ -539,18 +539,33 @@ fn disk_limits() -> Vec<Key> {
 
 /// The advice for an unknown key.
 pub(crate) fn hint_for(keys: &[Key], path: &str) -> String {
+    if path == "import_is_incomplete" {
+        return "the import has failed to carry over logins or rights; resolve the first notes at the end of \
+                the file before you delete this line"
+            .to_owned();
+    }
     let in_table = path.split_once('.').filter(|(table, _)| keys.iter().any(|key| key.table == *table));
     if let Some(advice) = crate::advice_for_kafka_name(in_table.map_or(path, |(_, name)| name)) {
         return format!("{advice}; see `flumen config import`");
     }
     // Any other dotted name is probably Kafka's too, and a similar key would mean something else.
     let key = match path.split_once('.') {
-        Some((_, name)) if in_table.is_none() => {
-            keys.iter().find(|key| [path, name, &path.replace('.', "_")].contains(&key.name))
+        Some((prefix, name)) if in_table.is_none() => {
+            let is_misspelled_table = |key: &Key| strsim::damerau_levenshtein(key.table, prefix) <= 2;
+            keys.iter().find(|key| {
+                [path, &path.replace('.', "_")].contains(&key.name)
+                    || key.name == name && (!name.contains('.') || is_misspelled_table(key))
+            })
         }
         _ => nearest(keys, path),
     };
-    key.map_or_else(
+    // A value for another retention, or in another unit, would delete records. So only a typo gets these keys.
+    let is_safe = |key: &&Key| {
+        let name = path.split_once('.').map_or(path, |(_, name)| name);
+        !key.path().starts_with("topic.retention.")
+            || [path, name].iter().any(|typed| strsim::damerau_levenshtein(key.name, typed) <= 1)
+    };
+    key.filter(is_safe).map_or_else(
         || "`flumen config` lists all keys".to_owned(),
         |key| format!("did you mean {}?", key.path()),
     )

@@ -4,6 +4,7 @@ use super::properties::Properties;
 use super::{Draft, NoteKind, check_printable};
 use crate::units::quoted;
 use flumen_access::{ANONYMOUS_LOGIN, CERTIFICATE_LOGIN, SecurityProtocol};
+use flumen_model::security::ANONYMOUS;
 use flumen_sasl::Mechanism;
 use std::collections::BTreeSet;
 
@@ -182,6 +183,15 @@ impl Listeners {
             false => "Kafka checks none, but Flumen denies what no ACL allows; run `flumen acl add`",
         };
         draft.note(NoteKind::Step, "ACLs", acls);
+        if !self.offer(CERTIFICATE_LOGIN) {
+            // The native port would accept certificates, and every TLS listener would verify them.
+            draft.values.insert("tls_client_certificates", quoted("off"));
+        }
+        let mut super_users = value(properties, "super.users").unwrap_or_default().split(';');
+        if has_authorizer && self.offer(ANONYMOUS_LOGIN) && super_users.any(|user| user.trim() == ANONYMOUS) {
+            let text = "ANONYMOUS cannot be a super user; if clients rely on that, add ACLs for it";
+            draft.note(NoteKind::Security, "super.users", text);
+        }
         if self.offer("PLAIN") || self.offer("SCRAM") {
             draft.note(
                 NoteKind::Step,

@@ -68,6 +68,8 @@ fn the_notes_name_what_would_lock_out_or_admit_clients() {
         (format!("{SECURED}super.users=User:alice"), "kerberos_super_users: "),
         (format!("{SECURED}inter.broker.listener.name=IN"), "unless clients use 10.0.0.2:9092"),
         ("listeners=PLAINTEXT://:9092".to_owned(), "insecure: "),
+        ("listeners=SASL_SSL://:9092".to_owned(), "tls_client_certificates = \"off\""),
+        ("authorizer.class.name=a\nsuper.users=User:b; User:ANONYMOUS".to_owned(), "cannot be a super user"),
     ] {
         assert!(import(&text).toml.contains(note), "{note}");
     }
@@ -122,6 +124,12 @@ fn a_name_from_kafka_gets_its_equivalent_or_no_guess() {
         ("[topic]\nlog.retention.hours = 5", "`topic.retention.ms`, with a unit"),
         ("offsets.retention.check.interval.ms = 5", "lists all keys"),
         ("ssl.key.password=hunter2", "a setting of Kafka"),
+        ("offsets.retention.ms = 5", "did you mean limits.offsets_retention_ms"),
+        ("topic.local.retention.bytes = 5", "lists all keys"),
+        ("topic.retention.hours = 5", "lists all keys"),
+        ("delete.retention.ms = 5", "lists all keys"),
+        ("topics.retention.ms = 5", "did you mean topic.retention.ms"),
+        ("import_is_incomplete = true", "resolve the first notes"),
         ("retention.ms = 5", "did you mean topic.retention.ms"),
     ] {
         let message = LoadedConfig::from_text("file", text, &[]).unwrap_err().message;

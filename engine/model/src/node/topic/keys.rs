@@ -554,8 +554,14 @@ fn unknown(key: &str) -> Error {
     let similarity = |setting: &&Setting| strsim::jaro_winkler(setting.key, &key);
     let nearest =
         SETTINGS.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b))).expect("there are settings");
+    // The value of `retention.hours` would delete every record.
+    let unit = match nearest.key.rsplit('.').next().filter(|unit| !key.contains(unit)) {
+        Some("ms") => " Its value is in milliseconds",
+        Some("bytes") => " Its value is in bytes",
+        _ => "",
+    };
     Error::new(
         Code::InvalidSetting,
-        format!("there is no topic setting {key:?}; did you mean {}?", nearest.key),
+        format!("there is no topic setting {key:?}; did you mean {}?{unit}", nearest.key),
     )
 }

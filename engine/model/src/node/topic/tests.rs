@@ -85,6 +85,8 @@ fn an_unknown_key_suggests_the_most_similar_one() {
         let error = TopicSettings::default().set(key, "1").unwrap_err();
         assert!(error.message.ends_with(&format!("did you mean {nearest}?")), "{error}");
     }
+    let error = TopicSettings::default().set("retention.hours", "168").unwrap_err();
+    assert!(error.message.ends_with("in milliseconds"), "{error}");
     let error = TopicSettings::default().unset(&"x".repeat(10_000)).unwrap_err();
     assert!(error.message.len() < 200, "the error is bounded");
 }
