@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 const CLIENTS_MAX: usize = 16;
+/// One application can have many client ids, and must not displace the others.
+const IDS_PER_CAUSE_AND_ADDRESS_MAX: usize = 3;
 const CLIENT_ID_CHARS_MAX: usize = 100;
 const KEPT_FOR: Duration = Duration::from_secs(3600);
 
@@ -38,11 +40,34 @@ impl RefusedClients {
             message: message.to_owned(),
             time,
         });
+        let is_similar =
+            |known: &RefusedClient| known.address == address.to_canonical() && known.message == message;
+        if let Some(surplus) =
+            (0..all.len()).filter(|at| is_similar(&all[*at])).nth(IDS_PER_CAUSE_AND_ADDRESS_MAX)
+        {
+            all.remove(surplus);
+        }
         all.truncate(CLIENTS_MAX);
     }
 
     /// Those of the last hour.
     pub fn recent(&self, now: Mono) -> Vec<RefusedClient> {
         self.0.borrow().iter().filter(|client| now.since(client.time) < KEPT_FOR).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_application_with_many_ids_displaces_no_other() {
+        let clients = RefusedClients::default();
+        clients.add("single", [10, 0, 0, 1].into(), "too old", Mono::default());
+        for id in 0..200 {
+            clients.add(&id.to_string(), [10, 0, 0, 2].into(), "too old", Mono::default());
+        }
+        let ids = Vec::from_iter(clients.recent(Mono::default()).into_iter().map(|one| one.client_id));
+        assert_eq!(ids, ["199", "198", "197", "single"]);
     }
 }
