@@ -277,7 +277,7 @@ pub(crate) fn not_admitted(refusal: &Refusal) -> Error {
             "this node requires TLS and a login; use the client settings that `flumen security init` or `flumen \
              user add` wrote"
         }
-        _ => "this node requires a login; configure SASL or a client certificate",
+        _ => "this node requires a login; configure SASL or a client certificate, as the listener requires",
     };
     Error::new(Code::AuthenticationFailed, message)
 }

@@ -286,7 +286,9 @@ impl<B: IoBackend> ModeFollower<B> {
 
 fn log_mode(mode: SecurityMode) {
     match mode {
-        SecurityMode::Enforce => tracing::info!("security is enforced: clients need TLS and a login"),
+        SecurityMode::Enforce => {
+            tracing::info!("security is enforced: clients need TLS and a login by default")
+        }
         SecurityMode::Observe => tracing::warn!(
             "security is only observed, so any client can read and delete all data; see `flumen security \
              status`, then run `flumen security enforce`"

@@ -68,7 +68,7 @@ pub struct DeleteTopics {
     /// Treat the topics as regular expressions.
     #[arg(short, long)]
     pub regex: bool,
-    /// Do not ask for confirmation. Required when standard input is not a terminal.
+    /// Do not ask for confirmation. Without a terminal, several topics or a pattern require it.
     #[arg(short, long)]
     pub yes: bool,
 }

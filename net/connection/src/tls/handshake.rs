@@ -25,8 +25,9 @@ const RECEIVED_BYTES_MAX: usize = 32 * 1024;
 /// How long the alert of a failed handshake waits for space in the socket's buffer.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The cause and remedy when a client starts TLS on a node without security.
-pub const UNEXPECTED_TLS: &str = "the client started a TLS handshake on a plaintext port; start the node with --security, or turn TLS off in the client";
+/// The cause and remedy when a client starts TLS on a listener without it.
+pub const UNEXPECTED_TLS: &str = "the client started a TLS handshake on a plaintext port; turn TLS off \
+    in the client, or use a listener with TLS, for which you start the node with --security";
 
 /// Whether a connection's first bytes start a TLS handshake. A Kafka request starts with at most 0x06, and Flumen's
 /// own protocols with `F`.
