@@ -73,22 +73,24 @@ trap failed ERR
 
 # Runs a function at the lowest priority, in the CPU time that the tests leave while they wait.
 start() {
+    rm -f "$target/$1.passed"
     set -m
     (
         renice -n 19 "$BASHPID" >/dev/null
         TIMEFORMAT="$1 took %0R s, with %0U s of user and %0S s of system CPU time"
         time "$1"
+        touch "$target/$1.passed"
     ) &>"$target/$1.txt" &
     running[$1]=$!
     set +m
 }
 # Waits for such a function, and prints its output.
 finish() {
-    local code=0
-    wait "${running[$1]}" || code=$?
+    # The shell forgets the exit code of a job once a later process has reused its pid.
+    wait "${running[$1]}" 2>/dev/null || true
     unset "running[$1]"
     cat "$target/$1.txt"
-    return "$code"
+    [[ -e $target/$1.passed ]]
 }
 
 check_release() {
