@@ -33,14 +33,14 @@ pub(super) fn list(args: &JobsArgs, client: &mut NodeClient, output: OutputForma
     for (_, scan) in &mut scans {
         scan.includes_ready = scan.has_key || args.state.iter().any(|state| state == "ready");
     }
-    let topic = client.topic(&args.jobs.name)?;
-    let hidden = scans.iter().map(|(number, _)| PartitionNumber(*number as u32)).find(|number| {
-        // The listing reports a partition that is unavailable.
-        await_transactions(&topic, *number, Duration::ZERO, client) == Ok(false)
-    });
+    let numbers = Vec::from_iter(scans.iter().map(|(number, _)| PartitionNumber(*number as u32)));
     let list =
         jobs::list(client, scans, &ListLimits { states: &args.state, jobs_max: args.count, deadline: None })?;
     output.print(&list, table);
+    let topic = client.topic(&args.jobs.name)?;
+    let hidden = numbers
+        .into_iter()
+        .find(|number| await_transactions(&topic, *number, Duration::ZERO, client) == Ok(false));
     if let Some(number) = hidden {
         note(&format!(
             "note: an open transaction hides jobs in {}/{number}; see `flumen transaction list --open`",
