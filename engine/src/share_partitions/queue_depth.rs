@@ -45,32 +45,36 @@ impl<B: IoBackend> SharePartitions<B> {
             // Without a current index, the unread jobs count as ready.
             let _ = indexer.wait(&self.shard.backend, || false).await;
         }
-        let (mut counts, mut first) = self.share_counts(partition, &owner.name)?.unwrap_or_default();
+        let (mut counts, first) = self.share_counts(partition, &owner.name)?.unwrap_or_default();
         let mut held = HeldJobs::default();
-        let mut earliest_due = None;
+        let mut candidates = vec![(first, UnixMillis(0))];
         let gaps = gaps_of(partition);
         partition.with_acquisitions(&owner.name, self.delivery_time(), |acquisitions, bounds, rules| {
             if let Some(jobs) = acquisitions.indexed(bounds, rules) {
                 held = jobs.held();
-                (first, earliest_due) = jobs.oldest();
+                candidates = jobs.oldest();
                 // Both counts must be of the same moment.
                 counts = acquisitions.counts(bounds, rules, &gaps);
             }
         })?;
-        Ok(Backlog { counts, held, oldest: self.older_job(partition, first, earliest_due).await })
+        Ok(Backlog { counts, held, oldest: self.oldest_job(partition, &candidates).await })
     }
 
-    /// The one of two jobs that has waited longer, and since when. A job with a due time waits from then on.
-    async fn older_job(
+    /// The candidate that has waited longest, and since when. A job with a due time waits from then on.
+    async fn oldest_job(
         &self,
         partition: &Rc<Partition<B>>,
-        first: Offset,
-        earliest_due: Option<(Offset, UnixMillis)>,
+        candidates: &[(Offset, UnixMillis)],
     ) -> Result<(Offset, Option<UnixMillis>)> {
-        let (first, produced) = self.shard.first_committed(partition, first).await?;
-        let Some((offset, due)) = earliest_due else { return Ok((first, produced)) };
-        let since = self.shard.first_committed(partition, offset).await?.1.max(Some(due));
-        Ok(if produced.is_some() && produced < since { (first, produced) } else { (offset, since) })
+        let mut jobs = Vec::new();
+        for &(offset, due) in candidates {
+            let (first, produced) = self.shard.first_committed(partition, offset).await?;
+            let since = if due == UnixMillis(0) { produced } else { produced.max(Some(due)) };
+            jobs.push((first, since));
+        }
+        // The end of the log has no time, and comes last.
+        let oldest = jobs.into_iter().min_by_key(|(_, since)| (since.is_none(), *since));
+        Ok(oldest.expect("there is a candidate"))
     }
 
     pub(crate) async fn queue_depths(self: &Rc<Self>) -> Rc<BTreeMap<TopicId, QueueDepth>> {

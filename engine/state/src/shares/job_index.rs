@@ -3,12 +3,16 @@
 //! before it knows the job.
 
 mod active;
+mod deferrals;
 mod lone_keys;
+mod oldest;
 mod packed;
 #[cfg(test)]
 mod tests;
+mod unread_samples;
 
 use active::ActiveJobs;
+use deferrals::Deferrals;
 use flumen_model::node::limits::{BLOCKED_JOBS_MAX, INDEXED_JOBS_MAX};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, UnixMillis};
@@ -17,6 +21,7 @@ use packed::PackedJobs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
+use unread_samples::UnreadSamples;
 
 /// The most jobs and chunks of jobs that become due in one call, which bounds its time.
 const DUE_JOBS_PER_CALL: usize = 2_048;
@@ -27,8 +32,6 @@ const READY_WANTED: (usize, usize) = if cfg!(test) { (16, 4) } else { (1_000, 64
 const BLOCKED_JOBS_USUAL: usize = 50_000;
 /// An entry in the tree of keys.
 const KEY_BYTES: usize = 32;
-/// This bounds what the index remembers of finished jobs to about 16 KiB.
-const KEY_BUCKET_BITS: u32 = 10;
 /// Below this many scheduled jobs, the tree of keys is smaller than the table of lone keys.
 const LONE_KEYS_FROM: usize = if cfg!(test) { 1 } else { 2_048 };
 
@@ -140,10 +143,6 @@ impl Job {
 /// A job's delivery count and retry time; `None` if it is in flight.
 pub(super) type Deliveries = Option<(u8, UnixMillis)>;
 
-fn bucket_of(key: NonZeroU64) -> u16 {
-    (key.get() >> (u64::BITS - KEY_BUCKET_BITS)) as u16
-}
-
 fn only(offset: Offset) -> Range<Offset> {
     offset..offset.plus(1)
 }
@@ -156,13 +155,12 @@ pub(super) struct JobIndex {
     pub(super) indexed_to: Offset,
     /// Every scheduled job below this offset is counted. It is at least `indexed_to`.
     pub(super) counted_to: Offset,
-    /// By a few bits of the key: the latest start of a time to live among the finished jobs. Their successors may not be
-    /// indexed yet. A collision only delays an expiry.
-    finished_lives_from: BTreeMap<u16, UnixMillis>,
+    deferrals: Deferrals,
     active: ActiveJobs,
     packed: PackedJobs,
     /// The scheduled jobs beyond the index.
     counted: PackedJobs,
+    samples: UnreadSamples,
     /// Each job with a key is either here or in `lone_keys`.
     by_key: BTreeSet<(NonZeroU64, Offset)>,
     lone_keys: LoneKeys,
@@ -206,9 +204,8 @@ impl JobIndex {
             Job { key, has_predecessor: previous.is_some(), due, lives_from: due, ..Job::default() };
         if let Some(key) = key.filter(|_| self.order.by_due_time) {
             let previous = previous.and_then(|at| self.get_with(unstored, at));
-            let finished = self.finished_lives_from.get(&bucket_of(key)).copied();
-            job.lives_from =
-                previous.map(|one| one.lives_from).into_iter().chain(finished).fold(due, UnixMillis::max);
+            let inherited = previous.map_or(due, |previous| previous.lives_from);
+            job.lives_from = due.max(inherited).max(self.deferrals.of(key));
         }
         if let Some(deliveries) = deliveries {
             (job.deliveries, job.retry_at) = deliveries;
@@ -240,7 +237,9 @@ impl JobIndex {
 
     fn pass(&mut self, end: Offset) {
         self.counted.remove(Offset(0)..end);
-        (self.indexed_to, self.counted_to) = (end, self.counted_to.max(end));
+        self.samples.remove(&(Offset(0)..end));
+        self.indexed_to = end;
+        self.counted_to = self.counted_to.max(end);
     }
 
     /// Counts the scheduled ones among the unfinished jobs from `counted_to` to `end`.
@@ -248,6 +247,7 @@ impl JobIndex {
         let scheduled = |JobInfo { offset, due, .. }| {
             (offset, Job { due, lives_from: due, phase: Phase::Scheduled, ..Job::default() })
         };
+        let jobs = jobs.inspect(|job| self.samples.offer(*job));
         self.counted.store(jobs.filter(|job| job.due > self.now).map(scheduled).collect());
         self.counted_to = end;
     }
@@ -269,15 +269,20 @@ impl JobIndex {
             }
         }
         self.counted.remove(range.clone());
+        self.samples.remove(range);
+    }
+
+    /// Records the cancellation of a job, which the index may never read.
+    pub(super) fn record_cancelled(&mut self, job: &JobInfo) {
+        if let Some(key) = job.key {
+            self.deferrals.record(key, job.due.min(self.now));
+        }
     }
 
     /// Takes a job off its key. The jobs after it up to `removed_to` are being removed too.
     fn unlink(&mut self, offset: Offset, job: Job, removed_to: Offset) {
         let Some(key) = job.key else { return };
-        if job.lives_from > UnixMillis(0) {
-            let latest = self.finished_lives_from.entry(bucket_of(key)).or_default();
-            *latest = job.lives_from.min(self.now).max(*latest);
-        }
+        self.deferrals.record(key, job.lives_from.min(self.now));
         if !self.by_key.remove(&(key, offset)) {
             return self.lone_keys.remove(key, offset);
         }
@@ -331,7 +336,13 @@ impl JobIndex {
     }
 
     /// Removes the jobs below the log start offset, except the `running` ones, which still block their keys.
-    pub(super) fn trim(&mut self, log_start: Offset, running: impl Iterator<Item = Range<Offset>>) {
+    pub(super) fn trim(
+        &mut self,
+        log_start: Offset,
+        running: impl Iterator<Item = Range<Offset>>,
+        now: UnixMillis,
+    ) {
+        self.now = now;
         let firsts = [self.active().keys().next().copied(), self.packed.first()];
         if firsts.into_iter().flatten().any(|first| first < log_start) {
             if log_start >= self.indexed_to {
@@ -345,11 +356,14 @@ impl JobIndex {
             }
         }
         if log_start > self.indexed_to {
+            // Any of the skipped jobs may have been a reminder.
+            self.deferrals.record_for_all_keys(now);
             self.pass(log_start);
         }
     }
 
     fn clear_except(&mut self, running: impl Iterator<Item = Range<Offset>>) {
+        self.deferrals.record_for_all_keys(self.now);
         let old = std::mem::take(&mut self.active);
         (self.packed, self.by_key, self.lone_keys) = Default::default();
         for (&offset, &job) in running.flat_map(|range| old.jobs().range(range)) {
@@ -462,13 +476,14 @@ impl JobIndex {
         self.active.bytes()
             + self.packed.bytes()
             + self.counted.bytes()
+            + self.samples.bytes()
             + self.by_key.len() * KEY_BYTES
             + self.lone_keys.bytes()
     }
 
     /// Whether it can take no further job. The counted ones must not keep it from reaching them.
     pub(super) fn is_full(&self) -> bool {
-        self.bytes() - self.counted.bytes() >= self.allowance.bytes
+        self.bytes() - self.counted.bytes() - self.samples.bytes() >= self.allowance.bytes
             || self.active().len() + self.packed.sequences() >= INDEXED_JOBS_MAX
             || self.count(Phase::Blocked)
                 >= if self.allowance.has_spare { BLOCKED_JOBS_MAX } else { BLOCKED_JOBS_USUAL }

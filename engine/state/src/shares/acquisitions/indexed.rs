@@ -41,7 +41,7 @@ impl Acquisitions {
             self.replace_index(rules.order);
         }
         if let Some(index) = &mut self.index {
-            index.trim(bounds.log_start, running_below(&self.slots, bounds.log_start));
+            index.trim(bounds.log_start, running_below(&self.slots, bounds.log_start), bounds.now.wall);
             index.advance(bounds.now.wall);
             if self.unread.first().is_some_and(|first| first.start < bounds.log_start) {
                 self.unread.remove(Offset(0)..bounds.log_start);
@@ -381,22 +381,17 @@ impl IndexedJobs<'_> {
         count
     }
 
-    /// The candidates for the job that has waited longest for workers: the first offset that may have no due time, and
-    /// the job before it with the earliest due time.
-    pub fn oldest(&self) -> (Offset, Option<(Offset, UnixMillis)>) {
-        let mut earliest: Option<(Offset, UnixMillis)> = None;
-        let active = self.index.active().range(self.bounds.log_start..);
-        for (offset, job) in active.filter(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked))
-        {
-            if job.due == AT_ONCE {
-                return (*offset, earliest);
-            }
-            if earliest.is_none_or(|(_, due)| job.due < due) {
-                earliest = Some((*offset, job.due));
-            }
+    /// The candidates for the job that has waited longest for workers, each with its due time or 0. There is at
+    /// least one, which may be the end of the log.
+    pub fn oldest(&self) -> Vec<(Offset, UnixMillis)> {
+        let mut candidates = self.index.oldest(self.bounds.log_start);
+        // An unknown job may be scheduled, so it counts only if no other waits or the index cannot find out.
+        if candidates.is_empty() {
+            candidates.push((self.unfinished(self.index.indexed_to).start, AT_ONCE));
+        } else if self.index.order.by_due_time && !self.index.can_count() {
+            candidates.push((self.unfinished(self.index.counted_to).start, AT_ONCE));
         }
-        // An unread job may be scheduled, so it counts only if no other waits.
-        (earliest.map_or_else(|| self.unfinished(self.index.indexed_to).start, |_| self.bounds.end), earliest)
+        candidates
     }
 
     /// When a worker may get a job: 0 if one is ready, and otherwise the earliest due time or retry time.

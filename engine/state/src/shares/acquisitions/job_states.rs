@@ -122,6 +122,9 @@ impl Acquisitions {
                 states.push((unread, RecordState::Released { deliveries: 0, due: AT_ONCE }));
             }
         }
+        if let Some(index) = &mut self.index {
+            jobs.iter().for_each(|job| index.record_cancelled(job));
+        }
         states.extend(jobs.iter().map(|job| (job.offset..job.offset.plus(1), RecordState::Acknowledged)));
         Ok(states)
     }

@@ -1,6 +1,7 @@
 //! The jobs that no worker needs yet, in a few bytes each. They are stored in chunks of neighbouring offsets. A change
 //! decodes and encodes its whole chunk.
 
+use super::oldest::{Candidate, candidates};
 use super::{Job, Phase};
 use flumen_model::node::codec::{Reader, put_varint};
 use flumen_model::{Offset, Result, UnixMillis};
@@ -110,9 +111,10 @@ impl Chunk {
 pub(super) struct PackedJobs {
     /// By their first offset.
     chunks: BTreeMap<Offset, Chunk>,
-    /// The chunks with scheduled jobs, and those with ready ones.
+    /// The chunks with scheduled jobs.
     timers: BTreeSet<(UnixMillis, Offset)>,
-    ready: BTreeSet<Offset>,
+    /// The chunks with ready jobs, and the earliest due time among those.
+    ready: BTreeMap<Offset, UnixMillis>,
     counts: [usize; 3],
     sequences: usize,
     bytes: usize,
@@ -132,7 +134,10 @@ impl PackedJobs {
             self.account(&chunk, |total, part| *total += part);
             self.timers
                 .extend((chunk.counts[Phase::Scheduled as usize] > 0).then_some((chunk.first_due, first)));
-            self.ready.extend((chunk.counts[Phase::Ready as usize] > 0).then_some(first));
+            let ready = some.iter().filter(|(_, job)| job.phase == Phase::Ready);
+            if let Some(due) = ready.map(|(_, job)| job.due).min() {
+                self.ready.insert(first, due);
+            }
             self.chunks.insert(first, chunk);
         }
     }
@@ -202,7 +207,14 @@ impl PackedJobs {
 
     /// The first offset of the first chunk with a ready job.
     pub(super) fn first_ready(&self) -> Option<Offset> {
-        self.ready.first().copied()
+        self.ready.keys().next().copied()
+    }
+
+    /// The candidates for the ready job that has waited longest. It decodes at most three chunks.
+    pub(super) fn oldest_ready(&self) -> Vec<Candidate> {
+        let chunks = candidates(self.ready.iter().map(|(first, due)| (*first, *due)));
+        let jobs = chunks.into_iter().flat_map(|(first, _)| self.chunks[&first].jobs(first));
+        candidates(jobs.filter(|(_, job)| job.phase == Phase::Ready).map(|(offset, job)| (offset, job.due)))
     }
 
     pub(super) fn count(&self, phase: Phase) -> usize {

@@ -75,7 +75,7 @@ proptest! {
             finished.iter().for_each(|range| index.mark_in_flight(range.clone()));
             finished.iter().for_each(|range| index.remove(range));
             model.retain(|job| job.offset >= start && !finished.iter().any(|range| range.contains(&job.offset)));
-            index.trim(start, std::iter::empty());
+            index.trim(start, std::iter::empty(), now);
             (0..3).for_each(|_| index.advance(now));
             check(&index, &model, now);
         }

@@ -161,6 +161,74 @@ fn a_reminder_that_becomes_due_does_not_hide_an_older_backlog() {
 }
 
 #[test]
+fn thousands_of_due_reminders_do_not_hide_an_older_backlog_before_or_after_a_restart() {
+    async fn age_ms(jobs: &Jobs) -> i64 {
+        jobs.backend.wall_ms() - stats(&jobs.backend, jobs.place.0).await.since.unwrap().0
+    }
+    for delay_ms in [None, Some(1000)] {
+        let world = MemWorld::new();
+        with_jobs(&world, &[SCHEDULED], async move |jobs| {
+            for _ in 0..40 {
+                jobs.send(Compression::None, &vec![("-", jobs.after(40_000)); 500]).await.unwrap();
+            }
+            jobs.send(Compression::None, &[("-", delay_ms.and_then(|ms| jobs.after(ms)))]).await.unwrap();
+            jobs.sleep(45).await;
+            assert!(age_ms(&jobs).await > 40_000);
+        });
+        with_jobs(&world, &[], async |jobs| {
+            jobs.counts().await;
+            jobs.sleep(2).await;
+            assert!(age_ms(&jobs).await > 40_000);
+        });
+    }
+}
+
+#[test]
+fn a_new_job_with_a_past_due_time_does_not_hide_an_older_backlog() {
+    with_jobs(&MemWorld::new(), &[SCHEDULED], async |jobs| {
+        let due = jobs.after(1000);
+        jobs.send(Compression::None, &[("-", due.clone())]).await.unwrap();
+        jobs.sleep(30).await;
+        jobs.send(Compression::None, &[("-", jobs.after(-3_600_000))]).await.unwrap();
+        assert_eq!(stats(&jobs.backend, jobs.place.0).await.since.map(|since| since.0.to_string()), due);
+    });
+}
+
+/// A backlog of 3,000 jobs keeps the index from a reminder and its successor, until `remove` takes the reminder away.
+fn check_time_to_live_behind_unread_reminder(remove: impl AsyncFnOnce(&Jobs) + Send + 'static) {
+    with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED, ("retention.ms", "100000")], async |jobs| {
+        jobs.send(Compression::None, &vec![("-", None); 3000]).await.unwrap();
+        jobs.sleep(2).await;
+        jobs.send(Compression::None, &[("a", jobs.after(600_000)), ("a", None)]).await.unwrap();
+        jobs.sleep(89).await;
+        remove(&jobs).await;
+        for (seconds, counts) in [(70, [1, 0, 0]), (70, [0; 3])] {
+            jobs.sleep(seconds).await;
+            assert_eq!(jobs.counts().await, counts);
+        }
+    });
+}
+
+#[test]
+fn a_job_lives_from_the_trim_of_its_unread_predecessor() {
+    check_time_to_live_behind_unread_reminder(async |jobs| jobs.trim(3001).await);
+}
+
+#[test]
+fn a_job_lives_from_the_cancellation_of_its_unread_predecessor() {
+    check_time_to_live_behind_unread_reminder(async |jobs| {
+        let all = flumen_wire::node::ScanJobsRequest::of(jobs.place.0, None);
+        let one = flumen_wire::node::ScanJobsRequest {
+            from: Offset(3000),
+            end: Offset(3001),
+            cancels: true,
+            ..all
+        };
+        jobs.worker.connection.call_node(&one).await.unwrap();
+    });
+}
+
+#[test]
 fn turning_the_order_off_restarts_the_time_to_live_of_a_blocked_job() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED, ("retention.ms", "20000")], async |jobs| {
         jobs.send(Compression::None, &[("a", jobs.after(600_000)), ("a", None)]).await.unwrap();
