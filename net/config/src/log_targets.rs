@@ -229,8 +229,7 @@ mod tests {
         let logs = |module: &str| {
             let (name, path) = module.split_once("::").unwrap_or((module, "lib"));
             let file = crates.get(name)?.join("src").join(path.replace("::", "/"));
-            let files = [file.with_extension("rs"), file.join("mod.rs")];
-            let source = files.iter().find_map(|file| std::fs::read_to_string(file).ok())?;
+            let source = std::fs::read_to_string(file.with_extension("rs")).ok()?;
             Some(
                 ["tracing::", "partition_event!", "log_partition!", "summarize!"]
                     .iter()

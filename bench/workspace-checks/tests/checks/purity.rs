@@ -13,7 +13,7 @@ const PURE: [&str; 8] = [
     "net/sasl/src/",
     "net/wire/src/",
     "net/kafka/src/",
-    "net/client/src/core/",
+    "net/client/src/core",
 ];
 
 /// Folders that may do I/O only through the I/O traits.

@@ -163,6 +163,16 @@ fn no_todo_markers_are_left() {
     assert_no_findings("finish it, or say in the README what is missing", findings);
 }
 
+/// Helpers in `tests` are exempt, because Cargo would take `tests/common.rs` for a test program.
+#[test]
+fn modules_are_named_by_their_files() {
+    let paths = rust().into_iter().map(|(source, _)| source.path);
+    assert_no_findings(
+        "move `name/mod.rs` to `name.rs`",
+        paths.filter(|path| path.contains("/src/") && path.ends_with("/mod.rs")).collect(),
+    );
+}
+
 #[test]
 fn files_stay_short() {
     let mut long = Vec::new();

@@ -25,5 +25,4 @@ pub const RESPONSE_BYTES: usize = 32;
 pub const WINDOW: u64 = 256;
 
 #[cfg(test)]
-#[path = "floor_tests.rs"]
 mod tests;
